@@ -18,7 +18,7 @@ use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::safety::action_ledger::{RunEffectOnFinding, StepReservation};
+use defib_engine::safety::action_ledger::{RepairStatus, StepReservation};
 use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, RateLimit};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
@@ -177,7 +177,7 @@ impl FleetFixture {
     }
 
     fn has_regression(&self) -> bool {
-        self.journal_records.iter().any(|(.., record)| matches!(record, JournalRecord::PostStepRegression(_)))
+        self.journal_records.iter().any(|(.., record)| matches!(record, JournalRecord::PostRepairRegression(_)))
     }
 
     /// When a run in this cluster ended with this outcome.
@@ -264,7 +264,7 @@ fn disruptive_run_counts_after_its_cluster_is_removed() {
         risk_level: ActionRiskLevel::InterruptsMachine,
         reserved_at: SIMULATION_START_TIME,
         age_at_journal_load: Some(Duration::ZERO),
-        run_effect: RunEffectOnFinding::EndedWithoutEscalation,
+        repair_status: RepairStatus::FixedOrNotApplied,
         action_text: "reboot-node".to_owned(),
         restart_with_unknown_outcome: None,
         changed_nothing: false,

@@ -27,7 +27,7 @@ use defib::engine_settings_from_config;
 use defib_config::playbook;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ProbeData, ProbeOutcome, VmState, VmStopInitiator};
-use defib_engine::safety::action_ledger::RunEffectOnFinding;
+use defib_engine::safety::action_ledger::RepairStatus;
 use defib_engine::time::UnixMs;
 use defib_journal::recording::{Recording, RecordingLine};
 use defib_journal::{Journal, JournalReader, RecordBody, restore};
@@ -91,8 +91,8 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         let saved = restore::load_saved_state(&opened, None);
         let [reservation] = saved.rate_limit_reservations.as_slice() else { unreachable!("one restart was reserved") };
         assert_eq!(
-            (reservation.playbook.as_str(), reservation.node.as_str(), reservation.run_effect),
-            ("restart-apiserver", "cp2", RunEffectOnFinding::EndedWithoutEscalation)
+            (reservation.playbook.as_str(), reservation.node.as_str(), reservation.repair_status),
+            ("restart-apiserver", "cp2", RepairStatus::FixedOrNotApplied)
         );
         assert_eq!(
             (saved.last_run_number["lab"], saved.last_incident_number["lab"]),

@@ -5,7 +5,7 @@
 //! produces an [`Observation`] by its deadline. It never panics and never delays another probe. The engine interprets
 //! the observations.
 //!
-//! `timeout_clock` and its `TimeoutInstant` measure time on a clock that stops while defib itself is stalled.
+//! `timeout_clock` and its `StallAwareInstant` measure time on a clock that stops while defib itself is stalled.
 
 pub mod adaptive_timeout;
 pub mod api_permissions;
@@ -37,7 +37,7 @@ use defib_engine::observation::{
     ProbeScope, ProbeSpec, ProbeTarget, TimeoutStage, UnknownStateCause,
 };
 use defib_system::clock::Clock;
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_system::{subsystem_health, timeout_clock};
 use defib_transport::server_route::KubeconfigRoute;
 use protocol_probes::client_credentials::ClusterCredentials;
@@ -166,8 +166,8 @@ impl ClusterObserver {
         let mut workers_probes = BTreeMap::new();
         let mut objects_probes = BTreeMap::new();
         for ((target, kind), probe) in &probes {
-            // One watch cache per Talos node, each of which has one `BootStage` probe.
-            if let (ProbeTarget::Node(cluster, node), ProbeKind::BootStage) = (target, kind)
+            // One watch cache per Talos node, each of which has one `LifecycleStage` probe.
+            if let (ProbeTarget::Node(cluster, node), ProbeKind::LifecycleStage) = (target, kind)
                 && let Some(client) = clients.talos_client(cluster, node)
             {
                 let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, watch_change_tx.clone());
@@ -237,7 +237,7 @@ impl ClusterObserver {
         };
         // Watches run only while the boot stage is "running", so they are checked after each probe of the stage.
         if let Some(watch) = watch
-            && kind == ProbeKind::BootStage
+            && kind == ProbeKind::LifecycleStage
         {
             watch.start_missing_watches();
         }
@@ -263,7 +263,7 @@ impl ClusterObserver {
         };
         let mut startup_tracker = probe.apiserver_startup_tracker.lock().await;
         let sent_at = self.clock.monotonic_now();
-        let started = TimeoutInstant::now();
+        let started = StallAwareInstant::now();
         let timeouts = match (&probe.client, kind) {
             (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {
                 ProbeTimeouts::from_total(crate::node_driver::talos::QUORUM_READ_TIMEOUT)

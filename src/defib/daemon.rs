@@ -186,13 +186,13 @@ async fn run_loop(
     mut signals: SignalReceiver,
 ) -> Result<DaemonExit, DaemonError> {
     let clock = startup.clock;
-    let no_journal_reason = report_missing_journal(&startup);
+    let missing_journal_reason = report_missing_journal(&startup);
     let settings = engine_settings_from_config::engine_settings(&config, playbooks.clone());
     let is_daemon = web_server.is_some();
-    let is_daemon_with_journal = is_daemon && no_journal_reason.is_none();
-    let unusable_journal_dir = no_journal_reason.as_ref().map(|_| config.journal_dir.clone());
+    let is_daemon_with_journal = is_daemon && missing_journal_reason.is_none();
+    let unusable_journal_dir = missing_journal_reason.as_ref().map(|_| config.journal_dir.clone());
     let mut journal_restored = std::pin::pin!(self_monitor::wait_until_journal_usable(unusable_journal_dir, clock));
-    let start_record = build_start_record(&config, &settings, &startup, no_journal_reason.clone());
+    let start_record = build_start_record(&config, &settings, &startup, missing_journal_reason.clone());
     let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let journal = startup.journal.map(Arc::new).map_err(|error| format_error_chain(&error));
     let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
@@ -200,7 +200,7 @@ async fn run_loop(
     let daemon_inputs = DaemonInputs {
         clock,
         settings: &settings,
-        hub_settings: status_hub_settings(&config, &settings, no_journal_reason.clone()),
+        hub_settings: status_hub_settings(&config, &settings, missing_journal_reason.clone()),
         pauses_and_limits: startup.pauses_and_limits,
         journal,
         journal_dir: &config.journal_dir,
@@ -221,11 +221,11 @@ async fn run_loop(
     } = AssembledDaemon::new(daemon_inputs, make_backend)?;
     driver.io.append_to_journal(startup.configured_machines_batch);
     log_receiver::move_renamed_log_dirs(&ReceivedLogsRoot::in_journal_dir(&config.journal_dir), &startup.renames);
-    spawn_heartbeat_task(&config, no_journal_reason.is_none());
+    spawn_heartbeat_task(&config, missing_journal_reason.is_none());
     driver.io.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
     let notifier = NotifierThread::new(&status_hub, weak_journal, is_daemon);
     let loaded = ConfigWithPlaybooks { config, playbooks };
-    let mut config_manager = ConfigManager::start(loaded, saved, no_journal_reason, notifier)?;
+    let mut config_manager = ConfigManager::start(loaded, saved, missing_journal_reason, notifier)?;
     let _logs = if is_daemon_with_journal {
         log_receiver::spawn_log_receiver_thread(config_manager.subscribe_to_config(), &status_hub)?
     } else {
@@ -279,7 +279,7 @@ fn build_start_record(
     config: &Config,
     settings: &FleetSettings,
     startup: &DaemonStartupState,
-    no_journal_reason: Option<String>,
+    missing_journal_reason: Option<String>,
 ) -> ProcessStartBody {
     let simulation_only =
         settings.playbooks.iter().filter(|playbook| !playbook.test_evidence.is_lab_tested_or_read_only());
@@ -292,7 +292,7 @@ fn build_start_record(
         interrupted_steps: startup.interrupted_steps.clone(),
         unfinished_runs: startup.unfinished_runs.clone(),
         corrupt_rows_description: startup.journal_damage_summary.clone(),
-        no_journal_reason,
+        missing_journal_reason,
         ..start_record_body(settings)
     }
 }

@@ -13,7 +13,7 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
-use defib_engine::safety_check::EnabledSafetyGuards;
+use defib_engine::safety_check::EnabledSafetyChecks;
 use defib_formats::yaml::{YamlErrors, YamlReader};
 use defib_presentation::api::MonitoredClusterInfo;
 
@@ -95,7 +95,7 @@ pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettin
         playbooks,
         disruption_limits: config.disruption_limits,
         is_one_shot_check: false,
-        enabled_safety_guards: EnabledSafetyGuards::default(),
+        enabled_safety_checks: EnabledSafetyChecks::default(),
     }
 }
 

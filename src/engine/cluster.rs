@@ -66,7 +66,7 @@ use crate::safety::action_ledger::{ActionLedger, TimestampedJournalRow};
 use crate::safety::blocker::UnblockCondition;
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
-use crate::safety_check::EnabledSafetyGuards;
+use crate::safety_check::EnabledSafetyChecks;
 use crate::state::apiserver_route::ApiRoute;
 use crate::state::store::ObservationStore;
 use crate::state::view::{ClusterView, CrossClusterContext};
@@ -101,7 +101,7 @@ struct ActionPolicy {
     mode: OperatingMode,
     /// One-shot mode: no debouncing and no actions.
     is_one_shot_check: bool,
-    guards: EnabledSafetyGuards,
+    safety_checks: EnabledSafetyChecks,
     playbooks: Arc<[Arc<Playbook>]>,
 }
 
@@ -168,7 +168,7 @@ pub(crate) struct RestoredClusterState {
     pub(crate) settings: ClusterSettings,
     pub(crate) mode: OperatingMode,
     pub(crate) is_one_shot_check: bool,
-    pub(crate) guards: EnabledSafetyGuards,
+    pub(crate) safety_checks: EnabledSafetyChecks,
     pub(crate) playbooks: Arc<[Arc<Playbook>]>,
     pub(crate) action_ledger: ActionLedger,
     pub(crate) last_incident_number: u64,
@@ -195,7 +195,7 @@ impl ClusterEngine {
             action_policy: ActionPolicy {
                 mode: restored.mode,
                 is_one_shot_check: restored.is_one_shot_check,
-                guards: restored.guards,
+                safety_checks: restored.safety_checks,
                 playbooks,
             },
             observation_state: ObservationState::default(),
@@ -286,15 +286,14 @@ impl ClusterEngine {
             return;
         }
         match result {
-            Ok(()) => run.phase = RunPhase::ReservationDurable,
+            Ok(()) => run.phase = RunPhase::ReservationStored,
             Err(reason) => {
                 let text = format!("not started because the run could not be recorded in the journal ({reason})");
-                self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
-                    run_id: run.id.clone(),
-                    outcome: RunOutcome::CancelledBeforeStart,
+                self.journal_outbox.pending_records.push(JournalRecord::run_ended(
+                    run.id.clone(),
+                    RunOutcome::CancelledBeforeStart,
                     text,
-                    unresolved_findings: None,
-                });
+                ));
                 self.run_state.active_run = None;
             }
         }
@@ -306,12 +305,11 @@ impl ClusterEngine {
             self.run_state.active_run.take_if(|run| run.operator_request.is_some() && !run.has_reserved_rate_limit())
         {
             let text = "not started because the command could not be recorded in the journal".to_owned();
-            self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
-                run_id: run.id,
-                outcome: RunOutcome::CancelledBeforeStart,
+            self.journal_outbox.pending_records.push(JournalRecord::run_ended(
+                run.id,
+                RunOutcome::CancelledBeforeStart,
                 text,
-                unresolved_findings: None,
-            });
+            ));
         }
     }
 
@@ -392,7 +390,7 @@ impl ClusterEngine {
             .status
             .findings
             .iter()
-            .filter(|finding| finding.severity.is_failure())
+            .filter(|finding| finding.severity.is_outage_or_degraded())
             .map(|finding| finding.started_at)
             .min();
         self.observation_state.store.change_tracker.sync_with_journal_records(
@@ -440,7 +438,7 @@ impl ClusterEngine {
             now: poll.now.monotonic,
             wall_clock_now: poll.now.wall,
             is_one_shot_check: self.action_policy.is_one_shot_check,
-            rejects_stale_observations: self.action_policy.guards.requires_fresh_data(),
+            rejects_stale_observations: self.action_policy.safety_checks.requires_fresh_data(),
             unauthenticated_kernel_log: None,
         }
     }
@@ -469,7 +467,7 @@ impl ClusterEngine {
         };
         let state = |id: &str, findings: &BTreeSet<FindingKey>| match run {
             Some(run) if belongs_to(run, id, findings) => match run.phase {
-                RunPhase::InVetoWindow { .. } | RunPhase::Preflight { .. } => IncidentState::Open,
+                RunPhase::AwaitingScheduledStart { .. } | RunPhase::Preflight { .. } => IncidentState::Open,
                 RunPhase::Verifying { .. } => IncidentState::Verifying,
                 _ => IncidentState::Recovering,
             },
@@ -494,7 +492,7 @@ impl ClusterEngine {
             self.tracked_findings.detected().filter(|(_, tracked)| tracked.debouncer.open_since().is_some())
         {
             vip_lost |= tracked.rule.has_tag(RuleTag::MakesDefibBypassVip);
-            if tracked.rule.severity.is_failure()
+            if tracked.rule.severity.is_outage_or_degraded()
                 && matches!(tracked.rule.layer(), StackLayer::Machine | StackLayer::Apiserver)
             {
                 lost_nodes.extend(key.subject.node().cloned());

@@ -38,7 +38,7 @@ impl Severity {
     }
 
     /// Whether something is already lost, not only at risk.
-    pub fn is_failure(self) -> bool {
+    pub fn is_outage_or_degraded(self) -> bool {
         matches!(self, Severity::Outage | Severity::Degraded(_))
     }
 }
@@ -207,7 +207,7 @@ impl RuleVerdict {
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
-    pub fn explains_faults_regardless_of_onset_if(self, condition: bool) -> RuleVerdict {
+    pub fn mark_severe_if(self, condition: bool) -> RuleVerdict {
         if condition {
             self.map_evidence(|evidence| evidence.time_since_last_severe = Some(Duration::ZERO))
         } else {
@@ -226,7 +226,7 @@ impl RuleVerdict {
     }
 
     /// See [`CausalLinkModifiers::evidence_names_cause`].
-    pub fn mark_evidence_names_cause_if(self, condition: bool) -> RuleVerdict {
+    pub fn mark_cause_identified_if(self, condition: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.evidence_names_cause = condition)
     }
 

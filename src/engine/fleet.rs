@@ -330,7 +330,7 @@ fn restore_cluster_state(
         settings: settings.clusters.get(id).cloned().unwrap_or_default(),
         mode: settings.mode,
         is_one_shot_check: settings.is_one_shot_check,
-        guards: settings.enabled_safety_guards,
+        safety_checks: settings.enabled_safety_checks,
         playbooks: Arc::clone(playbooks),
         action_ledger: ActionLedger::from_saved_reservations(reservations, &acks, now),
         last_incident_number: saved.last_incident_number.get(id).copied().unwrap_or(0),

@@ -224,7 +224,7 @@ impl IncidentTracker {
         let findings = self.tracked.iter_mut().flat_map(|tracked| std::mem::take(&mut tracked.current.open_findings));
         let oom_kills: BTreeSet<FindingKey> = findings.filter(is_oom_kill).collect();
         let after_step = self.findings_after_step(graph, step, last_grouped_at);
-        let starts_group = |key: &FindingKey| is_failure(key) || oom_kills.contains(key);
+        let starts_group = |key: &FindingKey| is_outage_or_degraded(key) || oom_kills.contains(key);
         for group in causal_groups_from(graph, starts_group, |key| !after_step.contains(key)) {
             self.assign_group(group, graph, None, last_grouped_at, now);
         }
@@ -281,7 +281,7 @@ impl IncidentTracker {
             Some(tracked) => tracked.preceding_playbook_run_id.is_some(),
             None => step.is_some_and(|step| graph.onset_at(key) >= Some(SignedMonotonicTime::from(step.suspect_since))),
         };
-        graph.keys().filter(|key| is_failure(key)).filter(is_after_step).cloned().collect()
+        graph.keys().filter(|key| is_outage_or_degraded(key)).filter(is_after_step).cloned().collect()
     }
 
     /// Finds the incident to which these findings belong, or opens one.
@@ -520,7 +520,7 @@ impl TrackedIncident {
         let causes_candidate =
             || match (diagnosis::find_rule(current.rule_name), diagnosis::find_rule(candidate.rule_name)) {
                 (Some(current), Some(candidate)) => {
-                    !current.severity.is_failure() && causal_map::can_cause(current, candidate)
+                    !current.severity.is_outage_or_degraded() && causal_map::can_cause(current, candidate)
                 }
                 _ => false,
             };
@@ -532,7 +532,7 @@ impl TrackedIncident {
         } else {
             // A warning that has ended stays the root of a failure that began while it lasted.
             !graph.contains_key(current)
-                && is_failure(candidate)
+                && is_outage_or_degraded(candidate)
                 && graph.onset_at(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
                 && causes_candidate()
         };
@@ -542,7 +542,7 @@ impl TrackedIncident {
 
 /// Groups the findings selected by `include` that explain each other, earliest group first.
 fn causal_groups(graph: &FindingGraph, include: impl Fn(&FindingKey) -> bool) -> Vec<BTreeSet<FindingKey>> {
-    causal_groups_from(graph, is_failure, include)
+    causal_groups_from(graph, is_outage_or_degraded, include)
 }
 
 /// Like [`causal_groups`], but only a finding that satisfies `starts_group` can form a group by itself.
@@ -573,8 +573,8 @@ fn causal_groups_from(
     groups
 }
 
-fn is_failure(key: &FindingKey) -> bool {
-    diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_failure())
+fn is_outage_or_degraded(key: &FindingKey) -> bool {
+    diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
 }
 
 /// Whether the finding reports a recent OOM kill in the control plane.

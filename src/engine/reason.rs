@@ -7,7 +7,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::observation::{BootStage, NodeName, ProbeFailure, ProbeKind, UnknownStateCause};
+use crate::observation::{LifecycleStage, NodeName, ProbeFailure, ProbeKind, UnknownStateCause};
 use crate::time::HumanDuration;
 
 /// Formats `cp1`, `cp1 and cp2` or `cp1, cp2 and cp3`.
@@ -237,7 +237,7 @@ impl ToMessageValue for UnknownVerdictReason {
     }
 }
 
-impl ToMessageValue for BootStage {
+impl ToMessageValue for LifecycleStage {
     fn to_value(&self) -> MessageValue {
         self.name().to_value()
     }

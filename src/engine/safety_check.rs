@@ -73,33 +73,33 @@ pub static MANDATORY_SAFETY_CHECKS: &[&SafetyCheck] = &[
 /// (`tests/simulation`) and when replaying an old recording. `tests/tidy` checks that code that can act never disables
 /// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EnabledSafetyGuards {
+pub struct EnabledSafetyChecks {
     disabled: Option<&'static str>,
 }
 
-impl EnabledSafetyGuards {
+impl EnabledSafetyChecks {
     /// Enables all but the named check. Returns `None` if there is no such mandatory check.
-    pub fn all_except(name: &str) -> Option<EnabledSafetyGuards> {
+    pub fn all_except(name: &str) -> Option<EnabledSafetyChecks> {
         let disabled = MANDATORY_SAFETY_CHECKS.iter().find(|check| check.name == name)?.name;
-        Some(EnabledSafetyGuards { disabled: Some(disabled) })
+        Some(EnabledSafetyChecks { disabled: Some(disabled) })
     }
 
     /// Returns the checks for replaying a recording with these probes. Talos probes without the identity probe occur
     /// only in recordings from a version that had neither that probe nor the `identity` check.
-    pub fn for_recording(probes: &BTreeSet<ProbeKind>) -> EnabledSafetyGuards {
+    pub fn for_recording(probes: &BTreeSet<ProbeKind>) -> EnabledSafetyChecks {
         let is_legacy = probes.contains(&ProbeKind::NodeServices) && !probes.contains(&ProbeKind::MachineIdentity);
         if is_legacy {
-            EnabledSafetyGuards { disabled: Some(machine_identity_matches::CHECK.name) }
+            EnabledSafetyChecks { disabled: Some(machine_identity_matches::CHECK.name) }
         } else {
-            EnabledSafetyGuards::default()
+            EnabledSafetyChecks::default()
         }
     }
 
-    pub fn disabled_guard(self) -> Option<&'static str> {
+    pub fn disabled_check(self) -> Option<&'static str> {
         self.disabled
     }
 
-    pub(crate) fn enabled_guards(self) -> impl Iterator<Item = &'static SafetyCheck> {
+    pub(crate) fn enabled_checks(self) -> impl Iterator<Item = &'static SafetyCheck> {
         MANDATORY_SAFETY_CHECKS.iter().copied().filter(move |check| self.disabled != Some(check.name))
     }
 
@@ -178,7 +178,7 @@ pub struct SafetyCheckContext<'a> {
     /// The other nodes on which the playbook's finding began at about the same time and is still open: within one
     /// minute, or within five if that covers most nodes.
     pub peers_with_simultaneous_finding: &'a [NodeName],
-    pub enabled_guards: EnabledSafetyGuards,
+    pub enabled_checks: EnabledSafetyChecks,
     /// The history of earlier runs.
     pub run_history: &'a ActionLedger,
     /// Whether defib may act.
@@ -254,7 +254,7 @@ impl SafetyCheckContext<'_> {
 
     /// Returns every check with its duration argument: the mandatory ones, then the playbook's own.
     pub fn checks(&self) -> impl Iterator<Item = (&'static SafetyCheck, Duration)> + use<'_> {
-        let mandatory = self.enabled_guards.enabled_guards().map(|check| (check, Duration::ZERO));
+        let mandatory = self.enabled_checks.enabled_checks().map(|check| (check, Duration::ZERO));
         let opt_in = self.playbook.required_checks.iter();
         mandatory.chain(opt_in.map(|required| (required.check, required.duration.unwrap_or_default())))
     }

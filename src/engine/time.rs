@@ -11,7 +11,7 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-pub use flapping::RESOLUTIONS_TO_COUNT_AS_FLAPPING;
+pub use flapping::MIN_CLOSES_FOR_RECURRING;
 
 /// Milliseconds on a monotonic clock. The caller chooses the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

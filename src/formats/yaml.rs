@@ -18,7 +18,7 @@ use std::path::Path;
 pub use durations_and_rate_limits::{CONFIG_NAME_PATTERN, DURATION_PATTERN, RATE_LIMIT_PATTERN};
 pub use error::{YamlError, YamlErrors};
 pub use reader::{YamlMap, YamlReader, quote_if_yaml_key, quote_value};
-pub use suggest::{did_you_mean, suggest_or_list_candidates, unknown_value_message};
+pub use suggest::{did_you_mean, suggest_or_list_candidates, unknown_value_hint};
 pub use tree::{SourcePosition, YamlEntry, YamlNode, YamlValue, parse_lenient_yaml, parse_yaml};
 pub use values_parsed_as_comments::value_parsed_as_comment_warnings;
 

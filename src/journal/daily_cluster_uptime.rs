@@ -14,7 +14,7 @@ const ON_CONFLICT_ADD: &str = "ON CONFLICT (cluster, day) DO UPDATE SET
 
 /// One day of one cluster, or a part of it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct DailyClusterAvailability {
+pub struct DailyUptime {
     pub cluster: String,
     /// Days since 1970, in UTC.
     pub days_since_epoch: i64,
@@ -27,11 +27,11 @@ pub struct DailyClusterAvailability {
 /// Adds `increments` to their days, and keeps only the `max_rows` most recently created rows.
 pub(super) fn add_daily_uptime(
     connection: &Connection,
-    increments: &[DailyClusterAvailability],
+    increments: &[DailyUptime],
     max_rows: i64,
 ) -> rusqlite::Result<()> {
     let mut insert = connection.prepare(&format!("INSERT INTO day VALUES (?, ?, ?, ?) {ON_CONFLICT_ADD}"))?;
-    for DailyClusterAvailability { cluster, days_since_epoch, watched_minutes, outage_minutes } in increments {
+    for DailyUptime { cluster, days_since_epoch, watched_minutes, outage_minutes } in increments {
         insert.execute(params![cluster, days_since_epoch, watched_minutes, outage_minutes])?;
     }
     connection.execute("DELETE FROM day WHERE rowid <= (SELECT max(rowid) FROM day) - ?", [max_rows]).map(drop)
@@ -61,9 +61,9 @@ pub(super) fn load_daily_uptime_since(
     connection: &Connection,
     cluster: &str,
     day: i64,
-) -> rusqlite::Result<Vec<DailyClusterAvailability>> {
+) -> rusqlite::Result<Vec<DailyUptime>> {
     let from_row = |row: &rusqlite::Row<'_>| {
-        Ok(DailyClusterAvailability {
+        Ok(DailyUptime {
             cluster: column_text(row, 0)?,
             days_since_epoch: row.get(1)?,
             watched_minutes: row.get(2)?,

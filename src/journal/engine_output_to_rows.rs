@@ -135,7 +135,9 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             run_end_body(run_id, *outcome, text, unresolved_findings.as_ref())
         }
         JournalRecord::ClusterChanged(changed) => RecordBody::ClusterChange(changed.into()),
-        JournalRecord::PostStepRegression(details) => RecordBody::PostStepRegression(regression_body(details, cluster)),
+        JournalRecord::PostRepairRegression(details) => {
+            RecordBody::PostRepairRegression(regression_body(details, cluster))
+        }
         JournalRecord::OperatorCommand { operator, command } => {
             RecordBody::OperatorCommand(command_body(operator, command, uptime))
         }
@@ -235,14 +237,14 @@ fn finding_ref(key: &FindingKey) -> FindingRef {
     FindingRef { finding: key.rule_name.to_owned(), scope: key.subject.to_string() }
 }
 
-fn regression_body(regression: &PostRepairRegression, cluster: &str) -> record_body::PostStepRegressionBody {
+fn regression_body(regression: &PostRepairRegression, cluster: &str) -> record_body::RegressionBody {
     let (regression_kind, voters_before, voters_after) = match regression.kind {
         RegressionKind::EtcdVotersLost { serving_before, serving_now } => {
             ("voters", Some(serving_before), Some(serving_now))
         }
         RegressionKind::ApiAvailabilityLost => ("service", None, None),
     };
-    record_body::PostStepRegressionBody {
+    record_body::RegressionBody {
         run_id: regression.run_id.clone(),
         playbook: regression.playbook.clone(),
         node: regression.node.clone(),

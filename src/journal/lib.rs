@@ -46,7 +46,7 @@ mod tests;
 
 pub use cluster_change::ClusterChangeRecordBody;
 pub use cluster_renames::{ClusterRenames, StoredClusterName};
-pub use daily_cluster_uptime::DailyClusterAvailability;
+pub use daily_cluster_uptime::DailyUptime;
 pub use error::{JournalError, JournalLoss};
 pub use headline_parts::{CauseTextParts, HeadlineTextParts};
 pub use high_water_mark::duplicate_journal_warning;

@@ -14,7 +14,7 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
 
 use super::cluster_renames::{ClusterRenames, StoredClusterName};
-use super::daily_cluster_uptime::{self, DailyClusterAvailability};
+use super::daily_cluster_uptime::{self, DailyUptime};
 use super::error::JournalError;
 use super::high_water_mark::HighWaterMarkFile;
 use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, RecordRow, StepIntentRow};
@@ -272,7 +272,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn daily_uptime_since(&self, cluster: &str, since: i64) -> Result<Vec<DailyClusterAvailability>, JournalError> {
+    pub fn daily_uptime_since(&self, cluster: &str, since: i64) -> Result<Vec<DailyUptime>, JournalError> {
         if self.schema_version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }

@@ -76,7 +76,7 @@ pub enum RecordBody {
     RunEnd(RunEndBody),
     /// The cluster got worse after a step.
     #[serde(rename = "harm")]
-    PostStepRegression(PostStepRegressionBody),
+    PostRepairRegression(RegressionBody),
     /// An operator issued a command that changes state.
     #[serde(rename = "command")]
     OperatorCommand(OperatorCommandRecordBody),
@@ -153,7 +153,7 @@ pub struct ProcessStartBody {
     pub corrupt_rows_description: Option<String>,
     /// Why the journal is unavailable. `None` if it is available.
     #[serde(rename = "without_journal")]
-    pub no_journal_reason: Option<String>,
+    pub missing_journal_reason: Option<String>,
     /// The clusters are simulated by `defib rehearse`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "model")]
@@ -501,7 +501,7 @@ pub struct UnresolvedFindingsEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalHarm")]
-pub struct PostStepRegressionBody {
+pub struct RegressionBody {
     /// The step's run.
     #[serde(rename = "run")]
     pub run_id: String,
@@ -575,7 +575,7 @@ impl RecordBody {
             RecordBody::RunStarting(body) => Some(&body.run_id),
             RecordBody::StepOutcome(body) => Some(&body.run_id),
             RecordBody::RunEnd(body) => Some(&body.run_id),
-            RecordBody::PostStepRegression(body) => Some(&body.run_id),
+            RecordBody::PostRepairRegression(body) => Some(&body.run_id),
             RecordBody::OperatorCommand(body) => body.started_run_id.as_deref(),
             _ => None,
         }

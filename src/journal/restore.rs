@@ -19,7 +19,7 @@ use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::observation::ClusterId;
 use defib_engine::safety::action_ledger;
 use defib_engine::safety::action_ledger::{
-    ExhaustedPlaybookAck, MAX_RATE_LIMIT_WINDOW, RunEffectOnFinding, StepReservation, TimestampedJournalRow,
+    ExhaustedPlaybookAck, MAX_RATE_LIMIT_WINDOW, RepairStatus, StepReservation, TimestampedJournalRow,
     UnconfirmedRestart,
 };
 use defib_engine::safety::pause::{ClusterPause, PauseKind};
@@ -87,11 +87,7 @@ fn restore_reservation(
         risk_level: ActionRiskLevel::from_name(&intent.risk_level).unwrap_or(ActionRiskLevel::InterruptsMachine),
         reserved_at: UnixMs(intent.reserved_at_ms),
         age_at_journal_load: age_between(intent.reserved_at_uptime.as_ref(), current_uptime),
-        run_effect: if run_finished {
-            RunEffectOnFinding::EndedWithoutEscalation
-        } else {
-            RunEffectOnFinding::Unverified
-        },
+        repair_status: if run_finished { RepairStatus::FixedOrNotApplied } else { RepairStatus::Unverified },
         action_text: intent.action.clone(),
         restart_with_unknown_outcome: unconfirmed_restart,
         changed_nothing: matches!(
@@ -111,7 +107,7 @@ pub fn to_reservation(intent: &StepIntent, age: Option<Duration>) -> StepReserva
         risk_level: intent.risk_level,
         reserved_at: intent.rate_limit_reserved_at,
         age_at_journal_load: age,
-        run_effect: RunEffectOnFinding::Unverified,
+        repair_status: RepairStatus::Unverified,
         action_text: intent.action.to_string(),
         restart_with_unknown_outcome: UnconfirmedRestart::from_action(&intent.action),
         changed_nothing: false,
@@ -206,7 +202,7 @@ pub fn apply_record(saved: &mut SavedState, record: &UnsavedRecord, now: Option<
             }
             unresolved.retain(|entry| !entry.findings.is_empty());
         }
-        RecordBody::PostStepRegression(body) => {
+        RecordBody::PostRepairRegression(body) => {
             if let Some(regression) = parse_regression(body) {
                 saved.unacknowledged_regressions.insert(cluster.clone(), regression);
             }
@@ -250,9 +246,9 @@ fn apply_run_end(saved: &mut SavedState, cluster: &str, run_end: &record_body::R
     let belongs_to_run =
         |reservation: &&mut StepReservation| reservation.cluster == cluster && reservation.run_id == run_end.run_id;
     for reservation in saved.rate_limit_reservations.iter_mut().filter(belongs_to_run) {
-        reservation.run_effect = match run_end.outcome() {
-            Some(outcome) => RunEffectOnFinding::from_run_end(outcome, run_end.unresolved_findings.is_some()),
-            None => RunEffectOnFinding::EndedWithoutEscalation,
+        reservation.repair_status = match run_end.outcome() {
+            Some(outcome) => RepairStatus::from_run_end(outcome, run_end.unresolved_findings.is_some()),
+            None => RepairStatus::FixedOrNotApplied,
         };
     }
     let Some(record_body::UnresolvedFindingsEntry { playbook, node, findings }) = &run_end.unresolved_findings else {
@@ -364,8 +360,8 @@ fn parse_finding_keys(list: &[FindingRef]) -> BTreeSet<FindingKey> {
 }
 
 /// Parses a regression record. An unknown kind counts as a loss of API availability.
-fn parse_regression(body: &record_body::PostStepRegressionBody) -> Option<PostRepairRegression> {
-    let record_body::PostStepRegressionBody { run_id, playbook, node, .. } = body;
+fn parse_regression(body: &record_body::RegressionBody) -> Option<PostRepairRegression> {
+    let record_body::RegressionBody { run_id, playbook, node, .. } = body;
     let kind = match (body.voters_before, body.voters_after) {
         (Some(serving_before), Some(serving_now)) => RegressionKind::EtcdVotersLost { serving_before, serving_now },
         _ => RegressionKind::ApiAvailabilityLost,

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::checksum;
-use super::daily_cluster_uptime::DailyClusterAvailability;
+use super::daily_cluster_uptime::DailyUptime;
 use super::record_body::RecordBody;
 use super::state_transfer_on_rename::KnownNode;
 
@@ -149,17 +149,16 @@ pub struct WriteBatch {
     /// The nodes monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
     pub timestamp_and_configured_nodes: Option<(i64, Vec<KnownNode>)>,
     /// Monitored and outage minutes to add to each day's totals.
-    pub cluster_availability_increments: Vec<DailyClusterAvailability>,
+    pub uptime_increments: Vec<DailyUptime>,
 }
 
 impl WriteBatch {
     /// Whether the batch has a row that restricts later actions: an intent, an operator command or a regression.
     pub fn has_safety_records(&self) -> bool {
         !self.step_intents.is_empty()
-            || self
-                .records
-                .iter()
-                .any(|record| matches!(record.body, RecordBody::OperatorCommand(_) | RecordBody::PostStepRegression(_)))
+            || self.records.iter().any(|record| {
+                matches!(record.body, RecordBody::OperatorCommand(_) | RecordBody::PostRepairRegression(_))
+            })
     }
 }
 

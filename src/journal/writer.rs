@@ -140,10 +140,10 @@ impl JournalWriter {
         let transaction =
             self.connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(&to_error)?;
         for batch in batches {
-            if !batch.cluster_availability_increments.is_empty() {
+            if !batch.uptime_increments.is_empty() {
                 daily_cluster_uptime::add_daily_uptime(
                     &transaction,
-                    &batch.cluster_availability_increments,
+                    &batch.uptime_increments,
                     self.retention_limits.max_uptime_rows,
                 )
                 .map_err(&to_error)?;

@@ -118,13 +118,13 @@ pub struct UnevaluatedFindingJson {
 
 impl UnevaluatedFindingJson {
     /// Returns whether the condition would be degraded or an outage, not only a risk.
-    pub(crate) fn is_degraded_or_worse(&self) -> bool {
-        is_degraded_or_worse(&self.severity)
+    pub(crate) fn is_outage_or_degraded(&self) -> bool {
+        is_outage_or_degraded(&self.severity)
     }
 }
 
 /// Returns whether a finding of this severity is degraded or an outage, not only a risk.
-fn is_degraded_or_worse(severity: &str) -> bool {
+fn is_outage_or_degraded(severity: &str) -> bool {
     HealthLevel::from_name(severity) >= Some(HealthLevel::Degraded)
 }
 
@@ -218,7 +218,7 @@ impl From<&UnblockCondition> for UnblockCategory {
             | UnblockCondition::ProbeReturnsResult(_)
             | UnblockCondition::RunEnds
             | UnblockCondition::JournalWritable
-            | UnblockCondition::TargetNodeStateChange
+            | UnblockCondition::ClusterStateChange
             | UnblockCondition::NotApplicableToNode => UnblockCategory::StateChanges,
             UnblockCondition::OperatorIntervention
             | UnblockCondition::ObserveModeDisabled
@@ -230,7 +230,7 @@ impl From<&UnblockCondition> for UnblockCategory {
     }
 }
 
-fn unknown_finding_to_json(unknown: &defib_engine::interface::status::UnevaluableRule) -> UnevaluatedFindingJson {
+fn unknown_finding_to_json(unknown: &defib_engine::interface::status::UnevaluatedFinding) -> UnevaluatedFindingJson {
     UnevaluatedFindingJson {
         key: FindingKeyJson::from(&unknown.key),
         layer: unknown.layer.name().to_owned(),

@@ -16,7 +16,7 @@ use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_journal::record_body::{
     self, ApiRouteRecordBody, BlockerRecordBody, ConditionChange, FindingBody, IncidentRecordBody, OperatorCommandKind,
-    OperatorCommandRecordBody, PostStepRegressionBody, RunStartingBody, StepOutcomeBody,
+    OperatorCommandRecordBody, RegressionBody, RunStartingBody, StepOutcomeBody,
 };
 use defib_journal::state_transfer_on_rename::ClusterRenameMapping;
 use defib_journal::{RecordBody, RecordRow, StepIntentOutcome, restore};
@@ -99,7 +99,7 @@ pub struct ClusterHistory {
     /// The route while it bypasses the VIP.
     pub vip_bypass_route: Option<WithSeqAndTime<ApiRouteRecordBody>>,
     /// Unacknowledged regressions after an action, by the current names of playbook and node.
-    pub unacknowledged_regressions: BTreeMap<[String; 2], WithSeqAndTime<PostStepRegressionBody>>,
+    pub unacknowledged_regressions: BTreeMap<[String; 2], WithSeqAndTime<RegressionBody>>,
     /// The latest pause that was not resumed. It may have expired.
     pub(crate) latest_pause: Option<WithSeqAndTime<OperatorCommandRecordBody>>,
     /// All rows of each incident so far, by id.
@@ -119,7 +119,7 @@ pub struct RunHistory {
     pub step_outcomes: Vec<WithSeqAndTime<StepOutcomeBody>>,
     /// `None` if the run is in progress or was interrupted.
     pub result: Option<WithSeqAndTime<record_body::RunEndBody>>,
-    pub(crate) repair_regression: Option<WithSeqAndTime<PostStepRegressionBody>>,
+    pub(crate) repair_regression: Option<WithSeqAndTime<RegressionBody>>,
 }
 
 impl RunHistory {
@@ -327,7 +327,7 @@ impl ClusterHistory {
             {
                 Some(RecordSignificance::RunFailed)
             }
-            RecordBody::PostStepRegression(_) => Some(RecordSignificance::NeedsOperator),
+            RecordBody::PostRepairRegression(_) => Some(RecordSignificance::NeedsOperator),
             RecordBody::Incident(incident) if exhausted(incident) => {
                 let before = self.incident_rows.get(&incident.incident).and_then(|rows| rows.last());
                 let was_exhausted = before.is_some_and(|(_, before)| exhausted(before));
@@ -393,7 +393,7 @@ impl ClusterHistory {
                     run.result = Some((position, result.clone()));
                 }
             }
-            RecordBody::PostStepRegression(regression) => {
+            RecordBody::PostRepairRegression(regression) => {
                 self.unacknowledged_regressions = BTreeMap::from([(
                     [regression.playbook.clone(), regression.node.clone()],
                     (position, regression.clone()),

@@ -57,7 +57,7 @@ pub struct StatusHubSettings {
     pub mode: OperatingMode,
     pub clusters: Vec<MonitoredClusterInfo>,
     /// Set if the journal is unavailable, in which case defib never acts.
-    pub no_journal_reason: Option<String>,
+    pub missing_journal_reason: Option<String>,
     /// Whether the clusters are simulated. Every reader is informed of this.
     pub simulated: bool,
     /// Addresses for testing defib's own connectivity are configured.
@@ -256,7 +256,7 @@ impl StatusHub {
             cluster: cluster.clone(),
             simulated: settings.simulated,
             mode: settings.mode,
-            no_journal_reason: settings.no_journal_reason.clone(),
+            missing_journal_reason: settings.missing_journal_reason.clone(),
             evaluated_at_ms: now.wall.0.saturating_sub(i64::try_from(evaluation_age_ms).unwrap_or(i64::MAX)),
             evaluation_age_ms,
             now: now.monotonic,

@@ -121,7 +121,7 @@ pub enum FaultKind {
 
 /// The common faults that need no hypervisor, with their names. The randomized simulation picks from this list. Adding
 /// an entry would change what its regression seeds produce. Other faults have their own lists.
-pub const NON_HYPERVISOR_FAULTS: [(FaultKind, &str); 31] = [
+pub const BASIC_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::KillEtcd, "kill-etcd"),
     (FaultKind::EtcdCannotStart, "etcd-cannot-start"),
     (FaultKind::HangEtcd, "hang-etcd"),
@@ -194,7 +194,7 @@ pub const CONFIG_FAULTS: [(FaultKind, &str); 1] = [(FaultKind::SwapNodeAddresses
 impl FaultKind {
     /// Every kind with its name.
     pub fn all_with_names() -> impl Iterator<Item = (FaultKind, &'static str)> {
-        NON_HYPERVISOR_FAULTS
+        BASIC_FAULTS
             .into_iter()
             .chain(UNREPAIRABLE_FAULTS)
             .chain(HYPERVISOR_FAULTS)

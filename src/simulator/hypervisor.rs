@@ -493,7 +493,7 @@ fn vm_probe_data(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine
         running_task: guest.config_lock.as_ref().map(|_| "vzdump".to_owned()),
         cpu_units: Some(guest.cpu_units),
         cpu_units_default: Some(DEFAULT_CPU_UNITS),
-        max_neighbour_cpu_units: Some(DEFAULT_CPU_UNITS),
+        max_neighbor_cpu_units: Some(DEFAULT_CPU_UNITS),
         cpu_percent,
         pressure_cpu_percent: cpu_percent.map(|_| if node.faults.lacks_cpu() { 85.0 } else { 1.0 }),
         memory_bytes: Some(node.memory_bytes),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use defib_engine::action::RestartableContainer;
 use defib_engine::observation::{
-    APISERVER_POD_NAME, ApiserverStatus, BootStage, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog,
+    APISERVER_POD_NAME, ApiserverStatus, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog, LifecycleStage,
     MachineIdentity, NodeName, NodeService, NodeServices, PodContainer, PodStartFailure, PodStartFailureKind,
     ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ServiceRole, TimeoutStage,
     TlsFault, UnknownStateCause, VipStatus,
@@ -30,7 +30,7 @@ const SLOW_DISK_DELAY: Duration = Duration::from_millis(600);
 /// and have a separate schedule, so that those seeds still give the same results. New kinds are appended to
 /// [`ProbeKind`], so they are included automatically.
 pub(super) fn is_newer_than_regression_seeds(kind: ProbeKind) -> bool {
-    kind >= ProbeKind::BootStage
+    kind >= ProbeKind::LifecycleStage
 }
 
 impl ClusterModel {
@@ -126,7 +126,9 @@ impl ClusterModel {
                 }
                 failed => failed,
             },
-            ProbeKind::BootStage => (delay, ProbeOutcome::Healthy(ProbeData::BootStage(boot_stage(node)))),
+            ProbeKind::LifecycleStage => {
+                (delay, ProbeOutcome::Healthy(ProbeData::LifecycleStage(lifecycle_stage(node))))
+            }
             ProbeKind::MachineIdentity => {
                 (delay, ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine_identity(name, node))))
             }
@@ -283,13 +285,13 @@ impl ClusterModel {
     }
 }
 
-fn boot_stage(node: &SimulatedNode) -> BootStage {
+fn lifecycle_stage(node: &SimulatedNode) -> LifecycleStage {
     if node.faults.upgrading {
-        BootStage::Upgrading
+        LifecycleStage::Upgrading
     } else if node.faults.shuts_down_at.is_some() {
-        BootStage::ShuttingDown
+        LifecycleStage::ShuttingDown
     } else {
-        BootStage::Running
+        LifecycleStage::Running
     }
 }
 

@@ -52,14 +52,14 @@ impl ClockSample {
 }
 
 /// Samples the clock, lets `update` modify the stored sample, and returns the time.
-fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> TimeoutInstant {
+fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> StallAwareInstant {
     let now = std::time::Instant::now();
     let mut clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut sample =
         clock.unwrap_or(ClockSample { at: now, running_time: Duration::ZERO, last_heartbeat: None }).advance(now);
     update(&mut sample);
     *clock = Some(sample);
-    TimeoutInstant(sample.running_time)
+    StallAwareInstant(sample.running_time)
 }
 
 /// Runs the heartbeat until the future is dropped.
@@ -79,38 +79,38 @@ pub async fn run_stall_detection_timer() -> Infallible {
 
 /// An instant on a clock that stops while defib is stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TimeoutInstant(Duration);
+pub struct StallAwareInstant(Duration);
 
 /// The timeout has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeoutError;
 
-impl TimeoutInstant {
-    pub fn now() -> TimeoutInstant {
+impl StallAwareInstant {
+    pub fn now() -> StallAwareInstant {
         sample_clock(|_| ())
     }
 
     /// Returns the time since this instant. Exact only if all waiting since then went through this module.
     pub fn elapsed(self) -> Duration {
-        TimeoutInstant::now().saturating_duration_since(self)
+        StallAwareInstant::now().saturating_duration_since(self)
     }
 
     /// The time between the two; zero if `earlier` is later.
-    pub fn saturating_duration_since(self, earlier: TimeoutInstant) -> Duration {
+    pub fn saturating_duration_since(self, earlier: StallAwareInstant) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns the instant `duration` earlier, or `None` if that precedes the clock's origin.
-    pub fn checked_sub(self, duration: Duration) -> Option<TimeoutInstant> {
-        self.0.checked_sub(duration).map(TimeoutInstant)
+    pub fn checked_sub(self, duration: Duration) -> Option<StallAwareInstant> {
+        self.0.checked_sub(duration).map(StallAwareInstant)
     }
 }
 
-impl Add<Duration> for TimeoutInstant {
-    type Output = TimeoutInstant;
+impl Add<Duration> for StallAwareInstant {
+    type Output = StallAwareInstant;
 
-    fn add(self, duration: Duration) -> TimeoutInstant {
-        TimeoutInstant(self.0.saturating_add(duration))
+    fn add(self, duration: Duration) -> StallAwareInstant {
+        StallAwareInstant(self.0.saturating_add(duration))
     }
 }
 
@@ -120,9 +120,9 @@ fn counted_time(gap: Duration) -> Duration {
 }
 
 /// Waits until `deadline`.
-pub async fn sleep_until(deadline: TimeoutInstant) {
+pub async fn sleep_until(deadline: StallAwareInstant) {
     loop {
-        let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
+        let remaining = deadline.saturating_duration_since(StallAwareInstant::now());
         if remaining.is_zero() {
             return;
         }
@@ -132,7 +132,7 @@ pub async fn sleep_until(deadline: TimeoutInstant) {
 
 /// Waits for `duration`.
 pub async fn sleep(duration: Duration) {
-    sleep_until(TimeoutInstant::now() + duration).await;
+    sleep_until(StallAwareInstant::now() + duration).await;
 }
 
 /// Awaits `future` until `deadline` at the latest. A future that is already complete never times out.
@@ -140,7 +140,7 @@ pub async fn sleep(duration: Duration) {
 /// # Errors
 /// [`TimeoutError`]; `future` is dropped.
 pub fn timeout_at<F: Future>(
-    deadline: TimeoutInstant,
+    deadline: StallAwareInstant,
     future: F,
 ) -> impl Future<Output = Result<F::Output, TimeoutError>> {
     // Boxed to keep futures small: an async block stores a captured future twice, and timeouts are often nested.
@@ -159,7 +159,7 @@ pub fn timeout_at<F: Future>(
 /// # Errors
 /// [`TimeoutError`]; `future` is dropped.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> impl Future<Output = Result<F::Output, TimeoutError>> {
-    timeout_at(TimeoutInstant::now() + duration, future)
+    timeout_at(StallAwareInstant::now() + duration, future)
 }
 
 #[cfg(test)]

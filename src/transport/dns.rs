@@ -1,6 +1,6 @@
 //! Resolves and connects to host names. The system resolver runs outside the main loop.
 //!
-//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
+//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::fmt::Display;
 use std::io::{Error, ErrorKind};
@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
-use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
+use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
@@ -41,7 +41,10 @@ pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Erro
 ///
 /// # Errors
 /// [`ProbeError`] with the address that failed last.
-pub async fn dial_first_reachable(addresses: &[SocketAddr], deadline: TimeoutInstant) -> Result<TcpStream, ProbeError> {
+pub async fn dial_first_reachable(
+    addresses: &[SocketAddr],
+    deadline: StallAwareInstant,
+) -> Result<TcpStream, ProbeError> {
     if let [address] = addresses {
         return dial(*address, deadline).await;
     }
@@ -53,8 +56,11 @@ pub async fn dial_first_reachable(addresses: &[SocketAddr], deadline: TimeoutIns
             attempts.spawn(dial(*address, deadline));
         }
         // After the last address, wait beyond the deadline, so that the attempts report their own timeouts.
-        let next_at =
-            if untried.len() == 0 { deadline + NEXT_ADDRESS_AFTER } else { TimeoutInstant::now() + NEXT_ADDRESS_AFTER };
+        let next_at = if untried.len() == 0 {
+            deadline + NEXT_ADDRESS_AFTER
+        } else {
+            StallAwareInstant::now() + NEXT_ADDRESS_AFTER
+        };
         match timeout_at(next_at, attempts.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => last_error = error,
@@ -75,7 +81,7 @@ type LookupResult = Result<Vec<SocketAddr>, ProbeError>;
 struct DnsCacheState {
     pending_lookup: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
     /// The most recent result and its expiry time.
-    cached_result: Option<(LookupResult, TimeoutInstant)>,
+    cached_result: Option<(LookupResult, StallAwareInstant)>,
 }
 
 impl DnsCache {
@@ -83,7 +89,7 @@ impl DnsCache {
     ///
     /// # Errors
     /// As [`DnsCache::resolve`] and [`dial_first_reachable`].
-    pub async fn dial(&self, host: &str, port: u16, deadline: TimeoutInstant) -> Result<TcpStream, ProbeError> {
+    pub async fn dial(&self, host: &str, port: u16, deadline: StallAwareInstant) -> Result<TcpStream, ProbeError> {
         let mut addresses = self.resolve(host, deadline).await?;
         for address in &mut addresses {
             address.set_port(port);
@@ -93,13 +99,13 @@ impl DnsCache {
 
     /// Resolves `name`, with port 0. A failed lookup is a local error, because the cluster's clients may use a
     /// different resolver.
-    pub async fn resolve(&self, name: &str, deadline: TimeoutInstant) -> LookupResult {
+    pub async fn resolve(&self, name: &str, deadline: StallAwareInstant) -> LookupResult {
         let resolve_error = |reason: &dyn Display| {
             ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(format!("cannot resolve {name} ({reason})")))
         };
         let DnsCacheState { pending_lookup, cached_result } = &mut *self.0.lock().await;
         if let Some((result, valid_until)) = cached_result.as_ref()
-            && TimeoutInstant::now() < *valid_until
+            && StallAwareInstant::now() < *valid_until
         {
             return result.clone();
         }
@@ -119,7 +125,7 @@ impl DnsCache {
         };
         let valid_for = if result.is_ok() { LOOKUP_TTL } else { FAILED_LOOKUP_TTL };
         *pending_lookup = None;
-        *cached_result = Some((result.clone(), TimeoutInstant::now() + valid_for));
+        *cached_result = Some((result.clone(), StallAwareInstant::now() + valid_for));
         result
     }
 }

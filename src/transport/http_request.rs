@@ -33,7 +33,7 @@ where
     Read: Future<Output = Result<T, E>>,
 {
     let to_error = |error: hyper::Error| E::from(classify_hyper_error(&error));
-    let opened = Builder::new().max_buf_size(RESPONSE_HEAD_BYTES_MAX).handshake(TokioIo::new(stream)).await;
+    let opened = Builder::new().max_buf_size(MAX_RESPONSE_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = opened.map_err(to_error)?;
     let response = async { read_response(sender.send_request(request).await.map_err(to_error)?).await };
     tokio::pin!(connection);
@@ -47,7 +47,7 @@ where
 }
 
 /// Maximum size of a response head.
-pub const RESPONSE_HEAD_BYTES_MAX: usize = 16 * 1024;
+pub const MAX_RESPONSE_HEAD_BYTES: usize = 16 * 1024;
 
 pub fn classify_hyper_error(error: &hyper::Error) -> ProbeError {
     // Check the source chain first, because hyper wraps kernel and rustls errors.

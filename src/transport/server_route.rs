@@ -3,7 +3,7 @@
 //! The kubeconfig's server is dialed and verified as kubectl does it. Connections to a node use the same proxy and
 //! send the same server name, as if a load balancer had passed them on.
 //!
-//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
+//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -11,7 +11,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use hyper::HeaderMap;
 use hyper::http::uri::PathAndQuery;
 use rustls::ClientConfig;
@@ -143,7 +143,7 @@ impl KubeconfigRoute {
     ///
     /// # Errors
     /// [`ProbeError`]. The failure of a proxy is [`ProbeError::ServerStateUnknown`].
-    pub async fn dial_server(&self, deadline: TimeoutInstant) -> Result<BoxedStream, ProbeError> {
+    pub async fn dial_server(&self, deadline: StallAwareInstant) -> Result<BoxedStream, ProbeError> {
         let ServerUrl { host, port, .. } = &self.server;
         if let Some(proxy) = &self.proxy {
             let tunnel = proxy.connect((host, *port), &self.proxy_tls_config, deadline).await;
@@ -207,7 +207,7 @@ impl KubeconfigRoute {
 pub async fn dial_address(
     address: SocketAddr,
     route: Option<&KubeconfigRoute>,
-    deadline: TimeoutInstant,
+    deadline: StallAwareInstant,
 ) -> Result<BoxedStream, ProbeError> {
     if let Some(route) = route {
         if route.is_endpoint_only {

@@ -108,7 +108,7 @@ fn fuzz_node_script_response(bytes: &[u8]) {
     shown.extend(containers.into_iter().flat_map(|container| [container.name, container.pod, container.id]));
     shown.extend(metrics.filesystems.into_iter().map(|filesystem| filesystem.mount_point));
     shown.extend(responses::parse_identity(&text, None).map(|identity| identity.host_name));
-    shown.extend(responses::parse_stage(&text, true).map(|stage| stage.to_string()));
+    shown.extend(responses::parse_boot_stage(&text, true).map(|stage| stage.to_string()));
     shown.extend(responses::parse_kubelet_log(&text).unwrap_or_default().pod_start_failure.map(|error| error.message));
     for text in shown {
         assert_printable(&text);

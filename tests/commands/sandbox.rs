@@ -25,11 +25,8 @@ impl CommandSandbox {
         for dir in ["programs", "files", "root"] {
             std::fs::create_dir(sandbox.0.path().join(dir)).unwrap();
         }
-        let installers = [
-            defib_lab::ensure_talosctl_installed,
-            defib_lab::provide_kubernetes_and_etcd_clis,
-            defib_lab::provide_lab_binaries,
-        ];
+        let installers =
+            [defib_lab::provide_talosctl, defib_lab::provide_kubernetes_and_etcd_clis, defib_lab::provide_lab_binaries];
         let binaries = installers
             .into_iter()
             .flat_map(|install| install(&|_| {}).unwrap())

@@ -28,7 +28,7 @@ use defib_engine::interface::record::{JournalBatch, StepOutcome};
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
-    ApiserverStatus, BootStage, ClusterId, ContainerExit, CrashLoopBackOff, EtcdStatus, ExitCause, KubeletLog,
+    ApiserverStatus, ClusterId, ContainerExit, CrashLoopBackOff, EtcdStatus, ExitCause, KubeletLog, LifecycleStage,
     MachineIdentity, NodeService, NodeServices, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure,
     ProbeKind, ProbeOutcome, ProbeTarget,
 };
@@ -206,7 +206,7 @@ fn probe_outcome(node: &str, kind: ProbeKind, is_fault_active: bool) -> ProbeOut
             is_live: true,
             ..ApiserverStatus::default()
         }),
-        ProbeKind::BootStage => ProbeData::BootStage(BootStage::Running),
+        ProbeKind::LifecycleStage => ProbeData::LifecycleStage(LifecycleStage::Running),
         ProbeKind::MachineIdentity => {
             ProbeData::MachineIdentity(MachineIdentity { host_name: node.to_owned(), ..MachineIdentity::default() })
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
 use defib_lab::layout::{API_SERVER_PORT, TALOS_PORT, VIP};
-use defib_lab::{LabNode, ensure_talosctl_installed};
+use defib_lab::{LabNode, provide_talosctl};
 use defib_transport::credential_cache::CredentialCache;
 use serde_json::{Value, json};
 
@@ -159,8 +159,7 @@ fn assert_reboot_changes_boot_time(e2e: &E2eContext) {
 fn talosctl(e2e: &E2eContext, arguments: &[&str]) -> Output {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     // `make test-lab` has built it, but these tests may also be run alone.
-    let binary =
-        BINARY.get_or_init(|| ensure_talosctl_installed(&|line| eprintln!("lab: {line}")).unwrap().remove(0).path);
+    let binary = BINARY.get_or_init(|| provide_talosctl(&|line| eprintln!("lab: {line}")).unwrap().remove(0).path);
     let mut command = e2e.lab.command_on_defib_host(binary).unwrap();
     command.args(arguments).stdin(Stdio::null()).output().unwrap()
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use defib_lab::layout::LabHypervisorHost;
 use defib_lab::proxmox::{HypervisorFault, LAB_API_TOKENS};
-use defib_lab::{AvailableLabBinary, LabFault, LabNode, fetch_or_build_proxmox_clients, status};
+use defib_lab::{AvailableLabBinary, LabFault, LabNode, provide_proxmox_clients, status};
 use serde_json::{Value, json};
 
 use crate::official_talos_clients;
@@ -26,7 +26,7 @@ type ProxmoxCall<'a> = (&'a str, String, Value);
 fn call_proxmox(e2e: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
     static CLIENTS: OnceLock<Vec<AvailableLabBinary>> = OnceLock::new();
     // `make test-lab` has already fetched them, but these tests may also be run alone.
-    let clients = CLIENTS.get_or_init(|| fetch_or_build_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap());
+    let clients = CLIENTS.get_or_init(|| provide_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap());
     let python_clients_dir = &clients[1].path;
     let tokens: Value = LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name.to_owned(), json!(secret))).collect();
     let calls = calls.iter().map(|(method, path, parameters)| {

@@ -128,7 +128,7 @@ pub(crate) fn reports_starved_and_killed_workers(e2e: &E2eContext) {
     wait_until("both report", TIMEOUT, || e2e.run_status_json(&config)["workers"]["reporting"] == 2);
 
     // A kubelet keeps reporting with a hundredth of a CPU, so this one is stopped as well.
-    let noisy_neighbours = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
+    let noisy_neighbours = LabFault::Hypervisor(HypervisorFault::NoisyNeighbors, None);
     proxmox::raise_control_plane_cpu_weight(e2e);
     e2e.lab.inject_fault(noisy_neighbours).unwrap();
     e2e.lab.inject_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();

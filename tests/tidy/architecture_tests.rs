@@ -68,8 +68,8 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::guards_are_never_disabled,
-        ("src/defib/engine_settings_from_config.rs", "guards: EnabledSafetyGuards::all_except(\"quorum\"),"),
-        ("tests/simulation/tests/simulation/main.rs", "EnabledSafetyGuards::all_except(name)"),
+        ("src/defib/engine_settings_from_config.rs", "guards: EnabledSafetyChecks::all_except(\"quorum\"),"),
+        ("tests/simulation/tests/simulation/main.rs", "EnabledSafetyChecks::all_except(name)"),
     ),
     (
         architecture::file_modes_are_explicit,

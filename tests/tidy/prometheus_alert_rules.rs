@@ -28,12 +28,12 @@ pub(crate) fn generate_alert_rules(current: &str) -> Result<String, String> {
 /// Returns whether the finding opens incidents or explains them.
 fn can_be_root_cause(rule: &DiagnosisRule) -> bool {
     let explains = |effect: &&DiagnosisRule| {
-        effect.severity.is_failure() && diagnosis::causal_map::causal_link(rule, effect).is_some()
+        effect.severity.is_outage_or_degraded() && diagnosis::causal_map::causal_link(rule, effect).is_some()
     };
     let explains_indirectly = |effect: &&DiagnosisRule| {
         diagnosis::causal_map::causal_link(rule, effect).is_some() && can_be_root_cause(effect)
     };
-    rule.severity.is_failure()
+    rule.severity.is_outage_or_degraded()
         || diagnosis::ALL_RULES.iter().any(explains)
         || diagnosis::ALL_RULES.iter().any(explains_indirectly)
 }

@@ -13,8 +13,7 @@ use defib_engine::finding::RuleScope;
 use defib_engine::observation::PROBES;
 use defib_engine::playbook::{Playbook, Verification};
 use defib_engine::safety::action_ledger::{
-    INEFFECTIVE_RUN_BACKOFF, INEFFECTIVE_RUN_WINDOW, MAX_INEFFECTIVE_RUNS, MAX_RATE_LIMIT_WINDOW,
-    MIN_DISRUPTION_INTERVAL,
+    INEFFECTIVE_RUN_BACKOFF, MAX_RATE_LIMIT_WINDOW, MAX_REPEATED_RUNS, MIN_DISRUPTION_INTERVAL, REPEATED_RUN_WINDOW,
 };
 use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, PlaybookLimits, RateLimit};
 use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS, SafetyCheck};
@@ -308,7 +307,7 @@ fn write_limits(page: &mut String, builtins: &[Playbook]) {
     );
     write_row(
         "runs of a playbook on a node before `defib ack` is required",
-        format!("{MAX_INEFFECTIVE_RUNS} within {}", format_duration(INEFFECTIVE_RUN_WINDOW)),
+        format!("{MAX_REPEATED_RUNS} within {}", format_duration(REPEATED_RUN_WINDOW)),
     );
     write_row("maximum window of a rate limit", format_duration(MAX_RATE_LIMIT_WINDOW));
 }

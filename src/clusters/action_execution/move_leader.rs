@@ -10,7 +10,7 @@ use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
 use defib_engine::time::HumanDuration;
 use defib_system::timeout_clock;
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
 use super::step_outcome::StepError;
@@ -24,7 +24,7 @@ pub(super) async fn run(
     to: &str,
     timeout: Duration,
 ) -> StepOutcome {
-    let deadline = TimeoutInstant::now() + timeout;
+    let deadline = StallAwareInstant::now() + timeout;
     let member = |name: &str| {
         let found = members.iter().find(|(node, _)| node == name).map(|(_, member)| member);
         found.ok_or_else(|| {

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::certificate::not_after;
 use rustls::pki_types::UnixTime;
 
@@ -11,7 +11,7 @@ use rustls::pki_types::UnixTime;
 pub(super) struct ConnectionExpiry {
     /// The earliest expiry of any certificate in the server's chain.
     expires: Option<SystemTime>,
-    replace_at: Option<TimeoutInstant>,
+    replace_at: Option<StallAwareInstant>,
 }
 
 impl ConnectionExpiry {
@@ -19,14 +19,15 @@ impl ConnectionExpiry {
     pub(super) fn new(chain: &[impl AsRef<[u8]>], max_age: Option<Duration>) -> ConnectionExpiry {
         ConnectionExpiry {
             expires: chain.iter().filter_map(|certificate| not_after(certificate.as_ref())).min(),
-            replace_at: max_age.map(|duration| TimeoutInstant::now() + duration),
+            replace_at: max_age.map(|duration| StallAwareInstant::now() + duration),
         }
     }
 
     /// Returns whether the connection may still be used, by the clock that rustls would use for a new handshake.
     pub(super) fn is_reusable(self) -> bool {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
-        self.expires.is_none_or(|expires| now <= expires) && self.replace_at.is_none_or(|at| TimeoutInstant::now() < at)
+        self.expires.is_none_or(|expires| now <= expires)
+            && self.replace_at.is_none_or(|at| StallAwareInstant::now() < at)
     }
 }
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{TimeoutInstant, timeout, timeout_at};
+use defib_system::timeout_clock::{StallAwareInstant, timeout, timeout_at};
 use defib_transport::{ProbeError, io_errors};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
@@ -31,7 +31,7 @@ pub(crate) struct HandshakeLimitError;
 /// # Errors
 /// [`ProbeError`]. It is a local error if no permit was free by `deadline`.
 pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite + Unpin>(
-    deadline: TimeoutInstant,
+    deadline: StallAwareInstant,
     mut handshake: Connect<S>,
     on_start: impl FnOnce(),
 ) -> Result<TlsStream<S>, ProbeError> {

@@ -21,7 +21,7 @@ use defib_config::KubeconfigSelection;
 use defib_formats::kubeconfig::merge::{KubeconfigFile, select_context};
 use defib_formats::sanitize::format_error_chain;
 use defib_formats::yaml::YamlErrors;
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::hosted_service::HostedService;
@@ -281,7 +281,7 @@ impl KubectlClient {
         method: Method,
         path: &str,
         body: Option<&serde_json::Value>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(None, json_request(method, path, body), deadline).await
     }
@@ -296,7 +296,7 @@ impl KubectlClient {
         method: Method,
         path: &str,
         body: Option<&serde_json::Value>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(Some(address), json_request(method, path, body), deadline).await
     }
@@ -309,7 +309,7 @@ impl KubectlClient {
         &self,
         node: Option<SocketAddr>,
         request: ApiRequest<'_>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         // The credential may have expired while the operator read a prompt, so wait for its renewal.
         self.credential.reload_and_get_status(deadline).await;
@@ -318,12 +318,12 @@ impl KubectlClient {
     }
 
     /// Returns whether a node's port accepts a connection, through the proxy if one applies.
-    pub async fn accepts_connection(&self, address: SocketAddr, deadline: TimeoutInstant) -> bool {
+    pub async fn accepts_connection(&self, address: SocketAddr, deadline: StallAwareInstant) -> bool {
         dial_address(address, Some(&self.route), deadline).await.is_ok()
     }
 
     /// Returns whether the server presents a certificate for the host in its URL, whatever `tls-server-name` says.
-    pub async fn has_certificate_for_host(&self, deadline: TimeoutInstant) -> bool {
+    pub async fn has_certificate_for_host(&self, deadline: StallAwareInstant) -> bool {
         let Ok(name) = ServerName::try_from(self.server().host.clone()) else { return false };
         let Ok(stream) = self.route.dial_server(deadline).await else { return false };
         let chain = read_certificate_chain(stream, name.clone(), deadline).await.unwrap_or_default();
@@ -338,7 +338,7 @@ impl KubectlClient {
     pub async fn certificate_chain(
         &self,
         node: Option<SocketAddr>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Vec<Vec<u8>>, ProbeError> {
         if let Some(address) = node {
             return fetch_certificate_chain(address, Some(&self.route), deadline).await;

@@ -24,10 +24,10 @@ use std::time::Duration;
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{TimeoutInstant, sleep_until, timeout_at};
+use defib_system::timeout_clock::{StallAwareInstant, sleep_until, timeout_at};
 use defib_transport::certificate::{not_after, to_unix_ms};
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
-use defib_transport::http_request::{RESPONSE_HEAD_BYTES_MAX, classify_hyper_error};
+use defib_transport::http_request::{MAX_RESPONSE_HEAD_BYTES, classify_hyper_error};
 use defib_transport::io_errors::{classify_io_error, dial};
 use defib_transport::proxy::BoxedStream;
 use defib_transport::server_route::dial_address;
@@ -152,7 +152,7 @@ impl ApiServerClient {
     /// # Errors
     /// [`ProbeError`] with the server's failure, or the reason its state is unknown. 401 and 403 are
     /// [`UnknownStateCause::Unauthorized`].
-    pub async fn get(&self, path: &str, deadline: TimeoutInstant) -> Result<ApiServerResponse, ProbeError> {
+    pub async fn get(&self, path: &str, deadline: StallAwareInstant) -> Result<ApiServerResponse, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         let cached = self.lock_connection().take().filter(|cached| cached.is_reusable(&auth));
         let mut connection = match cached {
@@ -179,7 +179,7 @@ impl ApiServerClient {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`].
-    pub async fn connect_uncached(&self, deadline: TimeoutInstant) -> Result<ApiServerConnection, ProbeError> {
+    pub async fn connect_uncached(&self, deadline: StallAwareInstant) -> Result<ApiServerConnection, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         self.open_connection(auth, deadline, DisconnectCallback::default().new_notifier()).await
     }
@@ -193,7 +193,7 @@ impl ApiServerClient {
         &self,
         cached: &mut Option<ApiServerConnection>,
         path: &str,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         if let Some(mut connection) = cached.take()
             && connection.is_open()
@@ -217,14 +217,14 @@ impl ApiServerClient {
     async fn open_connection(
         &self,
         auth: TlsConfigAndAuthHeader,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
         disconnect_notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
         if let Some(route) = self.credential.route() {
             let routing = ConnectionRouting::new(&self.credential, route, Some(self.address));
             return routing.connect(auth, deadline, disconnect_notifier).await;
         }
-        let started_at = TimeoutInstant::now();
+        let started_at = StallAwareInstant::now();
         let stream = Box::new(dial(self.address, deadline).await?);
         let tls_name = ServerName::from(self.address.ip());
         let host = self.address.to_string();
@@ -246,13 +246,14 @@ impl ApiServerClient {
     async fn await_with_redial(
         &self,
         response: impl Future<Output = Result<ApiServerResponse, ProbeError>>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let route = self.credential.route();
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let lead_time = MAX_REDIAL_LEAD_TIME.min(deadline.saturating_duration_since(TimeoutInstant::now()) * 2 / 3);
+            let lead_time =
+                MAX_REDIAL_LEAD_TIME.min(deadline.saturating_duration_since(StallAwareInstant::now()) * 2 / 3);
             sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await
@@ -285,7 +286,7 @@ pub struct ApiServerConnection {
     routing: Option<ConnectionRouting>,
     sender: SendRequest<Full<Bytes>>,
     driver: AbortHandle,
-    established_at: TimeoutInstant,
+    established_at: StallAwareInstant,
     disconnect_notifier: DisconnectNotifier,
     expiry: ConnectionExpiry,
     /// Whether a request is awaiting its response.
@@ -315,9 +316,9 @@ pub(super) async fn connect_to_host(
     host: &str,
     addresses: &[SocketAddr],
     auth: TlsConfigAndAuthHeader,
-    deadline: TimeoutInstant,
+    deadline: StallAwareInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let started_at = TimeoutInstant::now();
+    let started_at = StallAwareInstant::now();
     let tls_name = ServerName::try_from(host.to_owned()).map_err(ProbeError::from_local_error)?;
     let stream = dns::dial_first_reachable(addresses, deadline).await?;
     let address = stream.peer_addr().map_err(|error| classify_io_error(&error, TimeoutStage::Connect))?;
@@ -343,24 +344,24 @@ async fn establish_connection(
     tls_name: ServerName<'static>,
     host: String,
     auth: TlsConfigAndAuthHeader,
-    started_at: TimeoutInstant,
-    deadline: TimeoutInstant,
+    started_at: StallAwareInstant,
+    deadline: StallAwareInstant,
     disconnect_notifier: DisconnectNotifier,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let connected_at = TimeoutInstant::now();
+    let connected_at = StallAwareInstant::now();
     let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(tls_name, stream);
     let mut handshake_start = connected_at;
     let stream = handshake_queue::run_concurrency_limited_handshake(deadline, handshake, || {
-        handshake_start = TimeoutInstant::now()
+        handshake_start = StallAwareInstant::now()
     })
     .await?;
-    let handshake_end = TimeoutInstant::now();
+    let handshake_end = StallAwareInstant::now();
     let expiry =
         ConnectionExpiry::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
     let certificate =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| PresentedCertificate::from_der(leaf));
     let (sender, connection) = Builder::new()
-        .max_buf_size(RESPONSE_HEAD_BYTES_MAX)
+        .max_buf_size(MAX_RESPONSE_HEAD_BYTES)
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| classify_hyper_error(&error))?;
@@ -381,7 +382,7 @@ async fn establish_connection(
         host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(ProbeError::from_local_error)?,
         auth,
         routing: None,
-        established_at: TimeoutInstant::now(),
+        established_at: StallAwareInstant::now(),
         sender,
         driver: driver.abort_handle(),
         disconnect_notifier,
@@ -414,7 +415,7 @@ impl ApiServerConnection {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`], except that any HTTP status is returned as `Ok`.
-    pub async fn get(&mut self, path: &str, deadline: TimeoutInstant) -> Result<ApiServerResponse, ProbeError> {
+    pub async fn get(&mut self, path: &str, deadline: StallAwareInstant) -> Result<ApiServerResponse, ProbeError> {
         self.send(ApiRequest::get(path), deadline).await
     }
 
@@ -423,7 +424,7 @@ impl ApiServerConnection {
         &mut self,
         path: &str,
         accept: &'static str,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(ApiRequest { accept, ..ApiRequest::get(path) }, deadline).await
     }
@@ -432,7 +433,7 @@ impl ApiServerConnection {
     pub(super) async fn send(
         &mut self,
         request: ApiRequest<'_>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let request = self.build_request(request)?;
         let response = self.exchange(request, deadline).await;
@@ -469,7 +470,7 @@ impl ApiServerConnection {
     async fn exchange(
         &mut self,
         request: hyper::Request<Full<Bytes>>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.in_flight.store(true, Ordering::Relaxed);
         let exchange = async {

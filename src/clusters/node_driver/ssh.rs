@@ -23,7 +23,7 @@ use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{MachineIdentity, ProbeAccessRoute, ProbeKind, ProbeOutcome};
 use defib_engine::platform::Platform;
-use defib_system::timeout_clock::{self, TimeoutInstant};
+use defib_system::timeout_clock::{self, StallAwareInstant};
 use defib_transport::ProbeError;
 
 use self::channel::SshChannel;
@@ -69,7 +69,7 @@ impl SshDriver {
     /// # Errors
     /// Why the login failed.
     pub async fn test_login(&self, role: SshRole, timeout: Duration) -> Result<(), ProbeError> {
-        let deadline = TimeoutInstant::now() + timeout;
+        let deadline = StallAwareInstant::now() + timeout;
         SshChannel::default().request("version", deadline, || self.start_session(role)).await.map(drop)
     }
 
@@ -130,7 +130,7 @@ impl NodeDriver for SshDriver {
 
     fn probe(&self, kind: ProbeKind, _bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {
         Box::pin(async move {
-            let result = self.fetch_probe_data(kind, TimeoutInstant::now() + timeout).await;
+            let result = self.fetch_probe_data(kind, StallAwareInstant::now() + timeout).await;
             result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
         })
     }

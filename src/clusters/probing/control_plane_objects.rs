@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use defib_engine::observation::{
     ControlPlaneObjects, NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
 };
-use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
+use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use tokio::sync::{Mutex, watch};
 
 use self::object_source::{ConfiguredNode, ObjectPoller};
@@ -77,7 +77,7 @@ impl ControlPlaneObjectsProbe {
 
     /// Runs the probe once.
     pub(super) async fn probe_objects(&self, timeout: Duration) -> ProbeOutcome {
-        let started = TimeoutInstant::now();
+        let started = StallAwareInstant::now();
         let (poller, first_index) = &mut *self.state.lock().await;
         if poller.is_denied(Instant::now()) {
             return ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
@@ -104,7 +104,7 @@ impl ControlPlaneObjectsProbe {
     }
 
     /// A one-shot check starts all probes at once. Waits briefly for every API server, then for the first ready one.
-    async fn wait_for_readiness(&self, started: TimeoutInstant, timeout: Duration) -> ReadinessByNode {
+    async fn wait_for_readiness(&self, started: StallAwareInstant, timeout: Duration) -> ReadinessByNode {
         let mut receiver = self.readiness.subscribe();
         let now = Instant::now();
         let are_all_recent = |nodes: &ReadinessByNode| {

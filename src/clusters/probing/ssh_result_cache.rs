@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    BootStage, NodeService, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
+    LifecycleStage, NodeService, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
     apiserver_runs_without_port_conflict,
 };
 use defib_engine::time::MonotonicTime;
@@ -60,7 +60,9 @@ fn reuse_period(outcome: &ProbeOutcome) -> Duration {
     Duration::from_secs(match data {
         ProbeData::NodeServices(_) => 12,
         ProbeData::NodeContainers(containers) if apiserver_runs_without_port_conflict(containers) => 57,
-        ProbeData::BootStage(BootStage::Running) | ProbeData::MachineIdentity(_) | ProbeData::KernelLog(_) => 57,
+        ProbeData::LifecycleStage(LifecycleStage::Running)
+        | ProbeData::MachineIdentity(_)
+        | ProbeData::KernelLog(_) => 57,
         _ => 0,
     })
 }

@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    APISERVER_POD_NAME, BootStage, CONTROLLER_MANAGER_POD_NAME, Observation, PodContainer, ProbeAccessRoute, ProbeData,
-    ProbeKind, ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME,
+    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, LifecycleStage, Observation, PodContainer, ProbeAccessRoute,
+    ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME,
 };
 use defib_engine::time::MonotonicTime;
 use defib_node_logs::parsers::{disk_errors, dmesg, kernel_stalls, talos_config_apply};
@@ -35,7 +35,7 @@ const WATCHES: [(TalosWatchSource, &[ProbeKind]); 8] = [
     (TalosWatchSource::ContainerRuntimeLog, &[ProbeKind::NodeContainers]),
     (TalosWatchSource::StaticPods, &[ProbeKind::NodeContainers]),
     (TalosWatchSource::KernelLog, &[ProbeKind::KernelLog]),
-    (TalosWatchSource::BootStage, &[ProbeKind::BootStage]),
+    (TalosWatchSource::LifecycleStage, &[ProbeKind::LifecycleStage]),
     (TalosWatchSource::HostName, &[ProbeKind::MachineIdentity]),
     (TalosWatchSource::Addresses, &[ProbeKind::MachineIdentity]),
     (TalosWatchSource::EtcdMember, &[ProbeKind::MachineIdentity]),
@@ -125,8 +125,8 @@ impl TalosWatchCache {
     pub(super) fn start_missing_watches(&self) {
         let mut state = locked(&self.state);
         let now = self.clock.monotonic_now();
-        let stage = state.responses.get(&ProbeKind::BootStage);
-        let is_running = matches!(stage, Some((_, ProbeData::BootStage(BootStage::Running))));
+        let stage = state.responses.get(&ProbeKind::LifecycleStage);
+        let is_running = matches!(stage, Some((_, ProbeData::LifecycleStage(LifecycleStage::Running))));
         for (source, kinds) in WATCHES {
             let restart_delay = match state.watches.get(&source) {
                 Some(watch) if is_running && watch.is_open() => None,
@@ -283,13 +283,13 @@ fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
 mod tests {
     use defib_engine::observation::ProbeFailure;
     use defib_engine::observation::ProbeKind::{
-        Apiserver, BootStage, KernelLog, MachineIdentity, MachineMetrics, NodeContainers, NodeServices,
+        Apiserver, KernelLog, LifecycleStage, MachineIdentity, MachineMetrics, NodeContainers, NodeServices,
     };
 
     use super::*;
     use crate::client::disconnect_detection::DisconnectCallback;
 
-    const WATCHED_KINDS: [ProbeKind; 5] = [NodeServices, NodeContainers, KernelLog, BootStage, MachineIdentity];
+    const WATCHED_KINDS: [ProbeKind; 5] = [NodeServices, NodeContainers, KernelLog, LifecycleStage, MachineIdentity];
 
     fn open_watch(restart_delay: Duration) -> ActiveWatch {
         let connection = DisconnectCallback::default().new_notifier();
@@ -352,7 +352,7 @@ mod tests {
     async fn cached_response_keeps_request_time_until_it_expires() {
         let mut state = WatchCacheState::all_cached();
         state.succeed_at(60, MachineMetrics);
-        assert_eq!(state.valid_response(BootStage, MonotonicTime(64_000)).unwrap().0, MonotonicTime(5_000));
+        assert_eq!(state.valid_response(LifecycleStage, MonotonicTime(64_000)).unwrap().0, MonotonicTime(5_000));
         assert_eq!(state.uncached_at(64), []);
         assert_eq!(state.uncached_at(65), [NodeServices, NodeContainers]);
     }
@@ -372,8 +372,8 @@ mod tests {
         let mut state = WatchCacheState::all_cached();
         assert_eq!((state.uncached_at(18), state.uncached_at(19)), (vec![], WATCHED_KINDS.to_vec()));
         state.watches[&TalosWatchSource::Addresses].connection.mark_closed_without_notifying();
-        *locked(&state.watches[&TalosWatchSource::BootStage].quiet_since) = None;
-        assert_eq!(state.uncached_at(6), [BootStage, MachineIdentity]);
+        *locked(&state.watches[&TalosWatchSource::LifecycleStage].quiet_since) = None;
+        assert_eq!(state.uncached_at(6), [LifecycleStage, MachineIdentity]);
         assert!(state.record_at(7, MachineMetrics, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)));
         assert_eq!(state.uncached_at(7), WATCHED_KINDS);
     }

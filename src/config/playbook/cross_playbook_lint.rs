@@ -7,7 +7,7 @@
 //! only an operator may start them.
 
 use defib_engine::playbook::Playbook;
-use defib_formats::yaml::{SourcePosition, YamlError, quote_value, unknown_value_message};
+use defib_formats::yaml::{SourcePosition, YamlError, quote_value, unknown_value_hint};
 
 use super::parse::ON_FAILURE_NOTIFY;
 use super::{PlaybookWithSource, is_builtin};
@@ -32,7 +32,7 @@ pub(super) fn lint_across_playbooks(
             let text = format!(
                 "unknown playbook {} in `on-failure`; {}",
                 quote_value(on_failure),
-                unknown_value_message(on_failure, &names)
+                unknown_value_hint(on_failure, &names)
             );
             if all_parsed {
                 report(source, source.on_failure_key_position, text);

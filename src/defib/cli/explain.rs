@@ -253,7 +253,7 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
         count => format!("{count} playbooks"),
     };
     let mut lines = vec![format!("PLAYBOOKS ({} mode; {allowed} allowed)", state.mode)];
-    if let Some(reason) = &state.no_journal_reason {
+    if let Some(reason) = &state.missing_journal_reason {
         lines.push(format!("  Repairs are disabled ({reason})."));
     }
     if let Some(reason) = &state.observe_only_reason {

@@ -588,7 +588,7 @@ mod tests {
             UnblockCondition::ProbeReturnsResult(ProbeKind::Apiserver),
             UnblockCondition::RunEnds,
             UnblockCondition::JournalWritable,
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         ] {
             assert!(waits_for(automatic.clone(), true) && !waits_for(automatic, false));
         }

@@ -220,7 +220,7 @@ pub fn render_status(
 fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
     // Repairs stop during a pause, without a journal, and while a credential is unreadable.
     let is_suspended = |state: &ClusterStateJson| {
-        !state.pauses.is_empty() || state.no_journal_reason.is_some() || state.observe_only_reason.is_some()
+        !state.pauses.is_empty() || state.missing_journal_reason.is_some() || state.observe_only_reason.is_some()
     };
     let status = if mode == "observe" {
         "are disabled"

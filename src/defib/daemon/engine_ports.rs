@@ -159,7 +159,7 @@ impl<Backend> DaemonEngineIo<Backend> {
     fn flush_uptime(&mut self, now: ClockReading, is_monitored: impl Fn(&ClusterId) -> bool) {
         let days = self.uptime.take_daily_totals(now, is_monitored);
         if !days.is_empty() {
-            self.append_to_journal(WriteBatch { cluster_availability_increments: days, ..WriteBatch::default() });
+            self.append_to_journal(WriteBatch { uptime_increments: days, ..WriteBatch::default() });
         }
     }
 
@@ -366,7 +366,7 @@ fn log_failed_repairs(batch: &JournalBatch) {
             } => {
                 tracing::error!(cluster = batch.cluster, run, "{text}; operator action is required");
             }
-            JournalRecord::PostStepRegression(regression) => {
+            JournalRecord::PostRepairRegression(regression) => {
                 tracing::error!(
                     cluster = batch.cluster,
                     run = regression.run_id,

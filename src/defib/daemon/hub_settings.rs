@@ -15,7 +15,7 @@ use crate::engine_settings_from_config;
 pub(super) fn status_hub_settings(
     config: &Config,
     settings: &FleetSettings,
-    no_journal_reason: Option<String>,
+    missing_journal_reason: Option<String>,
 ) -> StatusHubSettings {
     let allowed =
         |name: &str| settings.clusters.get(name).map(|cluster| cluster.allowed_playbooks.iter().cloned().collect());
@@ -24,7 +24,7 @@ pub(super) fn status_hub_settings(
         ..engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1)
     };
     let clusters = config.clusters.iter().map(describe).collect();
-    StatusHubSettings { mode: config.mode, clusters, no_journal_reason, ..hub_settings_without_clusters(settings) }
+    StatusHubSettings { mode: config.mode, clusters, missing_journal_reason, ..hub_settings_without_clusters(settings) }
 }
 
 /// Like [`status_hub_settings`], without the clusters.

@@ -356,7 +356,7 @@ impl SimulationLoop<'_> {
         let RehearsalConfig { scenario, engine_settings: settings, .. } = self.config;
         let status = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned());
         let run_active = status.is_some_and(|status| status.active_run.is_some());
-        let is_healthy = status.is_none_or(|status| !status.has_failure());
+        let is_healthy = status.is_none_or(|status| !status.has_outage_or_degradation());
         let end_reason = self.progress.detect_end_reason(now, run_active, is_healthy)?;
         let mut result = self.progress.to_result(end_reason, now);
         if let Some(cluster) = hub_settings(settings).clusters.first()

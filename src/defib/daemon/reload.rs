@@ -132,7 +132,7 @@ pub(super) struct ConfigManager {
     current: watch::Sender<Arc<ConfigWithPlaybooks>>,
     /// The state restored from the journal. An API fallback that a reload adds starts with the route in it.
     startup_state: SavedState,
-    no_journal_reason: Option<String>,
+    missing_journal_reason: Option<String>,
     notifier: NotifierThread,
 }
 
@@ -141,7 +141,7 @@ impl ConfigManager {
     pub(super) fn start(
         loaded: ConfigWithPlaybooks,
         startup_state: SavedState,
-        no_journal_reason: Option<String>,
+        missing_journal_reason: Option<String>,
         mut notifier: NotifierThread,
     ) -> Result<ConfigManager, DaemonError> {
         if loaded.config.has_high_cardinality_metrics {
@@ -154,7 +154,12 @@ impl ConfigManager {
         }
         notifier.start_if_needed(&loaded.config).map_err(DaemonError::SpawnNotifierThread)?;
         notifier.receivers.send_replace(loaded.config.notification_receivers.clone());
-        Ok(ConfigManager { current: watch::Sender::new(Arc::new(loaded)), startup_state, no_journal_reason, notifier })
+        Ok(ConfigManager {
+            current: watch::Sender::new(Arc::new(loaded)),
+            startup_state,
+            missing_journal_reason,
+            notifier,
+        })
     }
 
     /// Subscribes to the current configuration and every reload.
@@ -264,7 +269,7 @@ impl ConfigManager {
         self.notifier.start_if_needed(config).map_err(thread_error)?;
 
         let now = clock.now();
-        driver.io.apply_hub_settings(status_hub_settings(config, &settings, self.no_journal_reason.clone()));
+        driver.io.apply_hub_settings(status_hub_settings(config, &settings, self.missing_journal_reason.clone()));
         driver.io.cluster_backend.api_fallbacks = fallbacks;
         driver.io.cluster_backend.reconfigure(config);
         let renames = driver.apply_reloaded_config(config, &settings, &readdressed_clusters, now);

@@ -9,8 +9,8 @@
 //! pod's age. By then the engine knows them, as far as the recording goes back. The recording lacks other clusters'
 //! observations, which may have proved that defib's own network worked.
 //!
-//! An *iteration* is one pass of the daemon's main loop. A *guard* is a mandatory safety check. An *intent* is the
-//! journal row that is written before a playbook step runs.
+//! An *iteration* is one pass of the daemon's main loop. An *intent* is the journal row that is written before a
+//! playbook step runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::blocker::Blocker;
-use defib_engine::safety_check::EnabledSafetyGuards;
+use defib_engine::safety_check::EnabledSafetyChecks;
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::ClockReading;
 use defib_journal::recording::{
@@ -96,7 +96,7 @@ pub fn settings_from_recording(header: &RecordingHeader, playbooks: Vec<Playbook
         playbooks,
         disruption_limits: header.settings.disruption_limits,
         is_one_shot_check: false,
-        enabled_safety_guards: EnabledSafetyGuards::for_recording(&header.settings.cluster.enabled_probes),
+        enabled_safety_checks: EnabledSafetyChecks::for_recording(&header.settings.cluster.enabled_probes),
     }
 }
 
@@ -117,7 +117,7 @@ pub fn replay_recording(
         first_action_diff: None,
         matching_record_count: 0,
         first_record_diff: None,
-        skipped_safety_check: changed_settings.enabled_safety_guards.disabled_guard(),
+        skipped_safety_check: changed_settings.enabled_safety_checks.disabled_check(),
     };
     for (input, recorded_batches) in &iterations {
         engine.run_iteration(input, recorded_batches);
@@ -184,7 +184,7 @@ impl<'a> ReplayEngine<'a> {
     fn new(header: &'a RecordingHeader, settings: &FleetSettings) -> ReplayEngine<'a> {
         let driver =
             EngineDriver::new(settings, &header.initial_state.0, header.first_iteration_at, ReplayEngineIo::default());
-        let latest_observations = settings.enabled_safety_guards.disabled_guard().map(|_| BTreeMap::new());
+        let latest_observations = settings.enabled_safety_checks.disabled_check().map(|_| BTreeMap::new());
         ReplayEngine {
             cluster: &header.cluster,
             driver,

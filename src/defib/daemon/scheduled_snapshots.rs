@@ -104,7 +104,7 @@ async fn lock_if_safe<'a>(lock: &'a Mutex<()>, hub: &StatusHub, cluster: &str) -
 /// status.
 fn is_safe_to_snapshot(hub: &StatusHub, cluster: &str) -> bool {
     let (_, status) = hub.latest_status(cluster);
-    status.is_some_and(|status| !status.has_failure() && status.active_run.is_none())
+    status.is_some_and(|status| !status.has_outage_or_degradation() && status.active_run.is_none())
 }
 
 /// A snapshot dated in the future, after the clock was set back, counts as recent. Otherwise every check would take

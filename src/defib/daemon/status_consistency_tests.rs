@@ -160,7 +160,9 @@ fn simulate(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) ->
         let secs_since_last_event = now.monotonic.duration_since(first_fault + scenario.duration()).as_secs();
         writable_for_s = if secs_since_last_event > 0 && world.model.accepts_writes() { writable_for_s + 1 } else { 0 };
         // End as a rehearsal does: after a recovery, waiting up to 6 minutes for full health, or after 20 minutes.
-        if writable_for_s > 30 && status.active_run.is_none() && (!status.has_failure() || secs_since_last_event >= 360)
+        if writable_for_s > 30
+            && status.active_run.is_none()
+            && (!status.has_outage_or_degradation() || secs_since_last_event >= 360)
             || secs_since_last_event >= 1_200
         {
             break;

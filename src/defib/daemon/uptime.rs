@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_engine::observation::ClusterId;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::DailyClusterAvailability;
+use defib_journal::DailyUptime;
 use defib_presentation::api::HealthLevel;
 
 const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ impl UptimeCounter {
         &mut self,
         now: ClockReading,
         is_monitored: impl Fn(&ClusterId) -> bool,
-    ) -> Vec<DailyClusterAvailability> {
+    ) -> Vec<DailyUptime> {
         for (cluster, (level, since)) in std::mem::take(&mut self.states) {
             self.accumulate(&cluster, level, since, now);
             if is_monitored(&cluster) {
@@ -51,7 +51,7 @@ impl UptimeCounter {
         }
         self.flushed_at = now.monotonic;
         let minutes = |ms: i64| ms as f64 / 60_000.0;
-        let day = |((cluster, day), (monitored_ms, outage_ms))| DailyClusterAvailability {
+        let day = |((cluster, day), (monitored_ms, outage_ms))| DailyUptime {
             cluster,
             days_since_epoch: day,
             watched_minutes: minutes(monitored_ms),

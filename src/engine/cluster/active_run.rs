@@ -56,13 +56,13 @@ pub(crate) struct ActiveRun {
 #[derive(Clone, Debug)]
 pub(crate) enum RunPhase {
     /// The run was announced. Until `veto_deadline`, an operator can cancel it with `defib pause`.
-    InVetoWindow { veto_deadline: MonotonicTime, starts_at: UnixMs },
+    AwaitingScheduledStart { veto_deadline: MonotonicTime, starts_at: UnixMs },
     /// Waiting for fresh probes.
     Preflight { probes: Vec<(ProbeTarget, ProbeKind)> },
     /// Waiting for the journal to store the reservation.
     AwaitingReservationWrite { batch_id: u64 },
     /// The reservation is durable. The checks are evaluated once more.
-    ReservationDurable,
+    ReservationStored,
     /// The step was dispatched.
     StepRunning { started_at: MonotonicTime },
     /// The step ended, and verification is due.
@@ -75,9 +75,9 @@ impl RunPhase {
     /// Describes the phase as text to append to the run's name.
     pub(crate) fn description(&self) -> &'static str {
         match self {
-            RunPhase::InVetoWindow { .. } => "starts soon unless repairs are paused",
+            RunPhase::AwaitingScheduledStart { .. } => "starts soon unless repairs are paused",
             RunPhase::Preflight { .. } => "is rerunning its safety checks",
-            RunPhase::AwaitingReservationWrite { .. } | RunPhase::ReservationDurable => "is about to start the action",
+            RunPhase::AwaitingReservationWrite { .. } | RunPhase::ReservationStored => "is about to start the action",
             RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } => "is running the action",
             RunPhase::Verifying { .. } => "is verifying the repair",
         }
@@ -86,7 +86,7 @@ impl RunPhase {
     /// Returns the announced start time, if the run is in that phase.
     pub(crate) fn starts_at(&self) -> Option<UnixMs> {
         match self {
-            RunPhase::InVetoWindow { starts_at, .. } => Some(*starts_at),
+            RunPhase::AwaitingScheduledStart { starts_at, .. } => Some(*starts_at),
             _ => None,
         }
     }
@@ -105,8 +105,9 @@ impl ActiveRun {
         self.phase = RunPhase::Preflight { probes: probes.to_vec() };
     }
 
-    /// Whether the run was requested or announced, so that its end must be recorded even without a reservation.
-    pub(crate) fn is_requested_or_announced(&self) -> bool {
+    /// Whether an operator requested the run, or defib announced its start time in advance. The end of such a run must
+    /// be recorded even without a reservation.
+    pub(crate) fn is_requested_or_scheduled(&self) -> bool {
         self.operator_request.is_some() || !self.playbook.announcement_lead_time.is_zero()
     }
 
@@ -127,7 +128,7 @@ impl ActiveRun {
 
     /// Whether the run's step already counts against the rate limits.
     pub(crate) fn has_reserved_rate_limit(&self) -> bool {
-        !matches!(self.phase, RunPhase::InVetoWindow { .. } | RunPhase::Preflight { .. })
+        !matches!(self.phase, RunPhase::AwaitingScheduledStart { .. } | RunPhase::Preflight { .. })
     }
 
     /// Whether a step that can cause harm was started and is not verified yet.

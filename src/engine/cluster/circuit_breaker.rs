@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use crate::action::{Action, ActionRiskLevel};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
-use crate::observation::{BootStage, NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator};
+use crate::observation::{
+    LifecycleStage, NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator,
+};
 use crate::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
@@ -234,7 +236,7 @@ impl RegressionWatch {
 /// Whether the node itself or its hypervisor shows that the machine was shut down on request.
 pub(super) fn is_shut_down_on_request(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let stopped = |vm: &VirtualMachine| vm.state.is_off() && matches!(vm.stopped_by, Some(VmStopInitiator::User(_)));
-    view.last_known_boot_stage(node).is_some_and(BootStage::is_going_down)
+    view.last_known_lifecycle_stage(node).is_some_and(LifecycleStage::is_going_down)
         || view.node_probe_data::<VirtualMachine>(node).is_ok_and(stopped)
 }
 

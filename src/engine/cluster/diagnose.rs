@@ -87,7 +87,7 @@ impl ClusterEngine {
             let verdict = evaluate_rule(&self.cluster_view(poll), rule, &key.subject, finding_was_open);
             let timing = self.debounce_timing(rule);
             let raised = matches!(verdict, RuleVerdict::Raised(_)) && !finding_was_open;
-            if raised && tracked.debouncer.pending_since().is_none() && rule.severity.is_failure() {
+            if raised && tracked.debouncer.pending_since().is_none() && rule.severity.is_outage_or_degraded() {
                 let target = match &key.subject {
                     FindingSubject::Cluster => ProbeTarget::Vip(self.id.clone()),
                     FindingSubject::Node(node) => ProbeTarget::Node(self.id.clone(), node.clone()),
@@ -115,7 +115,7 @@ impl ClusterEngine {
             else {
                 continue;
             };
-            let (node_vm_id, noisy_neighbour_id, values) =
+            let (node_vm_id, noisy_neighbor_id, values) =
                 node_metrics::next_step_placeholders(&self.cluster_view(poll), key);
             if let Some(JournalRecord::FindingChanged {
                 vm_id,
@@ -125,14 +125,14 @@ impl ClusterEngine {
             }) = poll.journal_batch.records.get_mut(index)
             {
                 *vm_id = node_vm_id;
-                *busiest_guest_id = noisy_neighbour_id;
+                *busiest_guest_id = noisy_neighbor_id;
                 *template_vars = values;
             }
         }
-        let is_pending_outage = |(_, tracked): (&FindingKey, &TrackedFinding)| {
-            tracked.rule.severity.is_failure() && tracked.debouncer.pending_since().is_some()
+        let is_pending_fault = |(_, tracked): (&FindingKey, &TrackedFinding)| {
+            tracked.rule.severity.is_outage_or_degraded() && tracked.debouncer.pending_since().is_some()
         };
-        self.poll_schedule.can_defer_minor_observations = !self.tracked_findings.detected().any(is_pending_outage);
+        self.poll_schedule.can_defer_minor_observations = !self.tracked_findings.detected().any(is_pending_fault);
     }
 
     /// Collects the open findings and groups them into incidents.
@@ -206,7 +206,7 @@ impl ClusterEngine {
     /// explains it.
     pub(super) fn find_shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<FaultOnSeveralNodes> {
         let rule = self.tracked_findings.get(root)?.rule;
-        if !rule.severity.is_failure() {
+        if !rule.severity.is_outage_or_degraded() {
             return None;
         }
         let began = |key: &FindingKey| {

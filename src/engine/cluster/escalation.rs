@@ -118,7 +118,7 @@ impl EscalationTracker {
         {
             return EscalationPosition::PredecessorHasNotFailed(Blocker::not_triggered(
                 reason!("this playbook runs only after {lower} has failed on {node}", lower = previous.name, node),
-                UnblockCondition::TargetNodeStateChange,
+                UnblockCondition::ClusterStateChange,
             ));
         }
         if !failed(name) {
@@ -148,7 +148,7 @@ impl EscalationTracker {
             Some(next) if failed(next) => exhausted(),
             Some(next) => EscalationPosition::AlreadyRun(Blocker::not_triggered(
                 reason!("{name} did not fix the problem on {node}; the next playbook is {next}", name, node, next),
-                UnblockCondition::TargetNodeStateChange,
+                UnblockCondition::ClusterStateChange,
             )),
             None if !predecessors.is_empty() => exhausted(),
             None => EscalationPosition::Eligible,

@@ -52,7 +52,7 @@ impl JournalOutbox {
             return None;
         }
         self.last_sent_batch_id = batch.id;
-        if batch.records.iter().any(|record| matches!(record, JournalRecord::PostStepRegression(_))) {
+        if batch.records.iter().any(|record| matches!(record, JournalRecord::PostRepairRegression(_))) {
             self.pending_regression_batch_id = Some(batch.id);
         }
         self.unacked_since.get_or_insert(now);
@@ -78,7 +78,7 @@ impl JournalOutbox {
             {
                 // The journal rejected the batch with the regression. Record it again, because the next process must
                 // know about it.
-                self.pending_records.push(JournalRecord::PostStepRegression(unacknowledged_regression.clone()));
+                self.pending_records.push(JournalRecord::PostRepairRegression(unacknowledged_regression.clone()));
             }
         }
         self.unacked_since = if batch_id < self.last_sent_batch_id { Some(now) } else { None };

@@ -43,7 +43,7 @@ fn node_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> Placehold
 
 /// Returns the ID of the node's VM and that of the guest that uses the most CPU on the same host.
 fn vm_ids(view: &ClusterView<'_>, node: &NodeName) -> (Option<u64>, Option<u64>) {
-    (view.observations.vm_ids.get(node).copied(), template_values::noisy_neighbour(view, node).map(|guest| guest.id))
+    (view.observations.vm_ids.get(node).copied(), template_values::noisy_neighbor(view, node).map(|guest| guest.id))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]

@@ -311,7 +311,7 @@ impl ClusterEngine {
         let backoff =
             self.past_runs.action_ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
         let had_backoff = backoff.is_some_and(|(run, _)| run.node == node);
-        let is_exhausted = self.past_runs.action_ledger.has_too_many_ineffective_runs(&self.id, &node, &playbook, now);
+        let is_exhausted = self.past_runs.action_ledger.has_too_many_repeated_runs(&self.id, &node, &playbook, now);
         if !is_exhausted && !had_escalated && !had_regression && !had_backoff {
             return Err(CommandReply::NothingToDo(format!("there is nothing to acknowledge for {playbook} on {node}")));
         }
@@ -341,13 +341,13 @@ impl ClusterEngine {
                 | OperatorCommandPayload::AckPlaybookFailures { .. } => continue,
             };
             let RecoveryRequest { skip_trigger_wait, ignore_limits, .. } = request;
-            let specifies_playbook_and_node = request.playbook.is_some() && request.node.is_some();
+            let allows_manual_only_playbook = request.playbook.is_some() && request.node.is_some();
             let run_options = ManualRunOptions {
                 requested_by,
                 requested_at: poll.now.monotonic,
                 skip_trigger_wait,
                 ignore_limits,
-                specifies_playbook_and_node,
+                allows_manual_only_playbook,
             };
             if let Some(reply) = self.preview_or_start_run(request_id, &request, execute, run_options, poll) {
                 self.operator_commands.replies.push((request_id, reply));

@@ -2,8 +2,7 @@
 //!
 //! A *run* is one execution of a playbook. A *blocker* is a failed safety check. An *escalation* is a chain of
 //! playbooks, each tried after its predecessor has failed. A *proposal* is a run that awaits an operator's approval.
-//! During the *veto window*, an operator can still cancel an announced run. *Guards* are the safety checks that apply
-//! to every playbook. The *preflight* repeats the probes that the checks need just before a run acts.
+//! The *preflight* repeats the probes that the checks need just before a run acts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,7 +82,7 @@ impl ClusterEngine {
                     self.evaluate_playbook(view, playbook, &run.target_node, run.operator_request.as_ref(), now);
                 let reason = reason!("the finding that triggered the run is resolved");
                 evaluation.check_results.blockers =
-                    vec![Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange)];
+                    vec![Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange)];
                 evaluations.push(evaluation);
             }
         }
@@ -184,7 +183,7 @@ impl ClusterEngine {
             playbook,
             target_node: node,
             peers_with_simultaneous_finding: &peers_with_simultaneous_finding,
-            enabled_guards: self.action_policy.guards,
+            enabled_checks: self.action_policy.safety_checks,
             run_history: &self.past_runs.action_ledger,
             operating_mode: self.action_policy.mode,
             operator_request,
@@ -253,7 +252,7 @@ impl ClusterEngine {
         if let Some(cause) = &tracked.last_unknown_reason {
             let reason =
                 reason!("defib cannot tell whether {finding} is still active ({why})", finding = name, why = cause);
-            return Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
+            return Some(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange));
         }
         let open_for = now.monotonic.duration_since(since);
         // If a run repaired one VIP holder and the VIP moved to another broken one, do not wait a second time.
@@ -290,7 +289,7 @@ impl ClusterEngine {
             finding,
             left = remaining
         );
-        results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
+        results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange));
     }
 
     /// Blocks a playbook while the finding that it last repaired may be recurring.
@@ -305,7 +304,7 @@ impl ClusterEngine {
         {
             let finding = finding.to_string();
             let reason = reason!("it is too early to tell whether {run} fixed {finding}", run, finding);
-            results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
+            results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange));
         }
     }
 
@@ -428,7 +427,7 @@ impl ClusterEngine {
             target_node: chosen.node.clone(),
             operator_request,
             preflight_requested_at: now.monotonic,
-            phase: RunPhase::InVetoWindow {
+            phase: RunPhase::AwaitingScheduledStart {
                 veto_deadline: now.monotonic + chosen.playbook.announcement_lead_time,
                 starts_at: now.wall.later_by(chosen.playbook.announcement_lead_time),
             },
@@ -498,7 +497,7 @@ impl ClusterEngine {
                             "this playbook's trigger ({finding}) has not been detected",
                             finding = key.to_string()
                         );
-                        Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange))
+                        Some(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange))
                     }
                 };
                 if let Some(blocker) = blocker {

@@ -6,7 +6,7 @@
 use super::circuit_breaker::is_shut_down_on_request;
 use super::{ClusterEngine, PollContext};
 use crate::interface::record::{JournalRecord, RunOutcome};
-use crate::safety::action_ledger::RunEffectOnFinding;
+use crate::safety::action_ledger::RepairStatus;
 use crate::time::HumanDuration;
 
 impl ClusterEngine {
@@ -18,7 +18,7 @@ impl ClusterEngine {
         let tracked = &self.tracked_findings;
         let open_since = |key: &_| tracked.get(key).and_then(|finding| finding.debouncer.open_since());
         for recurrence in self.past_runs.recent_repairs.take_recurrences(open_since, poll.now.monotonic) {
-            self.past_runs.action_ledger.record_run_effect(&recurrence.run_id, RunEffectOnFinding::Recurred);
+            self.past_runs.action_ledger.record_repair_status(&recurrence.run_id, RepairStatus::Recurred);
             let text = format!(
                 "{} recurred {} after the repair",
                 recurrence.finding,
@@ -35,7 +35,7 @@ impl ClusterEngine {
         let regression = breaker.detect_regression(current_run, &self.cluster_view(poll));
         self.past_runs.circuit_breaker = breaker;
         if let Some(regression) = regression {
-            poll.journal_batch.records.push(JournalRecord::PostStepRegression(regression));
+            poll.journal_batch.records.push(JournalRecord::PostRepairRegression(regression));
         }
     }
 }

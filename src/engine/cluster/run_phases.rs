@@ -2,7 +2,8 @@
 //! against the rate limits, and dispatching it. `run_verification` determines the result.
 //!
 //! `poll` holds the time and the output of the current engine iteration. The *action ledger* lists the reserved steps.
-//! The *circuit breaker* stops all repairs after one has made the cluster worse.
+//! The *circuit breaker* stops all repairs after one has made the cluster worse. The *escalation tracker* remembers
+//! which playbooks have run without closing their finding.
 
 use super::active_run::{
     ActiveRun, INFREQUENT_PROBE_INTERVAL, PREFLIGHT_TTL, RunPhase, STEP_REPORT_GRACE_PERIOD, preflight_timeout,
@@ -18,9 +19,7 @@ use crate::interface::event::StepExecutionPermit;
 use crate::interface::record::{JournalRecord, PlaybookStepId, RunOutcome, StepIntent, StepOutcome};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::reason;
-use crate::safety::action_ledger::{
-    RunEffectOnFinding, StepReservation, UNVERIFIED_DISRUPTION_TIMEOUT, UnconfirmedRestart,
-};
+use crate::safety::action_ledger::{RepairStatus, StepReservation, UNVERIFIED_DISRUPTION_TIMEOUT, UnconfirmedRestart};
 use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::safety_check::another_voter_can_lead::choose_next_etcd_leader;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
@@ -104,12 +103,12 @@ impl ClusterEngine {
             Some(evaluation) => evaluation.check_results.blockers.first().cloned(),
             None => {
                 let reason = reason!("a configuration change modified {playbook}", playbook = run.playbook.name);
-                Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange))
+                Some(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange))
             }
         };
         let next = match &run.phase {
             RunPhase::AwaitingReservationWrite { .. } => Some(run),
-            RunPhase::InVetoWindow { veto_deadline, .. } => match (&blocker, evaluation) {
+            RunPhase::AwaitingScheduledStart { veto_deadline, .. } => match (&blocker, evaluation) {
                 (None, Some(_)) if now.monotonic < *veto_deadline => Some(run),
                 (None, Some(evaluation)) => {
                     run.start_preflight(&evaluation.required_probes, now.monotonic, &mut poll.output);
@@ -135,7 +134,7 @@ impl ClusterEngine {
                     None => self.reserve_step(run, evaluation, poll),
                 },
             },
-            RunPhase::ReservationDurable => self.start_reserved_step(run, blocker.as_ref(), poll),
+            RunPhase::ReservationStored => self.start_reserved_step(run, blocker.as_ref(), poll),
             RunPhase::StepRunning { started_at } => {
                 let timeout =
                     run.current_action().map(Action::response_timeout).unwrap_or_default() + STEP_REPORT_GRACE_PERIOD;
@@ -163,7 +162,7 @@ impl ClusterEngine {
             return None;
         }
         let is_fresh = now.monotonic.duration_since(run.preflight_requested_at) < PREFLIGHT_TTL
-            || !self.action_policy.guards.requires_fresh_data();
+            || !self.action_policy.safety_checks.requires_fresh_data();
         let action = match run.current_action() {
             Some(action) if is_fresh => action.clone(),
             _ => {
@@ -219,7 +218,7 @@ impl ClusterEngine {
         probes: &[(ProbeTarget, ProbeKind)],
         run: &ActiveRun,
     ) -> Result<(), (ProbeTarget, ProbeKind)> {
-        if !self.action_policy.guards.requires_fresh_data() {
+        if !self.action_policy.safety_checks.requires_fresh_data() {
             return Ok(());
         }
         let await_all = run.playbook.risk_level() > ActionRiskLevel::AffectsOneService;
@@ -256,7 +255,7 @@ impl ClusterEngine {
     /// Ends a run that has reserved nothing. Records that only if the run was announced or requested.
     fn abandon_run(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) -> Option<ActiveRun> {
         self.run_state.next_run_not_before = poll.now.monotonic + PREFLIGHT_RETRY_DELAY;
-        if run.is_requested_or_announced() {
+        if run.is_requested_or_scheduled() {
             let text = format!("not started; {reason}");
             poll.journal_batch.records.push(JournalRecord::run_ended(
                 run.id.clone(),
@@ -315,7 +314,7 @@ impl ClusterEngine {
             risk_level: action.risk_level(),
             reserved_at: poll.journal_batch.timestamp,
             age_at_journal_load: None,
-            run_effect: RunEffectOnFinding::Unverified,
+            repair_status: RepairStatus::Unverified,
             action_text: action.to_string(),
             restart_with_unknown_outcome: UnconfirmedRestart::from_action(&action)
                 .map(|restart| UnconfirmedRestart { is_outcome_awaited: true, ..restart }),

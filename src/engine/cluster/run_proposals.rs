@@ -180,7 +180,7 @@ impl ClusterEngine {
             requested_at: proposal.proposed_at,
             skip_trigger_wait: false,
             ignore_limits: false,
-            specifies_playbook_and_node: false,
+            allows_manual_only_playbook: false,
         };
         let request = RecoveryRequest {
             cluster: self.id.clone(),

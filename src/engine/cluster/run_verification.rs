@@ -15,7 +15,7 @@ use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{JournalRecord, RunOutcome};
 use crate::observation::{ApiserverStatus, MachineMetrics, NodeName, ProbeKind, ProbeTarget};
 use crate::playbook::verification_wording;
-use crate::safety::action_ledger::RunEffectOnFinding;
+use crate::safety::action_ledger::RepairStatus;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
@@ -86,7 +86,7 @@ impl ClusterEngine {
             return Some(run);
         };
         if let Some(text) = self.describe_interrupted_restart(&run, now) {
-            self.past_runs.action_ledger.record_run_effect(&run.id, RunEffectOnFinding::Ineffective);
+            self.past_runs.action_ledger.record_repair_status(&run.id, RepairStatus::Ineffective);
             poll.journal_batch.records.push(JournalRecord::run_ended(run.id, RunOutcome::Interrupted, text));
             return None;
         }
@@ -146,7 +146,7 @@ impl ClusterEngine {
             text.push_str(&format!("; the next playbook is {next}"));
         }
         let unresolved_findings = Some(self.past_runs.escalations.record_failure(&run.playbook, &run.target_node));
-        self.past_runs.action_ledger.record_run_effect(&run.id, RunEffectOnFinding::Ineffective);
+        self.past_runs.action_ledger.record_repair_status(&run.id, RepairStatus::Ineffective);
         poll.journal_batch.records.push(JournalRecord::RunEnded {
             run_id: run.id.clone(),
             outcome: RunOutcome::Failed,

@@ -44,7 +44,7 @@ impl ClusterEngine {
             fault_on_node_majority: None,
             is_own_network_down: poll.fleet.network_check_address_count > 0
                 && open_findings.keys().any(|key| key.rule_name == network_isolated::RULE.name),
-            findings_with_unknown_state: self.findings_with_unknown_state(open_findings),
+            unevaluated_findings: self.unevaluated_findings(open_findings),
             open_incidents: self.incidents.open_incidents(),
             recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
             latest_outage: None,
@@ -102,13 +102,13 @@ impl ClusterEngine {
     }
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
-    fn findings_with_unknown_state(&self, open_findings: &FindingGraph) -> Vec<status::UnevaluableRule> {
+    fn unevaluated_findings(&self, open_findings: &FindingGraph) -> Vec<status::UnevaluatedFinding> {
         let mut unevaluated_findings = Vec::new();
         for (key, tracked) in self.tracked_findings.iter() {
             if let Some(reason) = tracked.reportable_unknown_reason()
                 && !open_findings.contains_key(key)
             {
-                unevaluated_findings.push(status::UnevaluableRule {
+                unevaluated_findings.push(status::UnevaluatedFinding {
                     key: key.clone(),
                     layer: tracked.rule.layer(),
                     severity: tracked.rule.severity,

@@ -288,10 +288,11 @@ impl TrackedFinding {
     }
 
     fn on_close(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
-        let is_failure =
-            |cause: &FindingKey| diagnosis::find_rule(cause.rule_name).is_some_and(|rule| rule.severity.is_failure());
+        let is_outage_or_degraded = |cause: &FindingKey| {
+            diagnosis::find_rule(cause.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
+        };
         // The effects of a failure recur with that failure, so they are not counted separately.
-        if self.rule.severity.is_failure() && !self.causes_since_opening.iter().any(is_failure) {
+        if self.rule.severity.is_outage_or_degraded() && !self.causes_since_opening.iter().any(is_outage_or_degraded) {
             self.recurrences.record_close(now.monotonic);
         }
         finding_changed_record(
@@ -375,8 +376,9 @@ impl FindingTable {
                 && !tracked.is_open_ignoring_flapping()
         };
         let explains = |(key, tracked): &(FindingKey, TrackedFinding)| {
-            let mut failed =
-                self.detected().filter(|(_, failure)| failure.is_raised && failure.rule.severity.is_failure());
+            let mut failed = self
+                .detected()
+                .filter(|(_, failure)| failure.is_raised && failure.rule.severity.is_outage_or_degraded());
             is_pending_risk(tracked)
                 && failed.any(|(effect, failure)| tracked.causal_node(key).can_explain(&failure.causal_node(effect)))
         };
@@ -407,7 +409,7 @@ impl FindingTable {
         let mut contradicted = Vec::new();
         for (key, tracked) in self.detected() {
             let Some(last) = tracked.last_seen_if_stale() else { continue };
-            let is_warning = !tracked.rule.severity.is_failure();
+            let is_warning = !tracked.rule.severity.is_outage_or_degraded();
             let same_rule = || {
                 self.entries
                     .iter()
@@ -417,8 +419,9 @@ impl FindingTable {
                 !peer.is_open_ignoring_flapping()
                     && peer.closed_at.is_some_and(|closed| closed.monotonic > last.monotonic)
             };
-            let is_lower_fault =
-                |peer: &TrackedFinding| peer.rule.severity.is_failure() && peer.rule.layer() <= tracked.rule.layer();
+            let is_lower_fault = |peer: &TrackedFinding| {
+                peer.rule.severity.is_outage_or_degraded() && peer.rule.layer() <= tracked.rule.layer()
+            };
             let directly_follows_warning = |fault: &TrackedFinding| {
                 is_warning && fault.open_since() <= Some(last.monotonic + WARNING_BEFORE_FAULT_WINDOW)
             };

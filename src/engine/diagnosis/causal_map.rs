@@ -405,7 +405,7 @@ mod tests {
                 "{}",
                 rule.name
             );
-            assert!(!rule.severity.is_failure() || rule.failure_mode.stops_dependents(), "{}", rule.name);
+            assert!(!rule.severity.is_outage_or_degraded() || rule.failure_mode.stops_dependents(), "{}", rule.name);
         }
     }
 

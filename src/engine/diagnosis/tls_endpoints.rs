@@ -47,7 +47,7 @@ pub(crate) static TALOS: TlsEndpoint = TlsEndpoint {
     display_name: "Talos",
     credential: "talos",
     probe_kind: ProbeKind::NodeServices,
-    same_port_probes: &[ProbeKind::NodeContainers, ProbeKind::MachineMetrics, ProbeKind::BootStage],
+    same_port_probes: &[ProbeKind::NodeContainers, ProbeKind::MachineMetrics, ProbeKind::LifecycleStage],
     tls_server: TlsServer::Talos,
 };
 

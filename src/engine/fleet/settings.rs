@@ -6,7 +6,7 @@ use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::observation::ClusterId;
 use crate::playbook::Playbook;
 use crate::safety::rate_limit::DisruptiveRepairLimits;
-use crate::safety_check::EnabledSafetyGuards;
+use crate::safety_check::EnabledSafetyChecks;
 
 /// Everything that is set before the first observation.
 #[derive(Clone, Debug, Default)]
@@ -25,5 +25,5 @@ pub struct FleetSettings {
     /// commands.
     pub is_one_shot_check: bool,
     /// The built-in safety checks that apply. Only tests and replays of old recordings disable one.
-    pub enabled_safety_guards: EnabledSafetyGuards,
+    pub enabled_safety_checks: EnabledSafetyChecks,
 }

@@ -130,8 +130,11 @@ impl FindingGraph {
     ) -> FindingGraph {
         let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
             let rule = diagnosis::find_rule(key.rule_name)?;
-            let onset_at =
-                if rule.severity.is_failure() { SignedMonotonicTime::from(*since) } else { SignedMonotonicTime::MIN };
+            let onset_at = if rule.severity.is_outage_or_degraded() {
+                SignedMonotonicTime::from(*since)
+            } else {
+                SignedMonotonicTime::MIN
+            };
             Some(CausalGraphNode {
                 key,
                 rule,
@@ -208,7 +211,7 @@ impl FindingGraph {
         }
         // A contradicted finding is also explained by the fault that hides its state.
         if let Some(Some(hidden_by)) = self.stale_contradicted_findings.get(effect.key)
-            && effect.rule.severity.is_failure()
+            && effect.rule.severity.is_outage_or_degraded()
             && causes.iter().all(|known| known.key != hidden_by)
             && let Some(hiding) = findings.iter().find(|entry| entry.key == hidden_by)
         {
@@ -274,7 +277,10 @@ fn retain_cluster_wide_causes(
     let mut nodes_outside_etcd = BTreeSet::new();
     for finding in findings {
         let Some(node) = finding.key.subject.node() else { continue };
-        if finding.rule.component <= Component::Machine && finding.rule.severity.is_failure() && runs_apiserver(node) {
+        if finding.rule.component <= Component::Machine
+            && finding.rule.severity.is_outage_or_degraded()
+            && runs_apiserver(node)
+        {
             failed_nodes.insert(node);
         }
         if finding.rule.has_tag(RuleTag::NotEtcdMember) {

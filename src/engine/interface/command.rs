@@ -97,8 +97,8 @@ pub struct ManualRunOptions {
     pub skip_trigger_wait: bool,
     /// See [`RecoveryRequest::ignore_limits`].
     pub ignore_limits: bool,
-    /// The operator named both the playbook and the node.
-    pub specifies_playbook_and_node: bool,
+    /// The operator named both the playbook and the node, which a playbook that erases data requires.
+    pub allows_manual_only_playbook: bool,
 }
 
 /// The reply to an [`OperatorCommand`].

@@ -106,7 +106,7 @@ pub enum JournalRecord {
     /// An operator command that changes state.
     OperatorCommand { operator: String, command: RecordedCommand },
     /// A regression followed a step. defib takes no further action in the cluster until an operator acknowledges it.
-    PostStepRegression(PostRepairRegression),
+    PostRepairRegression(PostRepairRegression),
     /// A change was detected in the cluster.
     ClusterChanged(ClusterChange),
     /// The route to the API servers changed.

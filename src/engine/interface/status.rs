@@ -39,7 +39,7 @@ pub struct ClusterStatus {
     /// Neither a cluster nor a network check address responds, so defib's own network is down, not the clusters.
     pub is_own_network_down: bool,
     /// The findings that may or may not be present, because their rules lack data.
-    pub findings_with_unknown_state: Vec<UnevaluableRule>,
+    pub unevaluated_findings: Vec<UnevaluatedFinding>,
     /// The open incidents, the oldest first.
     pub open_incidents: Vec<Incident>,
     /// How many outages ended in the last ten minutes.
@@ -176,18 +176,18 @@ impl Finding {
 
 /// A finding that defib can neither confirm nor rule out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnevaluableRule {
+pub struct UnevaluatedFinding {
     pub key: FindingKey,
     pub layer: StackLayer,
     pub severity: Severity,
     pub reason: UnknownVerdictReason,
 }
 
-impl UnevaluableRule {
+impl UnevaluatedFinding {
     /// Whether this may be an outage or a degradation, so that its layer cannot be reported as healthy. An optional
     /// probe that is not configured does not count; only the layer's own health probe does.
     pub fn makes_layer_unknown(&self) -> bool {
-        self.severity.is_failure()
+        self.severity.is_outage_or_degraded()
             && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.layer_health_probe())
     }
 
@@ -249,19 +249,19 @@ impl ClusterStatus {
         if self.unreadable_credentials.is_some() { OperatingMode::Observe } else { mode }
     }
 
-    pub fn has_failure(&self) -> bool {
-        self.findings.iter().any(|finding| finding.severity.is_failure())
+    pub fn has_outage_or_degradation(&self) -> bool {
+        self.findings.iter().any(|finding| finding.severity.is_outage_or_degraded())
     }
 
     /// Returns the current outages and degradations that no other one explains. Each needs its own repair.
     pub fn independent_failures(&self) -> impl Iterator<Item = &Finding> {
-        let is_failure = |finding: &&Finding| {
-            finding.severity.is_failure() && !self.currently_clear_flapping_findings.contains(&finding.key)
+        let is_outage_or_degraded = |finding: &&Finding| {
+            finding.severity.is_outage_or_degraded() && !self.currently_clear_flapping_findings.contains(&finding.key)
         };
         let failures: BTreeSet<&FindingKey> =
-            self.findings.iter().filter(is_failure).map(|finding| &finding.key).collect();
+            self.findings.iter().filter(is_outage_or_degraded).map(|finding| &finding.key).collect();
         let is_explained = move |finding: &&Finding| finding.explained_by.iter().any(|cause| failures.contains(cause));
-        self.findings.iter().filter(is_failure).filter(move |finding| !is_explained(finding))
+        self.findings.iter().filter(is_outage_or_degraded).filter(move |finding| !is_explained(finding))
     }
 
     /// Returns the open findings, except flapping ones that are currently absent.
@@ -304,7 +304,7 @@ impl ClusterStatus {
         if layer == StackLayer::Etcd && !self.topology.has_etcd() {
             return false;
         }
-        self.findings_with_unknown_state
+        self.unevaluated_findings
             .iter()
             .all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.layer_health_probe()))
     }

@@ -164,7 +164,7 @@ pub struct VirtualMachine {
     /// The weight of a guest without a configured one: 100 under cgroup v2, 1024 under v1.
     pub cpu_units_default: Option<u64>,
     /// The largest CPU weight among the host's running guests that are not nodes of this cluster; 0 if there are none.
-    pub max_neighbour_cpu_units: Option<u64>,
+    pub max_neighbor_cpu_units: Option<u64>,
     /// The most CPUs that it may use (`cpulimit`), whatever its weight; `None` if unlimited or not reported.
     pub cpu_limit: Option<f64>,
     /// Its recent CPU usage, in percent of its vCPUs. An exact 0 counts as unknown, because Proxmox VE reports 0 before

@@ -124,7 +124,7 @@ pub enum ServiceState {
 
 /// Where a node is in its lifecycle: starting, running, being changed or going down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BootStage {
+pub enum LifecycleStage {
     Installing,
     /// Talos's maintenance mode: the node waits for its first configuration.
     Maintenance,
@@ -151,56 +151,64 @@ pub enum ManualChange {
     ManifestChanged,
 }
 
-impl BootStage {
-    const KNOWN: [BootStage; 11] = [
-        BootStage::Installing,
-        BootStage::Maintenance,
-        BootStage::Booting,
-        BootStage::Running,
-        BootStage::Rebooting,
-        BootStage::ShuttingDown,
-        BootStage::Upgrading,
-        BootStage::Resetting,
-        BootStage::ManualChange(ManualChange::ToolRunning),
-        BootStage::ManualChange(ManualChange::ManifestMissing),
-        BootStage::ManualChange(ManualChange::ManifestChanged),
+impl LifecycleStage {
+    const KNOWN: [LifecycleStage; 11] = [
+        LifecycleStage::Installing,
+        LifecycleStage::Maintenance,
+        LifecycleStage::Booting,
+        LifecycleStage::Running,
+        LifecycleStage::Rebooting,
+        LifecycleStage::ShuttingDown,
+        LifecycleStage::Upgrading,
+        LifecycleStage::Resetting,
+        LifecycleStage::ManualChange(ManualChange::ToolRunning),
+        LifecycleStage::ManualChange(ManualChange::ManifestMissing),
+        LifecycleStage::ManualChange(ManualChange::ManifestChanged),
     ];
 
     /// Returns the name used in messages and recordings.
     pub fn name(&self) -> &str {
         match self {
-            BootStage::Installing => "installing",
-            BootStage::Maintenance => "maintenance",
-            BootStage::Booting => "booting",
-            BootStage::Running => "running",
-            BootStage::Rebooting => "rebooting",
-            BootStage::ShuttingDown => "shutting down",
-            BootStage::Upgrading => "upgrading",
-            BootStage::Resetting => "resetting",
-            BootStage::ManualChange(ManualChange::ToolRunning) => "kubeadm, etcdutl or a package manager is running",
-            BootStage::ManualChange(ManualChange::ManifestMissing) => "a control plane manifest is missing",
-            BootStage::ManualChange(ManualChange::ManifestChanged) => "a static pod manifest changed recently",
-            BootStage::Other(name) => name,
+            LifecycleStage::Installing => "installing",
+            LifecycleStage::Maintenance => "maintenance",
+            LifecycleStage::Booting => "booting",
+            LifecycleStage::Running => "running",
+            LifecycleStage::Rebooting => "rebooting",
+            LifecycleStage::ShuttingDown => "shutting down",
+            LifecycleStage::Upgrading => "upgrading",
+            LifecycleStage::Resetting => "resetting",
+            LifecycleStage::ManualChange(ManualChange::ToolRunning) => {
+                "kubeadm, etcdutl or a package manager is running"
+            }
+            LifecycleStage::ManualChange(ManualChange::ManifestMissing) => "a control plane manifest is missing",
+            LifecycleStage::ManualChange(ManualChange::ManifestChanged) => "a static pod manifest changed recently",
+            LifecycleStage::Other(name) => name,
         }
     }
 
-    pub fn from_name(name: &str) -> BootStage {
-        let known = BootStage::KNOWN.into_iter().find(|stage| stage.name() == name);
-        known.unwrap_or_else(|| BootStage::Other(name.to_owned()))
+    pub fn from_name(name: &str) -> LifecycleStage {
+        let known = LifecycleStage::KNOWN.into_iter().find(|stage| stage.name() == name);
+        known.unwrap_or_else(|| LifecycleStage::Other(name.to_owned()))
     }
 
     /// Whether the node is booting or running, and not being shut down or reinstalled.
     pub fn is_booting_or_running(&self) -> bool {
-        matches!(self, BootStage::Booting | BootStage::Running | BootStage::ManualChange(_))
+        matches!(self, LifecycleStage::Booting | LifecycleStage::Running | LifecycleStage::ManualChange(_))
     }
 
     /// Whether the node is going down on request.
     pub fn is_going_down(&self) -> bool {
-        matches!(self, BootStage::Rebooting | BootStage::ShuttingDown | BootStage::Upgrading | BootStage::Resetting)
+        matches!(
+            self,
+            LifecycleStage::Rebooting
+                | LifecycleStage::ShuttingDown
+                | LifecycleStage::Upgrading
+                | LifecycleStage::Resetting
+        )
     }
 }
 
-impl fmt::Display for BootStage {
+impl fmt::Display for LifecycleStage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }

@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use super::{
-    ApiserverStatus, BootStage, ClusterApiState, ClusterId, ControlPlaneObjects, CredentialInfo, DefibSubsystemHealth,
-    EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, MachineIdentity,
-    MachineMetrics, NewWorkloads, NodeLeases, NodeName, NodeServices, PodContainer, ProbeAccessRoute, ProbeTarget,
-    ReceivedLogsSummary, ServerCertificate, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
+    ApiserverStatus, ClusterApiState, ClusterId, ControlPlaneObjects, CredentialInfo, DefibSubsystemHealth,
+    EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, LifecycleStage,
+    MachineIdentity, MachineMetrics, NewWorkloads, NodeLeases, NodeName, NodeServices, PodContainer, ProbeAccessRoute,
+    ProbeTarget, ReceivedLogsSummary, ServerCertificate, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
 };
 
 /// One kind of probe.
@@ -240,12 +240,12 @@ probes! {
         interval: ms(10_000), timeout: ms(8_000), empty_probe_data: || ProbeData::HypervisorVm(Default::default()),
     }
     /// The Talos machine stage, such as `running` or `upgrading` (Talos `MachineStatus`).
-    BootStage {
+    LifecycleStage {
         subject_text: "the machine stage",
         name: "talos.stage", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
         config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(5_000), timeout: ms(3_000),
-        empty_probe_data: || ProbeData::BootStage(BootStage::Other(String::new())),
+        empty_probe_data: || ProbeData::LifecycleStage(LifecycleStage::Other(String::new())),
     }
     /// The state of the node's Cluster API Machine and Cluster. One list request covers all nodes.
     ClusterApi {
@@ -362,7 +362,7 @@ pub enum ProbeData {
     /// The virtual machine of a node.
     HypervisorVm(Box<VirtualMachine>),
     /// The node's stage, such as `running` or `upgrading`.
-    BootStage(BootStage),
+    LifecycleStage(LifecycleStage),
     ClusterApi(ClusterApiState),
     MachineIdentity(MachineIdentity),
     /// The Kubernetes version, such as `v1.34.4`.
@@ -501,7 +501,7 @@ impl ProbeKind {
     pub fn max_result_age_with_talos_watch(self) -> Option<Duration> {
         match self {
             ProbeKind::NodeServices | ProbeKind::NodeContainers => Some(ms(60_000)),
-            ProbeKind::KernelLog | ProbeKind::BootStage | ProbeKind::MachineIdentity => Some(ms(900_000)),
+            ProbeKind::KernelLog | ProbeKind::LifecycleStage | ProbeKind::MachineIdentity => Some(ms(900_000)),
             _ => None,
         }
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::action::Action;
 use crate::diagnosis::machine::kubelet_left_stopped;
-use crate::observation::{BootStage, ProbeKind, ProbeTarget};
+use crate::observation::{LifecycleStage, ProbeKind, ProbeTarget};
 use crate::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety::action_ledger::{FINISH_RESTART_PLAYBOOK_PREFIX, InterruptedRestart, MAX_RATE_LIMIT_WINDOW};
@@ -71,7 +71,7 @@ static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    [ProbeKind::NodeServices, ProbeKind::MachineMetrics, ProbeKind::BootStage]
+    [ProbeKind::NodeServices, ProbeKind::MachineMetrics, ProbeKind::LifecycleStage]
         .map(|kind| (ctx.target_node_probe_target(), kind))
         .to_vec()
 }
@@ -136,19 +136,19 @@ fn check_machine_undisturbed(ctx: &SafetyCheckContext<'_>, run: &str, age: Durat
         }
         Some(_) => {}
     }
-    let stage_probed = view.settings.enabled_probes.contains(&ProbeKind::BootStage);
-    match view.boot_stage(node) {
-        Ok(BootStage::Running) => {}
+    let stage_probed = view.settings.enabled_probes.contains(&ProbeKind::LifecycleStage);
+    match view.lifecycle_stage(node) {
+        Ok(LifecycleStage::Running) => {}
         Ok(stage) => {
             return OWN_RESTART_CHECK.fail_with_blocker(
                 reason!("Talos on {node} is in the \"{stage}\" stage", node, stage),
-                UnblockCondition::TargetNodeStateChange,
+                UnblockCondition::ClusterStateChange,
             );
         }
         Err(cause) if stage_probed => {
             return OWN_RESTART_CHECK.fail_with_blocker(
                 reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
-                UnblockCondition::ProbeReturnsResult(ProbeKind::BootStage),
+                UnblockCondition::ProbeReturnsResult(ProbeKind::LifecycleStage),
             );
         }
         Err(_) => {}
@@ -173,8 +173,8 @@ mod tests {
         MachineMetrics, NodeService, NodeServices, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome,
     };
     use crate::platform::talos;
-    use crate::safety::action_ledger::{ActionLedger, RunEffectOnFinding, StepReservation, UnconfirmedRestart};
-    use crate::safety_check::EnabledSafetyGuards;
+    use crate::safety::action_ledger::{ActionLedger, RepairStatus, StepReservation, UnconfirmedRestart};
+    use crate::safety_check::EnabledSafetyChecks;
     use crate::state::store::ObservationStore;
     use crate::state::view::{ClusterView, CrossClusterContext};
     use crate::time::{ClockReading, MonotonicTime, UnixMs};
@@ -196,7 +196,7 @@ mod tests {
             risk_level: ActionRiskLevel::AffectsOneService,
             reserved_at: ago(age_s),
             age_at_journal_load: Some(Duration::from_secs(age_s)),
-            run_effect: RunEffectOnFinding::Unverified,
+            repair_status: RepairStatus::Unverified,
             action_text: String::new(),
             restart_with_unknown_outcome: unconfirmed,
             changed_nothing: false,
@@ -273,7 +273,7 @@ mod tests {
             view,
             playbook: &repair,
             target_node: &node,
-            enabled_guards: EnabledSafetyGuards::default(),
+            enabled_checks: EnabledSafetyChecks::default(),
             run_history: &ledger,
             operating_mode: OperatingMode::Act,
             operator_request: None,

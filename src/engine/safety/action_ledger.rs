@@ -38,7 +38,7 @@ pub struct StepReservation {
     /// The age when the journal was read, by the host's uptime. `None` if only the timestamp is known.
     pub age_at_journal_load: Option<Duration>,
     /// How its run ended, as far as is known.
-    pub run_effect: RunEffectOnFinding,
+    pub repair_status: RepairStatus,
     /// The step as in its playbook, such as `restart-service kubelet`; empty if the journal lacks it.
     pub action_text: String,
     /// Set if the step restarts a service and its outcome is unknown.
@@ -53,28 +53,28 @@ impl StepReservation {
     }
 }
 
-/// A run's effect on the finding that triggered it.
+/// Whether a run repaired the finding that triggered it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RunEffectOnFinding {
-    /// The journal has no end of the run: it may still be under way or waiting for verification.
+pub enum RepairStatus {
+    /// The journal has no end of the run: it may still be in progress or waiting for verification.
     #[default]
     Unverified,
     /// The run helped, or its step was not carried out. Either way, it does not delay the playbook.
-    EndedWithoutEscalation,
+    FixedOrNotApplied,
     /// The finding was still open at the end.
     Ineffective,
     /// The finding had closed, and opened again soon.
     Recurred,
 }
 
-impl RunEffectOnFinding {
-    /// The effect of a run, from its end and from whether it left a finding open.
-    pub fn from_run_end(outcome: RunOutcome, left_open: bool) -> RunEffectOnFinding {
+impl RepairStatus {
+    /// The status of a run, from its end and from whether it left a finding open.
+    pub fn from_run_end(outcome: RunOutcome, left_open: bool) -> RepairStatus {
         match outcome {
-            RunOutcome::FindingRecurred => RunEffectOnFinding::Recurred,
-            RunOutcome::Failed if left_open => RunEffectOnFinding::Ineffective,
-            RunOutcome::Interrupted => RunEffectOnFinding::Ineffective,
-            _ => RunEffectOnFinding::EndedWithoutEscalation,
+            RunOutcome::FindingRecurred => RepairStatus::Recurred,
+            RunOutcome::Failed if left_open => RepairStatus::Ineffective,
+            RunOutcome::Interrupted => RepairStatus::Ineffective,
+            _ => RepairStatus::FixedOrNotApplied,
         }
     }
 }
@@ -178,7 +178,7 @@ pub struct RateLimitDecision {
     /// How long the limits block the run; `None` if they allow it.
     pub retry_after: Option<Duration>,
     /// The playbook ran so often without lasting success that an operator must acknowledge it first.
-    pub has_too_many_ineffective_runs: bool,
+    pub has_too_many_repeated_runs: bool,
 }
 
 /// A request for one more run within the limits.
@@ -249,12 +249,12 @@ pub const MAX_RATE_LIMIT_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The shortest time between two disruptive steps in one cluster, whatever their playbooks and nodes.
 pub const MIN_DISRUPTION_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// A playbook that ran this often on a node within [`INEFFECTIVE_RUN_WINDOW`], even successfully, fixes nothing for
+/// A playbook that ran this often on a node within [`REPEATED_RUN_WINDOW`], even successfully, fixes nothing for
 /// long. It is *exhausted*: it does not run there again until an operator acknowledges it.
-pub const MAX_INEFFECTIVE_RUNS: usize = 5;
+pub const MAX_REPEATED_RUNS: usize = 5;
 
-/// See [`MAX_INEFFECTIVE_RUNS`].
-pub const INEFFECTIVE_RUN_WINDOW: Duration = Duration::from_secs(24 * 3600);
+/// See [`MAX_REPEATED_RUNS`].
+pub const REPEATED_RUN_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
 /// A playbook that did not help on one node waits this long before it runs on another node, because it would probably
 /// not help there either. If its finding came back after it had helped, it waits on all nodes. In real outages, the
@@ -370,10 +370,10 @@ impl ActionLedger {
         self.acks.insert((playbook, node), MonotonicAge { initial: Duration::ZERO, measured_at: now.monotonic });
     }
 
-    pub fn record_run_effect(&mut self, run: &str, effect: RunEffectOnFinding) {
+    pub fn record_repair_status(&mut self, run: &str, effect: RepairStatus) {
         for entry in &mut self.entries {
             if entry.reservation.run_id == run {
-                entry.reservation.run_effect = effect;
+                entry.reservation.repair_status = effect;
             }
         }
     }
@@ -394,7 +394,7 @@ impl ActionLedger {
             .entries
             .iter()
             .filter(matches)
-            .filter(|entry| entry.reservation.run_effect == RunEffectOnFinding::Ineffective);
+            .filter(|entry| entry.reservation.repair_status == RepairStatus::Ineffective);
         let ages = failed.map(|entry| entry.age.as_of(now)).filter(|age| ack_age.is_none_or(|ack_age| *age < ack_age));
         ages.filter(|age| *age < INEFFECTIVE_RUN_BACKOFF).min()
     }
@@ -409,13 +409,11 @@ impl ActionLedger {
         action: Option<&str>,
         now: ClockReading,
     ) -> Option<(&StepReservation, Duration)> {
-        let applies = |entry: &&LedgerEntry| match entry.reservation.run_effect {
+        let applies = |entry: &&LedgerEntry| match entry.reservation.repair_status {
             // Each machine has its own CPU weight, so a failure on one says nothing about the others.
-            RunEffectOnFinding::Ineffective => {
-                entry.reservation.node != *node && !entry.reservation.raises_cpu_weight()
-            }
-            RunEffectOnFinding::Recurred => true,
-            RunEffectOnFinding::Unverified | RunEffectOnFinding::EndedWithoutEscalation => false,
+            RepairStatus::Ineffective => entry.reservation.node != *node && !entry.reservation.raises_cpu_weight(),
+            RepairStatus::Recurred => true,
+            RepairStatus::Unverified | RepairStatus::FixedOrNotApplied => false,
         };
         let same_repair = |entry: &LedgerEntry| {
             entry.reservation.playbook == playbook
@@ -456,7 +454,7 @@ impl ActionLedger {
     ) -> Option<Duration> {
         let is_unfinished = |entry: &&LedgerEntry| {
             entry.predates_defib_restart
-                && entry.reservation.run_effect == RunEffectOnFinding::Unverified
+                && entry.reservation.repair_status == RepairStatus::Unverified
                 && entry.reservation.cluster == *cluster
                 && resumed_run_id != Some(&*entry.reservation.run_id)
         };
@@ -468,9 +466,9 @@ impl ActionLedger {
             .min()
     }
 
-    /// Whether the playbook ran [`MAX_INEFFECTIVE_RUNS`] times within some span of [`INEFFECTIVE_RUN_WINDOW`] since
+    /// Whether the playbook ran [`MAX_REPEATED_RUNS`] times within some span of [`REPEATED_RUN_WINDOW`] since
     /// the last acknowledgement. It then stays exhausted until an operator acknowledges it or the runs are forgotten.
-    pub fn has_too_many_ineffective_runs(
+    pub fn has_too_many_repeated_runs(
         &self,
         cluster: &ClusterId,
         node: &NodeName,
@@ -478,7 +476,7 @@ impl ActionLedger {
         now: ClockReading,
     ) -> bool {
         let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
-        if self.entries.iter().filter(matches).count() < MAX_INEFFECTIVE_RUNS {
+        if self.entries.iter().filter(matches).count() < MAX_REPEATED_RUNS {
             return false;
         }
         let ack_age = self.acks.get(&(playbook.to_owned(), node.clone())).map(|age| age.as_of(now));
@@ -491,8 +489,8 @@ impl ActionLedger {
         }
         let mut ages: Vec<Duration> = runs.into_values().collect();
         ages.sort_unstable();
-        ages.windows(MAX_INEFFECTIVE_RUNS).any(|span| match (span.first(), span.last()) {
-            (Some(youngest), Some(oldest)) => *oldest - *youngest <= INEFFECTIVE_RUN_WINDOW,
+        ages.windows(MAX_REPEATED_RUNS).any(|span| match (span.first(), span.last()) {
+            (Some(youngest), Some(oldest)) => *oldest - *youngest <= REPEATED_RUN_WINDOW,
             _ => false,
         })
     }
@@ -532,7 +530,7 @@ impl ActionLedger {
             to_usage(
                 FindingSubject::Node(node.clone()),
                 window,
-                self.has_too_many_ineffective_runs(cluster, node, playbook, now),
+                self.has_too_many_repeated_runs(cluster, node, playbook, now),
             )
         };
         std::iter::once(cluster_usage).chain(nodes.iter().map(node_usage)).collect()

@@ -79,7 +79,7 @@ pub enum UnblockCondition {
     /// When an operator runs `defib ack`.
     OperatorAck,
     /// When the blocker's reason no longer applies; defib cannot be more specific.
-    TargetNodeStateChange,
+    ClusterStateChange,
     /// Never: the playbook has nothing to do on this node.
     NotApplicableToNode,
     /// When an operator allows the playbook.
@@ -104,7 +104,7 @@ impl UnblockCondition {
             }
             UnblockCondition::OperatorApproval => "waiting for `defib approve`".to_owned(),
             UnblockCondition::OperatorAck => "waiting for `defib ack`".to_owned(),
-            UnblockCondition::TargetNodeStateChange => "unblocks when this changes".to_owned(),
+            UnblockCondition::ClusterStateChange => "unblocks when this changes".to_owned(),
             UnblockCondition::NotApplicableToNode => "not applicable to this node".to_owned(),
             UnblockCondition::PlaybookAllowed => "requires operator opt-in".to_owned(),
         }

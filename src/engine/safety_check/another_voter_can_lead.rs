@@ -40,7 +40,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         Err(reason) => {
             let unblock_condition = match ctx.view.node_probe_data::<EtcdStatus>(ctx.target_node) {
-                Ok(status) if is_leader(status) => UnblockCondition::TargetNodeStateChange,
+                Ok(status) if is_leader(status) => UnblockCondition::ClusterStateChange,
                 Ok(_) => UnblockCondition::NotApplicableToNode,
                 Err(_) if !may_be_leader(ctx) => UnblockCondition::NotApplicableToNode,
                 Err(_) => ctx.unblock_condition_for_probe(ProbeKind::EtcdStatus),

@@ -54,7 +54,7 @@ fn check_apiserver_not_serving(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
     if view.is_apiserver_ready(ctx.target_node) {
         return CHECK.fail_with_blocker(
             reason!("{node} has the only ready API server", node = ctx.target_node),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         );
     }
     if let Some(cause) = unknown_cause(lookup, ProbeKind::Apiserver)
@@ -88,14 +88,14 @@ fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blo
             Some(_) => {
                 let reason =
                     reason!("the VIP is working on {node}, and no other node can take it over", node = ctx.target_node);
-                CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+                CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
             }
             None => {
                 let reason = reason!(
                     "the VIP is working and may be on {node}, and no other node can take it over",
                     node = ctx.target_node
                 );
-                CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+                CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
             }
         };
     }

@@ -30,8 +30,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Blocker {
             check_name: CHECK.name,
             reason,
-            unblock_condition: missing
-                .map_or(UnblockCondition::TargetNodeStateChange, UnblockCondition::ProbeConfigured),
+            unblock_condition: missing.map_or(UnblockCondition::ClusterStateChange, UnblockCondition::ProbeConfigured),
         }
     })
 }

@@ -62,7 +62,7 @@ fn evaluate_running(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
         );
     }
     KUBE_VIP_RUNNING_CHECK
-        .fail_with_blocker(reason!("kube-vip is not running on {node}", node), UnblockCondition::TargetNodeStateChange)
+        .fail_with_blocker(reason!("kube-vip is not running on {node}", node), UnblockCondition::ClusterStateChange)
 }
 
 fn evaluate_absent(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

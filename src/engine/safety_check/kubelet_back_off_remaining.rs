@@ -44,7 +44,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 "the API server container on {node} may still be running, so there may be no restart backoff to skip",
                 node = ctx.target_node
             ),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         );
     }
     let Some(back_off) = ctx.view.apiserver_back_off(ctx.target_node) else {
@@ -68,6 +68,6 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             remaining = back_off.remaining,
             asked = ctx.check_duration_argument
         ),
-        UnblockCondition::TargetNodeStateChange,
+        UnblockCondition::ClusterStateChange,
     )
 }

@@ -187,5 +187,6 @@ fn acts_via_hypervisor(ctx: &SafetyCheckContext<'_>) -> bool {
     let is_hypervisor_step =
         |step: &Action| step.risk_level() == ActionRiskLevel::ReadOnly || matches!(step, Action::OperateVm { .. });
     ctx.playbook.only_raises_cpu_weight()
-        || ctx.playbook.steps.iter().all(is_hypervisor_step) && ctx.view.vm_health_problem(ctx.target_node).is_some()
+        || ctx.playbook.steps.iter().all(is_hypervisor_step)
+            && ctx.view.vm_down_or_hung_reason(ctx.target_node).is_some()
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_vm_maintenance};
 use crate::action::ActionRiskLevel;
 use crate::observation::{
-    BootStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, ProbeTarget, ServiceState,
+    LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, ProbeTarget, ServiceState,
 };
 use crate::reason::{ReasonMessage, reason};
 use crate::state::store::CLUSTER_API_STATE_TTL;
@@ -55,7 +55,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         return vec![(ctx.target_node_probe_target(), ProbeKind::HypervisorVm)];
     }
     if risk_level == ActionRiskLevel::AffectsOneService && !ctx.playbook_disruption().stops_etcd {
-        let kinds = [ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::BootStage];
+        let kinds = [ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::LifecycleStage];
         return [node_probes(ctx, ctx.target_node, &kinds), manual_changes::required_probes(ctx)].concat();
     }
     let kinds = [
@@ -63,7 +63,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         ProbeKind::MachineMetrics,
         ProbeKind::EtcdMembers,
         ProbeKind::HypervisorVm,
-        ProbeKind::BootStage,
+        ProbeKind::LifecycleStage,
     ];
     ctx.view.nodes().iter().flat_map(|node| node_probes(ctx, node, &kinds)).collect()
 }
@@ -94,7 +94,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let lookup = view.lookup_node_probe(target_node, ProbeKind::NodeServices);
     let is_disruptive = risk_level >= ActionRiskLevel::InterruptsMachine;
     // A frozen VM cannot report its services or its stage, so a disruptive repair does not wait for them.
-    let is_frozen = is_disruptive && view.vm_health_problem(target_node).is_some();
+    let is_frozen = is_disruptive && view.vm_down_or_hung_reason(target_node).is_some();
     if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.probe_data().is_none() && !is_frozen {
         let cause = view.missing_data_reason(target_node, ProbeKind::NodeServices);
         return CHECK.fail_with_blocker(
@@ -121,7 +121,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             no_vm_maintenance::check_no_vm_maintenance(ctx, node)?;
         }
     }
-    let mut unmonitored = vec![ProbeKind::NodeServices, ProbeKind::BootStage];
+    let mut unmonitored = vec![ProbeKind::NodeServices, ProbeKind::LifecycleStage];
     if affects_all_nodes {
         check_cluster_settled(ctx)?;
         unmonitored.extend([ProbeKind::MachineMetrics, ProbeKind::EtcdMembers]);
@@ -140,8 +140,7 @@ fn check_no_service_transition(ctx: &SafetyCheckContext<'_>, node: &NodeName) ->
     let Ok(reported) = ctx.view.node_probe_data::<NodeServices>(node) else { return Ok(()) };
     for service in &reported.services {
         if service.is_starting_or_stopping() {
-            return CHECK
-                .fail_with_blocker(describe_transition(node, service), UnblockCondition::TargetNodeStateChange);
+            return CHECK.fail_with_blocker(describe_transition(node, service), UnblockCondition::ClusterStateChange);
         }
     }
     Ok(())
@@ -202,21 +201,21 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
 /// Checks that neither the boot stage nor Cluster API indicates maintenance on a node. An unknown stage blocks on the
 /// target node, unless its VM is frozen.
 fn check_stage_and_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen: bool) -> Result<(), Blocker> {
-    let kind = ProbeKind::BootStage;
-    match ctx.view.boot_stage(node) {
+    let kind = ProbeKind::LifecycleStage;
+    match ctx.view.lifecycle_stage(node) {
         // A node stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
         // kubelet lets the boot finish (seen on Talos 1.13.9).
-        Ok(BootStage::Booting) if ctx.playbook.only_starts_service() && !ctx.view.uses_ssh() => {}
+        Ok(LifecycleStage::Booting) if ctx.playbook.only_starts_service() && !ctx.view.uses_ssh() => {}
         // Not a real stage: over SSH, it means that kubeadm or a package manager is running, or that a static pod
         // manifest changed. `check_no_manual_change` has handled that already, and lets an operator's own request pass.
-        Ok(BootStage::ManualChange(_)) => {}
-        Ok(stage) if *stage != BootStage::Running && ctx.view.uses_ssh() => {
+        Ok(LifecycleStage::ManualChange(_)) => {}
+        Ok(stage) if *stage != LifecycleStage::Running && ctx.view.uses_ssh() => {
             let reason = reason!("{node} is in the \"{stage}\" stage, not \"running\"", node, stage);
-            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
         }
-        Ok(stage) if *stage != BootStage::Running => {
+        Ok(stage) if *stage != LifecycleStage::Running => {
             let reason = reason!("Talos on {node} is in the \"{stage}\" stage, not \"running\"", node, stage);
-            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
         }
         Err(cause) if node == ctx.target_node && !is_frozen && ctx.view.settings.enabled_probes.contains(&kind) => {
             return CHECK.fail_with_blocker(
@@ -244,25 +243,23 @@ fn check_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<()
                 reason!("Cluster API has deleted the Machine for {node}", node),
                 UnblockCondition::OperatorIntervention,
             ),
-            (_, Some(MachineReplacement::Deleting)) => (
-                reason!("Cluster API is deleting the Machine for {node}", node),
-                UnblockCondition::TargetNodeStateChange,
-            ),
+            (_, Some(MachineReplacement::Deleting)) => {
+                (reason!("Cluster API is deleting the Machine for {node}", node), UnblockCondition::ClusterStateChange)
+            }
             _ if cluster_api_state.is_remediation_requested => (
                 reason!("Cluster API is about to replace the Machine for {node}", node),
-                UnblockCondition::TargetNodeStateChange,
+                UnblockCondition::ClusterStateChange,
             ),
             (_, Some(MachineReplacement::MarkedForDeletion)) => (
                 reason!("the Cluster API Machine for {node} is marked for deletion", node),
-                UnblockCondition::TargetNodeStateChange,
+                UnblockCondition::ClusterStateChange,
             ),
-            (_, Some(MachineReplacement::UpdatingInPlace)) => (
-                reason!("Cluster API is updating the Machine for {node}", node),
-                UnblockCondition::TargetNodeStateChange,
-            ),
+            (_, Some(MachineReplacement::UpdatingInPlace)) => {
+                (reason!("Cluster API is updating the Machine for {node}", node), UnblockCondition::ClusterStateChange)
+            }
             (_, Some(MachineReplacement::Outdated)) => (
                 reason!("the Cluster API Machine for {node} is outdated and will be replaced in a rollout", node),
-                UnblockCondition::TargetNodeStateChange,
+                UnblockCondition::ClusterStateChange,
             ),
             (None, None) => return Ok(()),
         };

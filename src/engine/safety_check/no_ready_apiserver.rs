@@ -29,7 +29,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     if is_vip_ready(view) {
         let reason = reason!("another API server is ready and this repair is only for full outages");
-        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     for node in view.nodes() {
         let lookup = view.lookup_node_probe(node, PROBE);
@@ -49,7 +49,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                     ),
                     UnblockCondition::AtTime(view.now + back_off.remaining),
                 ),
-                None => (reason!(""), UnblockCondition::TargetNodeStateChange),
+                None => (reason!(""), UnblockCondition::ClusterStateChange),
             };
             let reason = reason!(
                 "the API server on {node} is ready and this repair is only for full outages{back}",

@@ -132,7 +132,7 @@ fn check_systemd_unit(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
         }
         Some(unit) if unit.state == ServiceState::Restarting => {
             let reason = reason!("systemd is already restarting {service} on {node}", service = unit.id, node);
-            CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+            CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
         }
         Some(_) => Ok(()),
     }
@@ -153,7 +153,7 @@ fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker
         ago,
         said = failure.log_line
     );
-    CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+    CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
 }
 
 fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
@@ -171,7 +171,7 @@ fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
             ago,
             said = message
         ),
-        UnblockCondition::TargetNodeStateChange,
+        UnblockCondition::ClusterStateChange,
     )
 }
 
@@ -248,7 +248,7 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
             ago,
             said = message
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     let exited_without_etcd = last_exit.is_some_and(|(exit, _)| exit.cause == ExitCause::EtcdUnreachable);
     if !only_speeds_up_apiserver_start(ctx) || exited_without_etcd || ctx.operator_request.is_some() {
@@ -280,7 +280,7 @@ fn check_etcd_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
                 node,
                 ago
             ),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         ),
         None => Ok(()),
     }

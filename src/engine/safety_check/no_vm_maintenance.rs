@@ -84,7 +84,7 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
     let host = &vm.host;
     let id = vm.id;
     let block = |reason| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
-    match (&vm.stopped_by, ctx.view.last_known_boot_stage(node)) {
+    match (&vm.stopped_by, ctx.view.last_known_lifecycle_stage(node)) {
         (None, _) => {
             let reason = reason!("{host} does not report who stopped {node}'s VM", host, node);
             return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));

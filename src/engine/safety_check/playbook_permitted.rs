@@ -69,7 +69,7 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
     let block = |reason: ReasonMessage| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     check_not_paused(ctx)?;
     if ctx.playbook.is_manual_only()
-        && !ctx.operator_request.is_some_and(|operator| operator.specifies_playbook_and_node)
+        && !ctx.operator_request.is_some_and(|operator| operator.allows_manual_only_playbook)
     {
         let playbook = &ctx.playbook.name;
         let node = ctx.target_node;

@@ -136,7 +136,7 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
                 "and the node does not report whether etcd is running"
             };
             let reason = reason!("the etcd port on {node} is closed, {yet}", node = ctx.target_node, yet = caveat);
-            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
         }
     }
     // A member that responds is not on a stopped VM, whatever the VM's name. Without quorum, a paused VM may only be
@@ -226,7 +226,7 @@ fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
     if let Some(learner) = learner_node {
         return CHECK.fail_with_blocker(
             reason!("{learner} is still joining etcd as a learner", learner),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         );
     }
     if !view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers) {
@@ -250,7 +250,7 @@ fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
     if let Some(learner) = first.members.iter().find(|member| member.is_learner) {
         return CHECK.fail_with_blocker(
             reason!("member {id} is still joining etcd as a learner", id = format!("{:x}", learner.id)),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         );
     }
     Ok(VoterCount::Listed(first.members.len()))

@@ -6,13 +6,13 @@ use super::*;
 use crate::action::{Action, ActionRiskLevel, RebootMode, RestartableService, VmOperation};
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
-    APISERVER_POD_NAME, BootStage, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost,
-    KernelLog, MachineIdentity, MachineMetrics, NodeService, NodeServices, Observation, OomKill, PodContainer,
+    APISERVER_POD_NAME, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog,
+    LifecycleStage, MachineIdentity, MachineMetrics, NodeService, NodeServices, Observation, OomKill, PodContainer,
     ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, TimeoutStage, TlsFault, VirtualMachine, VmState,
 };
 use crate::platform::talos;
 use crate::playbook::{PlaybookTrigger, Verification};
-use crate::safety::action_ledger::{RunEffectOnFinding, StepReservation};
+use crate::safety::action_ledger::{RepairStatus, StepReservation};
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 use crate::safety::rate_limit::{PlaybookLimits, RateLimit};
 use crate::state::store::ObservationStore;
@@ -98,7 +98,7 @@ fn with_context<T>(
         },
         playbook: &playbook,
         target_node: &target_node,
-        enabled_guards: EnabledSafetyGuards::default(),
+        enabled_checks: EnabledSafetyChecks::default(),
         run_history: &ledger,
         operating_mode: OperatingMode::Act,
         operator_request: None,
@@ -165,7 +165,7 @@ fn store_with_recent_boot(ago_s: u64) -> ObservationStore {
         for (kind, data) in [
             (ProbeKind::MachineMetrics, ProbeData::MachineMetrics(Box::new(machine))),
             (ProbeKind::NodeServices, ProbeData::NodeServices(services)),
-            (ProbeKind::BootStage, ProbeData::BootStage(BootStage::Running)),
+            (ProbeKind::LifecycleStage, ProbeData::LifecycleStage(LifecycleStage::Running)),
         ] {
             store.observe(observation(node, kind, ProbeOutcome::Healthy(data)));
         }
@@ -279,10 +279,7 @@ fn missing_source_is_reported_as_unblock_condition() {
         UnblockCondition::OperatorIntervention,
         "`talos` is not set, and no hypervisor knows the node"
     );
-    assert_eq!(
-        unblock_condition(&etcd_member_lost::CHECK, &[status, members]),
-        UnblockCondition::TargetNodeStateChange
-    );
+    assert_eq!(unblock_condition(&etcd_member_lost::CHECK, &[status, members]), UnblockCondition::ClusterStateChange);
     assert_eq!(unblock_condition(&etcd_member_lost::CHECK, &[status]), UnblockCondition::ProbeConfigured(members));
 }
 
@@ -481,14 +478,14 @@ fn not_starved_passes_with_a_note_if_no_source_is_configured() {
 
 #[test]
 fn each_guard_can_be_disabled_individually_by_name() {
-    for guard in MANDATORY_SAFETY_CHECKS {
-        let guards = EnabledSafetyGuards::all_except(guard.name).unwrap();
-        let names: Vec<_> = guards.enabled_guards().map(|check| check.name).collect();
+    for check in MANDATORY_SAFETY_CHECKS {
+        let checks = EnabledSafetyChecks::all_except(check.name).unwrap();
+        let names: Vec<_> = checks.enabled_checks().map(|check| check.name).collect();
         assert_eq!(names.len(), MANDATORY_SAFETY_CHECKS.len() - 1);
-        assert!(!names.contains(&guard.name));
-        assert_eq!(guards.requires_fresh_data(), guard.name != "fresh");
+        assert!(!names.contains(&check.name));
+        assert_eq!(checks.requires_fresh_data(), check.name != "fresh");
     }
-    assert!(EnabledSafetyGuards::all_except("no-such-guard").is_none());
+    assert!(EnabledSafetyChecks::all_except("no-such-check").is_none());
 }
 
 /// Builds the observations of a node's etcd member. Member 2, on `cp2`, is the leader.
@@ -604,10 +601,10 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
 #[test]
 fn requires_running_stage_and_a_known_stage_on_the_target_node() {
     let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
-    let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::BootStage(BootStage::from_name(name)));
+    let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::LifecycleStage(LifecycleStage::from_name(name)));
     let evaluate = |node: &str, reported: ProbeOutcome| {
         let mut store = store_with_recent_boot(7_200);
-        store.observe(observation(node, ProbeKind::BootStage, reported));
+        store.observe(observation(node, ProbeKind::LifecycleStage, reported));
         with_cp2_context(&store, |ctx| run_check(&no_maintenance_in_progress::CHECK, ctx))
     };
     let no_maintenance = Ok("no maintenance is in progress in the cluster".to_owned());
@@ -621,7 +618,7 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
     }
     assert_eq!(
         evaluate("cp2", timeout()).unwrap_err().unblock_condition,
-        UnblockCondition::ProbeReturnsResult(ProbeKind::BootStage)
+        UnblockCondition::ProbeReturnsResult(ProbeKind::LifecycleStage)
     );
     assert_eq!(evaluate("cp1", timeout()), no_maintenance);
 }
@@ -748,7 +745,7 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
                 risk_level: ActionRiskLevel::AffectsOneService,
                 reserved_at: UnixMs(0),
                 age_at_journal_load: Some(Duration::from_secs(run_ago_s)),
-                run_effect: RunEffectOnFinding::EndedWithoutEscalation,
+                repair_status: RepairStatus::FixedOrNotApplied,
                 action_text: String::new(),
                 restart_with_unknown_outcome: None,
                 changed_nothing: false,
@@ -817,7 +814,8 @@ fn store_with_unresponsive_vm(vm: VirtualMachine) -> ObservationStore {
     store.observe(cp2_response(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))));
     let host = HypervisorHost { name: "pve1".to_owned(), cpu_percent: Some(99.0), ..HypervisorHost::default() };
     store.observe(cp2_response(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host))));
-    for kind in [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::BootStage, ProbeKind::EtcdStatus] {
+    for kind in [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::LifecycleStage, ProbeKind::EtcdStatus]
+    {
         store.observe(cp2_observation(kind, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))));
     }
     store
@@ -834,14 +832,14 @@ fn unresponsive_starved_vm_may_be_prioritized_but_not_reset() {
                 ..ctx.playbook.clone()
             };
             let ctx = SafetyCheckContext { playbook: &playbook, ..*ctx };
-            let guards = [
+            let checks = [
                 &machine_identity_matches::CHECK,
                 &no_maintenance_in_progress::CHECK,
                 &quorum_preserved::CHECK,
                 &api_availability_preserved::CHECK,
                 &two_sources_confirm_fault::CHECK,
             ];
-            guards.into_iter().filter(|guard| (guard.evaluate)(&ctx).is_err()).map(|guard| guard.name).collect()
+            checks.into_iter().filter(|check| (check.evaluate)(&ctx).is_err()).map(|check| check.name).collect()
         })
     };
     assert_eq!(blocking_checks(VmOperation::RaiseCpuWeight, &vm), [""; 0]);

@@ -75,7 +75,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let block = |reason: ReasonMessage| {
         CHECK.fail_with_blocker(
             reason,
-            missing_source.map_or(UnblockCondition::TargetNodeStateChange, UnblockCondition::ProbeConfigured),
+            missing_source.map_or(UnblockCondition::ClusterStateChange, UnblockCondition::ProbeConfigured),
         )
     };
     // A manual-only playbook erases the node and replaces its etcd member.
@@ -98,7 +98,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if is_working_leader(ctx) {
         let reason =
             reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node);
-        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     let mut verdicts = vec![probe_verdict(ctx), node_verdict(ctx), etcd_peer_verdict(ctx)];
     verdicts.extend(hypervisor_verdict(ctx));
@@ -150,7 +150,7 @@ fn check_vip_holder_is_gone(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
     };
     if view.nodes().iter().any(lease_stopped)
         || etcd_peer_verdict(&SafetyCheckContext { target_node: holder, ..*ctx }).is_ok()
-        || view.vm_health_problem(holder).is_some()
+        || view.vm_down_or_hung_reason(holder).is_some()
     {
         return Ok(());
     }
@@ -159,7 +159,7 @@ fn check_vip_holder_is_gone(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
          still be serving clients",
         holder
     );
-    CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+    CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
 }
 
 fn is_probe_enabled(ctx: &SafetyCheckContext<'_>, kind: ProbeKind) -> bool {
@@ -263,7 +263,7 @@ fn hypervisor_verdict(ctx: &SafetyCheckContext<'_>) -> Option<SourceVerdict> {
         return None;
     }
     Some(match ctx.view.node_probe_data::<VirtualMachine>(ctx.target_node) {
-        Ok(vm) => match ctx.view.vm_health_problem(ctx.target_node) {
+        Ok(vm) => match ctx.view.vm_down_or_hung_reason(ctx.target_node) {
             Some(symptom) => Ok(reason!("{host} reports that the VM {what}", host = vm.host, what = symptom)),
             None if vm.nonzero_cpu_percent().is_some() => {
                 Err(reason!("{host} reports that the VM is running normally", host = vm.host))

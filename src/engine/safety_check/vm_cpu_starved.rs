@@ -62,7 +62,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !matches!((cpu_starved_by_host::RULE.assess)(view, &subject, finding_was_open), RuleVerdict::Raised(_)) {
         return CHECK.fail_with_blocker(
             reason!("{patient} has enough CPU time", patient = target_node),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         );
     }
     if let Some(limit) = vm.cpu_limit {

@@ -40,12 +40,12 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if view.etcd_serves_linearizable_reads(target_node) {
         return CHECK.fail_with_blocker(
             reason!("etcd on {patient} is serving reads", patient = target_node),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         );
     }
     check_cpu_not_starved(ctx, vm)?;
     check_peers_lost_contact(ctx)?;
-    match view.vm_health_problem(target_node) {
+    match view.vm_down_or_hung_reason(target_node) {
         Some(symptom) => Ok(reason!(
             "{patient} {what}, and its etcd member is not responding",
             patient = target_node,
@@ -61,7 +61,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         None => CHECK.fail_with_blocker(
             reason!("{host} reports that {patient}'s VM is running normally", host = vm.host, patient = target_node),
-            UnblockCondition::TargetNodeStateChange,
+            UnblockCondition::ClusterStateChange,
         ),
     }
 }
@@ -95,7 +95,7 @@ fn check_qemu_responds(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Res
             let state = state.to_string();
             CHECK.fail_with_blocker(
                 reason!("{host} reports {patient}'s VM as {state}", host, patient = target_node, state),
-                UnblockCondition::TargetNodeStateChange,
+                UnblockCondition::ClusterStateChange,
             )
         }
     }
@@ -141,7 +141,7 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
                 cpu_percent = format_percent(percent),
                 patient = target_node
             );
-            CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+            CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
         }
         Some(_) => Ok(()),
     }
@@ -162,7 +162,7 @@ fn check_peers_lost_contact(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
             Ok(Some(_)) => {
                 return CHECK.fail_with_blocker(
                     reason!("etcd on {peer} can reach all other members", peer),
-                    UnblockCondition::TargetNodeStateChange,
+                    UnblockCondition::ClusterStateChange,
                 );
             }
             Err(cause) if view.settings.enabled_probes.contains(&kind) => {

@@ -31,7 +31,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let decision =
         ctx.run_history.check_rate_limits(&rate_limit_request(&ctx.view, ctx.playbook, ctx.target_node), ctx.now);
-    if decision.has_too_many_ineffective_runs {
+    if decision.has_too_many_repeated_runs {
         return CHECK.fail_with_blocker(decision.reason, UnblockCondition::OperatorAck);
     }
     match (decision.retry_after, ctx.operator_request) {

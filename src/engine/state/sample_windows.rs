@@ -417,7 +417,7 @@ impl SampleWindows {
 
     /// Whether the certificate that the VIP last presented belongs to none of these nodes' API servers, although all of
     /// their certificates are known.
-    pub fn is_vip_certificate_unrecognised<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeName>) -> bool {
+    pub fn is_vip_certificate_unrecognized<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeName>) -> bool {
         let Some((_, presented)) = self.vip_certificates.back() else { return false };
         nodes
             .into_iter()

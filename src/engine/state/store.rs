@@ -15,8 +15,8 @@ use std::time::Duration;
 use self::change_tracker::ChangeTracker;
 use self::latest_results::{LatestResults, LatestResultsByNode};
 use crate::observation::{
-    APISERVER_POD_NAME, BootStage, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData,
-    ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
+    APISERVER_POD_NAME, ClusterApiState, LifecycleStage, MachineReplacement, NodeName, Observation, PodContainer,
+    ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
 use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
@@ -44,7 +44,7 @@ pub struct ObservationStore {
     /// Detects recent changes to the cluster, such as upgrades, that may explain an outage.
     pub(crate) change_tracker: ChangeTracker,
     /// The last known boot stage of each machine. A machine that is off cannot report how it shut down.
-    pub(crate) last_boot_stages: BTreeMap<NodeName, BootStage>,
+    pub(crate) last_lifecycle_stages: BTreeMap<NodeName, LifecycleStage>,
     /// The platform that the last known version of an API server names. An API server that is down reports none.
     pub(crate) platform_from_version: Option<Platform>,
     /// The nodes that were cordoned when the API last listed them.
@@ -212,9 +212,9 @@ impl ObservationStore {
     /// Stores the facts that remain relevant after the node stops reporting them.
     fn retain_last_known_state(&mut self, node: &NodeName, probe_data: &ProbeData, at: MonotonicTime) {
         match probe_data {
-            ProbeData::BootStage(stage) => {
-                if self.last_boot_stages.get(node) != Some(stage) {
-                    self.last_boot_stages.insert(node.clone(), stage.clone());
+            ProbeData::LifecycleStage(stage) => {
+                if self.last_lifecycle_stages.get(node) != Some(stage) {
+                    self.last_lifecycle_stages.insert(node.clone(), stage.clone());
                 }
                 if !stage.is_booting_or_running() {
                     self.intentional_shutdowns.insert(node.clone(), at);

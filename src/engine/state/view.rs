@@ -15,8 +15,8 @@ pub use self::vip::UnexpectedVipServer;
 use crate::finding::threshold::Threshold;
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
-    ApiserverStatus, BootStage, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember,
-    EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog,
+    ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
+    EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog, LifecycleStage,
     MachineMetrics, NodeName, Observation, OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome,
     ProbeTarget, SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
@@ -314,22 +314,22 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the stage is unknown.
-    pub fn boot_stage(&self, node: &NodeName) -> Result<&'a BootStage, UnknownVerdictReason> {
-        match self.lookup_node_probe(node, ProbeKind::BootStage).probe_data() {
-            Some(ProbeData::BootStage(stage)) => Ok(stage),
-            _ => Err(self.missing_data_reason(node, ProbeKind::BootStage)),
+    pub fn lifecycle_stage(&self, node: &NodeName) -> Result<&'a LifecycleStage, UnknownVerdictReason> {
+        match self.lookup_node_probe(node, ProbeKind::LifecycleStage).probe_data() {
+            Some(ProbeData::LifecycleStage(stage)) => Ok(stage),
+            _ => Err(self.missing_data_reason(node, ProbeKind::LifecycleStage)),
         }
     }
 
     /// The last known stage of a node's machine, whatever its age.
-    pub fn last_known_boot_stage(&self, node: &NodeName) -> Option<&'a BootStage> {
+    pub fn last_known_lifecycle_stage(&self, node: &NodeName) -> Option<&'a LifecycleStage> {
         // SSH has no watch, so an earlier `running` does not rule out a clean shutdown.
-        self.observations.last_boot_stages.get(node).filter(|stage| !self.uses_ssh() || stage.is_going_down())
+        self.observations.last_lifecycle_stages.get(node).filter(|stage| !self.uses_ssh() || stage.is_going_down())
     }
 
     /// Describes why the hypervisor considers a node's VM unhealthy; `None` if the VM is healthy or its state is
     /// unknown.
-    pub fn vm_health_problem(&self, node: &NodeName) -> Option<String> {
+    pub fn vm_down_or_hung_reason(&self, node: &NodeName) -> Option<String> {
         let vm = self.node_probe_data::<VirtualMachine>(node).ok()?;
         if let Some(problem) = vm.describe_problem() {
             return Some(problem);

@@ -73,7 +73,7 @@ impl FlapTracker {
 }
 
 /// A finding that has closed this often within `RECURRENCE_WINDOW` is recurring.
-pub const RESOLUTIONS_TO_COUNT_AS_FLAPPING: usize = 3;
+pub const MIN_CLOSES_FOR_RECURRING: usize = 3;
 /// Long enough for two kubelet crash-loop back-offs and a reboot in between.
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(30 * 60);
 
@@ -100,7 +100,7 @@ impl RecurrenceTracker {
     /// Describes the recurrence count, or returns `None` below the threshold.
     pub(crate) fn describe_if_recurring(&self, now: MonotonicTime) -> Option<String> {
         let count = self.0.iter().filter(|at| now.duration_since(**at) <= RECURRENCE_WINDOW).count();
-        if count < RESOLUTIONS_TO_COUNT_AS_FLAPPING {
+        if count < MIN_CLOSES_FOR_RECURRING {
             return None;
         }
         Some(format!("{count} times in {}, but is not happening now", HumanDuration(RECURRENCE_WINDOW)))

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use super::error::{YamlError, YamlErrors};
-use super::suggest::{closest_match, unknown_value_message};
+use super::suggest::{closest_match, unknown_value_hint};
 use super::tree::{SourcePosition, YamlEntry, YamlNode, YamlValue};
 
 /// The maximum number of errors that are kept. The rest are only counted.
@@ -237,7 +237,7 @@ impl<'a> YamlReader<'a> {
     ) -> Option<T> {
         let found = find(text);
         if found.is_none() {
-            let hint = unknown_value_message(text, &keywords.collect::<Vec<_>>());
+            let hint = unknown_value_hint(text, &keywords.collect::<Vec<_>>());
             self.report_error(position, format!("unknown {label} {}; {hint}", quote_value(text)));
         }
         found

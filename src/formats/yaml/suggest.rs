@@ -25,7 +25,7 @@ pub fn suggest_or_list_candidates(input: &str, candidates: &[&str], list_prefix:
 }
 
 /// The hint that follows an error about a word that is not among `candidates`.
-pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
+pub fn unknown_value_hint(input: &str, candidates: &[&str]) -> String {
     suggest_or_list_candidates(input, candidates, "expected one of")
 }
 
@@ -66,7 +66,7 @@ mod tests {
             suggest_or_list_candidates("zebra", &candidates, "there is"),
             "there is name, address, listen, playbooks"
         );
-        assert_eq!(unknown_value_message("nmae", &candidates), "did you mean `name`?");
-        assert_eq!(unknown_value_message("zebra", &["name"]), "expected one of name");
+        assert_eq!(unknown_value_hint("nmae", &candidates), "did you mean `name`?");
+        assert_eq!(unknown_value_hint("zebra", &["name"]), "expected one of name");
     }
 }

@@ -7,8 +7,8 @@ use defib_engine::diagnosis;
 use defib_engine::finding::threshold::{CLOSES_AFTER_KEY, OPENS_AFTER_KEY, ThresholdOverrides};
 use defib_engine::finding::{FindingKey, FindingSubject};
 use defib_engine::interface::record::PlaybookStepId;
-use defib_engine::observation::{BootStage, VmStopInitiator};
-use defib_engine::safety::action_ledger::{RunEffectOnFinding, TimestampedJournalRow};
+use defib_engine::observation::{LifecycleStage, VmStopInitiator};
+use defib_engine::safety::action_ledger::{RepairStatus, TimestampedJournalRow};
 use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, RateLimit};
 use defib_engine::time::debounce::DebounceTiming;
 use serde_json::{Map, Value};
@@ -38,26 +38,26 @@ impl RecordingCodec for VmStopInitiator {
 }
 
 /// Older versions wrote only whether the run had ended.
-impl RecordingCodec for RunEffectOnFinding {
+impl RecordingCodec for RepairStatus {
     fn encode(&self) -> Value {
         Value::from(match self {
-            RunEffectOnFinding::Unverified => "Unverified",
-            RunEffectOnFinding::EndedWithoutEscalation => "Ended",
-            RunEffectOnFinding::Ineffective => "CuredNothing",
-            RunEffectOnFinding::Recurred => "CameBack",
+            RepairStatus::Unverified => "Unverified",
+            RepairStatus::FixedOrNotApplied => "Ended",
+            RepairStatus::Ineffective => "CuredNothing",
+            RepairStatus::Recurred => "CameBack",
         })
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         if let Value::Bool(ended) = value {
-            return Ok(if *ended { Self::EndedWithoutEscalation } else { Self::Unverified });
+            return Ok(if *ended { Self::FixedOrNotApplied } else { Self::Unverified });
         }
         let name = value.as_str().unwrap_or_default();
         let effects = [
-            RunEffectOnFinding::Unverified,
-            RunEffectOnFinding::EndedWithoutEscalation,
-            RunEffectOnFinding::Ineffective,
-            RunEffectOnFinding::Recurred,
+            RepairStatus::Unverified,
+            RepairStatus::FixedOrNotApplied,
+            RepairStatus::Ineffective,
+            RepairStatus::Recurred,
         ];
         let found = effects.into_iter().find(|effect| effect.encode() == name);
         found.ok_or_else(|| DecodeError::new(format!("unknown effect {name:?}")))
@@ -176,12 +176,12 @@ impl<T: RecordingCodec> RecordingCodec for TimestampedJournalRow<T> {
     }
 }
 
-impl RecordingCodec for BootStage {
+impl RecordingCodec for LifecycleStage {
     fn encode(&self) -> Value {
         Value::from(self.name())
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        Ok(BootStage::from_name(&String::decode(value)?))
+        Ok(LifecycleStage::from_name(&String::decode(value)?))
     }
 }

@@ -10,9 +10,9 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::{
     IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent,
 };
-use defib_engine::observation::{BootStage, DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeKind};
+use defib_engine::observation::{DefibLocation, GuestUsage, HostTask, HypervisorHost, LifecycleStage, ProbeKind};
 use defib_engine::time::{MonotonicTime, UnixMs};
-use defib_simulator::fault::{Fault, NON_HYPERVISOR_FAULTS};
+use defib_simulator::fault::{BASIC_FAULTS, Fault};
 use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
@@ -41,7 +41,7 @@ fn simulated_probe_events() -> Vec<EngineEvent> {
     let mut events = Vec::new();
     for second in 0..240_u64 {
         let index = usize::try_from(second / 8).unwrap();
-        if let (Some((kind, _)), 0) = (NON_HYPERVISOR_FAULTS.get(index), second % 8) {
+        if let (Some((kind, _)), 0) = (BASIC_FAULTS.get(index), second % 8) {
             world.model.inject_fault(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
         }
         let is_daemon_running = true;
@@ -116,7 +116,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
     ];
     let vms =
         states.map(|state| healthy_probe_event(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(state)))));
-    let stage = healthy_probe_event(ProbeKind::BootStage, ProbeData::BootStage(BootStage::Upgrading));
+    let stage = healthy_probe_event(ProbeKind::LifecycleStage, ProbeData::LifecycleStage(LifecycleStage::Upgrading));
     let cluster_api = ClusterApiState {
         paused_resource_description: Some("the cluster".to_owned()),
         is_remediation_requested: true,

@@ -3,7 +3,7 @@
 use defib_engine::interface::saved_state::SavedState;
 
 use super::*;
-use crate::DailyClusterAvailability;
+use crate::DailyUptime;
 use crate::state_transfer_on_rename::KnownNode;
 
 /// A journal and the process that has it open.
@@ -368,13 +368,13 @@ fn daily_uptime_accumulates_outlives_records_and_follows_renames() {
     let limits = RetentionLimits { max_records: 5, max_uptime_rows: 6, ..RetentionLimits::default() };
     let mut fixture = JournalFixture { opened: Some(open_with_limits(dir.path(), NOW, limits)), dir };
     let add = |fixture: &JournalFixture, cluster: &str, day, watched_minutes| {
-        let days = vec![DailyClusterAvailability {
+        let days = vec![DailyUptime {
             cluster: cluster.to_owned(),
             days_since_epoch: day,
             watched_minutes,
             outage_minutes: 1.0,
         }];
-        fixture.write(WriteBatch { cluster_availability_increments: days, ..WriteBatch::default() });
+        fixture.write(WriteBatch { uptime_increments: days, ..WriteBatch::default() });
     };
     let days = |fixture: &JournalFixture, cluster: &str, since| -> Vec<_> {
         let days = JournalReader::open(fixture.dir.path()).unwrap().daily_uptime_since(cluster, since).unwrap();

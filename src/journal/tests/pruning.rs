@@ -193,7 +193,7 @@ impl ExpectedState {
                     kind: RegressionKind::ApiAvailabilityLost,
                 };
                 self.clusters_with_regression
-                    .insert(write_record(cluster, &JournalRecord::PostStepRegression(regression)));
+                    .insert(write_record(cluster, &JournalRecord::PostRepairRegression(regression)));
             }
             JournalTestEvent::AcknowledgeRegression(cluster) => {
                 self.clusters_with_regression

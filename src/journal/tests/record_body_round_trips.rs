@@ -46,7 +46,7 @@ fn arb_process_start() -> impl Strategy<Value = ProcessStartBody> {
         |(process, permissions, previous_process, (simulated, scenario, seed))| {
             let (pid, version, mode, cluster_descriptions, journal_dir, dashboard_address) = process;
             let (allowed_playbooks, simulation_tested_playbooks) = permissions;
-            let (last_heartbeat_at_ms, interrupted_steps, unfinished_runs, corruption, no_journal_reason) =
+            let (last_heartbeat_at_ms, interrupted_steps, unfinished_runs, corruption, missing_journal_reason) =
                 previous_process;
             ProcessStartBody {
                 pid,
@@ -61,7 +61,7 @@ fn arb_process_start() -> impl Strategy<Value = ProcessStartBody> {
                 interrupted_steps,
                 unfinished_runs,
                 corrupt_rows_description: corruption,
-                no_journal_reason,
+                missing_journal_reason,
                 simulated,
                 scenario,
                 seed,
@@ -244,7 +244,7 @@ fn arb_run_end() -> impl Strategy<Value = RecordBody> {
 fn arb_regression() -> impl Strategy<Value = RecordBody> {
     let fields = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
     fields.prop_map(|((run_id, playbook, node), (regression_kind, text, ack_command), voters_before, voters_after)| {
-        RecordBody::PostStepRegression(PostStepRegressionBody {
+        RecordBody::PostRepairRegression(RegressionBody {
             run_id,
             playbook,
             node,
@@ -337,7 +337,7 @@ fn kind_index(body: &RecordBody) -> usize {
         RecordBody::RunStarting(_) => 9,
         RecordBody::StepOutcome(_) => 10,
         RecordBody::RunEnd(_) => 11,
-        RecordBody::PostStepRegression(_) => 12,
+        RecordBody::PostRepairRegression(_) => 12,
         RecordBody::OperatorCommand(_) => 13,
         RecordBody::ApiRoute(_) => 14,
         RecordBody::Notification(_) => 15,
@@ -398,7 +398,7 @@ fn malformed_rows_keep_parsable_fields() {
     assert_eq!(pause, RecordBody::OperatorCommand(expected));
     // `before` is the stored key of `voters_before`, and `lost` is that of `regression_kind`.
     let regression = json!({"run": "R-1", "playbook": "reboot", "node": "cp1", "before": [3], "lost": "disks"});
-    let RecordBody::PostStepRegression(regression) = RecordBody::from_kind_and_json(REGRESSION_KIND, &regression)
+    let RecordBody::PostRepairRegression(regression) = RecordBody::from_kind_and_json(REGRESSION_KIND, &regression)
     else {
         unreachable!("a record with a run ID should parse")
     };

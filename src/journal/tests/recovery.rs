@@ -8,7 +8,7 @@ use defib_engine::interface::record::{
     FindingsLeftOpenByPlaybook, IncidentState, JournalRecord, RecordedCommand, RunOutcome,
 };
 use defib_engine::interface::saved_state::SavedState;
-use defib_engine::safety::action_ledger::RunEffectOnFinding;
+use defib_engine::safety::action_ledger::RepairStatus;
 
 use super::*;
 
@@ -46,9 +46,7 @@ fn restored_run_has_ended_only_if_it_has_an_end_record() {
     let run_ended: Vec<_> = saved
         .rate_limit_reservations
         .iter()
-        .map(|reservation| {
-            (reservation.run_id.as_str(), reservation.run_effect == RunEffectOnFinding::EndedWithoutEscalation)
-        })
+        .map(|reservation| (reservation.run_id.as_str(), reservation.repair_status == RepairStatus::FixedOrNotApplied))
         .collect();
     assert_eq!(run_ended, [("run-1", true), ("run-2", false)], "run IDs should be scoped to their cluster");
 }

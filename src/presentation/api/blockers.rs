@@ -188,7 +188,7 @@ mod tests {
         );
         assert!(!is_playbook_inapplicable(&make_blockers(&[
             ("authority", UnblockCondition::OperatorIntervention),
-            ("quorum", UnblockCondition::TargetNodeStateChange)
+            ("quorum", UnblockCondition::ClusterStateChange)
         ])));
     }
 }

@@ -62,7 +62,7 @@ pub fn build_check_report(
     mut missing_credentials: Vec<MissingCredential>,
 ) -> CheckReport {
     let state_context = ClusterStateContext {
-        no_journal_reason: Some("a one-time check does not read the journal".to_owned()),
+        missing_journal_reason: Some("a one-time check does not read the journal".to_owned()),
         ..ClusterStateContext::without_daemon(cluster_and_mode, status.evaluated_at)
     };
     let mut state = ClusterStateJson {

@@ -354,8 +354,8 @@ fn problem_start_ms(health_level: HealthLevel, status: &ClusterStatus) -> Option
             .wall
             .earlier_by(status.evaluated_at.monotonic.duration_since(incident.last_opened_at))
             .0;
-        let is_failure = |finding: &&Finding| finding.severity.is_failure();
-        earliest(&mut incident.open_findings.iter().filter_map(find_finding).filter(is_failure))
+        let is_outage_or_degraded = |finding: &&Finding| finding.severity.is_outage_or_degraded();
+        earliest(&mut incident.open_findings.iter().filter_map(find_finding).filter(is_outage_or_degraded))
             .map(|since| since.min(opened_at_ms))
     };
     let first_risk_start =

@@ -102,7 +102,7 @@ impl HealthLevel {
     /// the API servers are monitored.
     pub fn from_status(status: &ClusterStatus) -> HealthLevel {
         let is_unknown = status
-            .findings_with_unknown_state
+            .unevaluated_findings
             .iter()
             .any(|unknown| unknown.severity == Severity::Outage && !unknown.is_not_configured())
             || !status.is_layer_monitored(StackLayer::Etcd) && !status.is_layer_monitored(StackLayer::Apiserver);
@@ -113,7 +113,7 @@ impl HealthLevel {
             HealthLevel::Outage
         } else if is_unknown {
             HealthLevel::Unknown
-        } else if status.has_failure() {
+        } else if status.has_outage_or_degradation() {
             HealthLevel::Degraded
         } else if status.findings.iter().any(|finding| finding.severity == Severity::Risk) {
             HealthLevel::Risk
@@ -152,7 +152,7 @@ pub(super) fn failed_apiserver_nodes(status: &ClusterStatus) -> BTreeSet<&NodeNa
 pub(super) fn has_unknown_apiserver(status: &ClusterStatus) -> bool {
     let failed = failed_apiserver_nodes(status);
     let unknown = status
-        .findings_with_unknown_state
+        .unevaluated_findings
         .iter()
         .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
     unknown
@@ -171,7 +171,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use defib_engine::finding::{FindingKey, FindingSubject};
-    use defib_engine::interface::status::{Finding, NodeMetrics, UnevaluableRule};
+    use defib_engine::interface::status::{Finding, NodeMetrics, UnevaluatedFinding};
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownVerdictReason;
 
@@ -193,7 +193,7 @@ mod tests {
             evidence_text: String::new(),
             explained_by: Vec::new(),
         };
-        let unknown = |&rule: &&'static str| UnevaluableRule {
+        let unknown = |&rule: &&'static str| UnevaluatedFinding {
             key: key(rule, ""),
             layer: StackLayer::Etcd,
             severity: severity_of(rule),
@@ -202,7 +202,7 @@ mod tests {
         let nodes = ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), NodeMetrics::default()));
         ClusterStatus {
             findings: open.iter().map(finding).collect(),
-            findings_with_unknown_state: unknown_rules.iter().map(unknown).collect(),
+            unevaluated_findings: unknown_rules.iter().map(unknown).collect(),
             node_metrics: BTreeMap::from(nodes),
             ..ClusterStatus::default()
         }

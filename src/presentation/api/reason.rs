@@ -229,7 +229,7 @@ impl UnblockConditionJson {
             }
             UnblockCondition::OperatorApproval => UnblockConditionJson::Approval,
             UnblockCondition::OperatorAck => UnblockConditionJson::Acknowledgement,
-            UnblockCondition::TargetNodeStateChange => UnblockConditionJson::NodeChanges,
+            UnblockCondition::ClusterStateChange => UnblockConditionJson::NodeChanges,
             UnblockCondition::NotApplicableToNode => UnblockConditionJson::RequiresAnotherNode,
             UnblockCondition::PlaybookAllowed => UnblockConditionJson::PlaybookAllowed,
         }

@@ -60,7 +60,7 @@ pub struct ClusterStateJson {
     pub allowed_playbooks: Vec<String>,
     /// Why defib has no journal and therefore runs no playbooks, or null if it has a journal.
     #[serde(rename = "without_journal")]
-    pub no_journal_reason: Option<String>,
+    pub missing_journal_reason: Option<String>,
     /// The unreadable credential that disables automatic repairs in every mode, or null.
     #[serde(default)]
     #[serde(rename = "only_observed")]
@@ -160,17 +160,17 @@ impl ClusterStateJson {
     /// Returns whether no failure is known but one cannot be ruled out.
     pub fn is_inconclusive(&self) -> bool {
         let is_unanswered = |unknown: &UnevaluatedFindingJson| {
-            unknown.is_degraded_or_worse() && super::status_cell::unconfigured_probe(unknown).is_none()
+            unknown.is_outage_or_degraded() && super::status_cell::unconfigured_probe(unknown).is_none()
         };
         let unknown =
             self.headline.health_level == HealthLevel::Unknown || self.unevaluated_findings.iter().any(is_unanswered);
-        unknown && !self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse)
+        unknown && !self.open_findings.iter().any(OpenFindingJson::is_outage_or_degraded)
     }
 
     /// Derives `legacy_health_level` from the findings.
     pub(crate) fn with_legacy_health_level(self) -> ClusterStateJson {
         let known =
-            if self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse) { "outage" } else { "healthy" };
+            if self.open_findings.iter().any(OpenFindingJson::is_outage_or_degraded) { "outage" } else { "healthy" };
         ClusterStateJson {
             legacy_health_level: if self.is_inconclusive() { "unknown" } else { known }.to_owned(),
             ..self
@@ -269,8 +269,8 @@ pub struct OpenFindingJson {
 
 impl OpenFindingJson {
     /// Returns whether the finding is degraded or an outage, not only a risk.
-    pub(crate) fn is_degraded_or_worse(&self) -> bool {
-        super::is_degraded_or_worse(&self.severity)
+    pub(crate) fn is_outage_or_degraded(&self) -> bool {
+        super::is_outage_or_degraded(&self.severity)
     }
 }
 
@@ -395,7 +395,7 @@ pub struct ClusterStateContext {
     /// The global mode.
     pub mode: OperatingMode,
     /// Why the daemon has no journal.
-    pub no_journal_reason: Option<String>,
+    pub missing_journal_reason: Option<String>,
     /// When the cluster was evaluated, in Unix milliseconds.
     pub evaluated_at_ms: i64,
     /// The time since the main loop last ran.
@@ -446,7 +446,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
     let repair_regression = repair_regression_to_json(&state_context.cluster.name, status);
     let api_route = ApiRouteJson::from_route(context, &status.api_route);
     let vip = state_context.cluster.control_plane_endpoint(status);
-    let has_journal = state_context.no_journal_reason.is_none();
+    let has_journal = state_context.missing_journal_reason.is_none();
     let run_limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
     ClusterStateJson {
         version: API_VERSION,
@@ -462,7 +462,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         mode: state_context.mode.to_string(),
         allowed_playbooks: state_context.cluster.allowed_playbooks,
         run_limits,
-        no_journal_reason: state_context.no_journal_reason,
+        missing_journal_reason: state_context.missing_journal_reason,
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
         is_own_network_down: status.is_own_network_down,
         root_cause: status.root_cause().map(FindingKeyJson::from),
@@ -470,7 +470,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         open_findings,
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
-        unevaluated_findings: status.findings_with_unknown_state.iter().map(super::unknown_finding_to_json).collect(),
+        unevaluated_findings: status.unevaluated_findings.iter().map(super::unknown_finding_to_json).collect(),
         playbook_evaluations: super::blockers::playbooks_closest_to_running_first(status, state_context.now),
         active_run: run_to_json(status),
         proposed_run,

@@ -124,7 +124,7 @@ impl ClusterStateJson {
     /// main health probe.
     fn unknown_cell(&self, layer: StackLayer, scope: &str) -> Option<StatusCell> {
         let in_scope = |unknown: &&UnevaluatedFindingJson| {
-            unknown.layer == layer.name() && unknown.key.scope == scope && unknown.is_degraded_or_worse()
+            unknown.layer == layer.name() && unknown.key.scope == scope && unknown.is_outage_or_degraded()
         };
         let is_relevant = |unknown: &&UnevaluatedFindingJson| {
             unconfigured_probe(unknown).is_none_or(|probe| probe == layer.layer_health_probe().name())

@@ -186,7 +186,7 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
             });
         }
         RecordBody::RunEnd(run_end) => format!("Failed: {} (run {}).", run_end.text, run_end.run_id),
-        RecordBody::PostStepRegression(regression) => {
+        RecordBody::PostRepairRegression(regression) => {
             format!("Stopped: after {} on {}, {}", regression.playbook, regression.node, regression.text)
         }
         RecordBody::Incident(incident) => format!("Stopped: {} (incident {}).", incident.text, incident.incident),

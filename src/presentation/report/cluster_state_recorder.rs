@@ -140,9 +140,9 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
     fn unknown(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
         // A risk that is about to open matters too, because it lowers the confidence in the root cause.
         let relevant = status
-            .findings_with_unknown_state
+            .unevaluated_findings
             .iter()
-            .filter(|entry| entry.severity.is_failure() || api::is_within_debounce_delay(&entry.reason));
+            .filter(|entry| entry.severity.is_outage_or_degraded() || api::is_within_debounce_delay(&entry.reason));
         relevant.map(|entry| (&entry.key, discriminant(&entry.reason)))
     }
     fn machines(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use defib_engine::interface::record::RunOutcome;
 use defib_journal::record_body::{
     BlockerRecordBody, ConditionChange, ConfigReloadBody, FindingBody, OperatorCommandKind, OperatorCommandRecordBody,
-    PostStepRegressionBody, ProcessStartBody, RunEndBody, RunStartingBody, StepOutcomeBody,
+    ProcessStartBody, RegressionBody, RunEndBody, RunStartingBody, StepOutcomeBody,
 };
 use defib_journal::{RecordBody, StepIntentOutcome};
 use defib_system::wall_clock;
@@ -66,14 +66,7 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
         RecordBody::RunEnd(record) => {
             ("run", format!("{} {}: {}", record.run_id, describe_run_outcome(record), record.text))
         }
-        RecordBody::PostStepRegression(PostStepRegressionBody {
-            run_id: run,
-            playbook,
-            node,
-            text,
-            ack_command,
-            ..
-        }) => {
+        RecordBody::PostRepairRegression(RegressionBody { run_id: run, playbook, node, text, ack_command, .. }) => {
             let next = format!("defib has stopped acting on this cluster. Check the cluster, then run: {ack_command}");
             ("harm", format!("after {run} ({playbook} on {node}), {text}. {next}"))
         }

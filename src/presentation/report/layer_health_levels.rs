@@ -27,10 +27,8 @@ pub fn layer_health_level(status: &ClusterStatus, layer: StackLayer) -> HealthLe
     }
     let worst = status.findings.iter().filter(|finding| finding.layer == layer);
     let worst = worst.filter_map(|finding| finding_level(status, finding)).max();
-    let unknown = status
-        .findings_with_unknown_state
-        .iter()
-        .any(|unknown| unknown.layer == layer && unknown.makes_layer_unknown());
+    let unknown =
+        status.unevaluated_findings.iter().any(|unknown| unknown.layer == layer && unknown.makes_layer_unknown());
     let floor = if unknown { HealthLevel::Unknown } else { HealthLevel::Healthy };
     worst.unwrap_or(HealthLevel::Healthy).max(floor)
 }
@@ -48,7 +46,7 @@ mod tests {
     use defib_engine::finding::{FindingKey, FindingSubject, NodeImpact, RuleScope, Severity};
     use defib_engine::incident::Incident;
     use defib_engine::interface::record::IncidentState;
-    use defib_engine::interface::status::UnevaluableRule;
+    use defib_engine::interface::status::UnevaluatedFinding;
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownVerdictReason;
     use defib_engine::time::MonotonicTime;
@@ -75,7 +73,7 @@ mod tests {
             explained_by: Vec::new(),
         };
         let containers = UnknownVerdictReason::NotConfigured(ProbeKind::NodeContainers);
-        let unknown = |rule, node, layer, reason| UnevaluableRule {
+        let unknown = |rule, node, layer, reason| UnevaluatedFinding {
             key: key(rule, node),
             layer,
             severity: Severity::Outage,
@@ -83,7 +81,7 @@ mod tests {
         };
         ClusterStatus {
             findings: vec![finding],
-            findings_with_unknown_state: vec![
+            unevaluated_findings: vec![
                 unknown(
                     "etcd-member-hung",
                     "cp1",
@@ -120,7 +118,7 @@ mod tests {
     #[test]
     fn root_cause_cell_never_shows_ok() {
         let cells = |root_cause: FindingKey, is_root_open: bool, layer| {
-            let mut status = ClusterStatus { findings_with_unknown_state: Vec::new(), ..status() };
+            let mut status = ClusterStatus { unevaluated_findings: Vec::new(), ..status() };
             // If the root's rule is open on another node, that is the root.
             if root_cause.rule_name == status.findings[0].key.rule_name {
                 status.findings[0].key.rule_name = "etcd-member-hung";

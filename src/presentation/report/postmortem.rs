@@ -547,7 +547,7 @@ fn quoted(sentence: &str) -> String {
 fn fails_requests(key: &FindingKey) -> bool {
     // Components are ordered from the bottom of the stack up.
     diagnosis::find_rule(key.rule_name)
-        .is_some_and(|rule| rule.severity.is_failure() && rule.component <= Component::Apiserver)
+        .is_some_and(|rule| rule.severity.is_outage_or_degraded() && rule.component <= Component::Apiserver)
 }
 
 /// Whether the state of the cluster is known for any of this time.

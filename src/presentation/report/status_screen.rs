@@ -289,7 +289,7 @@ impl ClusterStateJson {
         let unknowns = self
             .unevaluated_findings
             .iter()
-            .filter(|unknown| unknown.is_degraded_or_worse() && !lacks_credential(unknown));
+            .filter(|unknown| unknown.is_outage_or_degraded() && !lacks_credential(unknown));
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
@@ -484,7 +484,7 @@ fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
 impl ClusterStateJson {
     fn causes_and_effects(&self, invocation: &str) -> TitledList {
         let is_relevant =
-            |finding: &OpenFindingJson| finding.is_degraded_or_worse() || self.causes_degradation_or_outage(finding);
+            |finding: &OpenFindingJson| finding.is_outage_or_degraded() || self.causes_degradation_or_outage(finding);
         self.findings_list(invocation, "CAUSAL CHAIN (causes before effects)", "findings", is_relevant)
     }
 
@@ -512,7 +512,7 @@ impl ClusterStateJson {
 
     /// Decides whether a risk is listed in the causal chain instead of with the other risks.
     fn causes_degradation_or_outage(&self, risk: &OpenFindingJson) -> bool {
-        let mut severe = self.open_findings.iter().filter(|finding| finding.is_degraded_or_worse());
+        let mut severe = self.open_findings.iter().filter(|finding| finding.is_outage_or_degraded());
         let same_rule = |cause: &FindingKeyJson| cause.finding == risk.key.finding;
         risk.severity == "risk" && severe.any(|finding| finding.explained_by.iter().any(same_rule))
     }

@@ -244,7 +244,7 @@ impl TimelineBuilder {
             ),
             RecordBody::RunStarting(run) => self.on_run_start(at, run),
             RecordBody::RunEnd(run) => self.on_run_end(at, run),
-            RecordBody::PostStepRegression(regression) => {
+            RecordBody::PostRepairRegression(regression) => {
                 self.push_defib_entry(at, format!("stopped acting because the cluster got worse: {}", regression.text))
             }
             RecordBody::ApiRoute(route) => {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_journal::{DailyClusterAvailability, JournalError, JournalReader};
+use defib_journal::{DailyUptime, JournalError, JournalReader};
 
 use crate::api::{IncidentReport, MonitoredClusterInfo};
 use crate::report::incidents::{self, IncidentListEntry};
@@ -20,7 +20,7 @@ pub(super) fn read_daily_uptime(
     reader: &JournalReader,
     cluster: &str,
     now_ms: i64,
-) -> Result<Vec<DailyClusterAvailability>, JournalError> {
+) -> Result<Vec<DailyUptime>, JournalError> {
     let today = now_ms.div_euclid(DAY_MS);
     let mut days = reader.daily_uptime_since(cluster, today - UPTIME_DAYS_SHOWN + 1)?;
     // If the clock was set back, the journal may contain future days.

@@ -98,7 +98,7 @@ fn drop_closed_series(metrics: &str) -> String {
 /// Returns why defib would not act if needed, or `None` if it would.
 fn not_ready_reason(hub: &StatusHub) -> Option<String> {
     let settings = hub.settings();
-    if let Some(reason) = &settings.no_journal_reason {
+    if let Some(reason) = &settings.missing_journal_reason {
         return Some(format!("defib is only observing. Reason: {reason}"));
     }
     let ready = |cluster: &str| {

@@ -37,7 +37,7 @@ use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_journal::{DailyClusterAvailability, RecordRow};
+use defib_journal::{DailyUptime, RecordRow};
 pub(super) use findings_reference::render_reference_page;
 pub(super) use forms::FormToken;
 pub(super) use incident::render_incident_page;
@@ -67,7 +67,7 @@ pub(super) struct ClusterSummary {
 #[derive(Debug)]
 pub(super) struct UptimeHistory {
     /// The most recent monitored days, oldest first.
-    pub(super) daily_uptime: Vec<DailyClusterAvailability>,
+    pub(super) daily_uptime: Vec<DailyUptime>,
     pub(super) last_outage_report: OptionalIncidentReport,
 }
 

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::BoxedStream;
 use crate::ProbeError;
-use crate::http_request::RESPONSE_HEAD_BYTES_MAX;
+use crate::http_request::MAX_RESPONSE_HEAD_BYTES;
 use crate::io_errors::classify_io_error;
 use crate::server_route::join_host_port;
 
@@ -96,7 +96,7 @@ pub(super) async fn request_http_connect_tunnel(
     // Reads single bytes, because whatever follows the head belongs to the tunnel.
     let mut head = Vec::new();
     while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
-        if head.len() == RESPONSE_HEAD_BYTES_MAX {
+        if head.len() == MAX_RESPONSE_HEAD_BYTES {
             return Err(TunnelError::InvalidResponse);
         }
         head.push(stream.read_u8().await?);

@@ -104,7 +104,7 @@ pub fn provide_lab_binaries(log_progress: &dyn Fn(&str)) -> Result<Vec<Available
 }
 
 /// Provides the real `talosctl`, which tests use to check the lab.
-pub fn ensure_talosctl_installed(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+pub fn provide_talosctl(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     provide_binary_groups(&TALOSCTL_BINARIES, log_progress)
 }
 
@@ -148,9 +148,7 @@ pub fn provide_kubeadm_node_binaries(
 
 /// Provides the Proxmox VE clients that check the lab's simulation: first `lab-proxmox`, which uses go-proxmox, then
 /// the directory of the Python clients.
-pub fn fetch_or_build_proxmox_clients(
-    log_progress: &dyn Fn(&str),
-) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+pub fn provide_proxmox_clients(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     let mut clients = provide_binary_groups(&PROXMOX_CLIENT_BINARIES, log_progress)?;
     clients.push(pypi::provide_python_proxmox_clients(log_progress)?);
     Ok(clients)

@@ -333,12 +333,12 @@ pub(crate) fn main() -> ExitCode {
 fn build_binaries(json: bool, with_test_tools: bool) -> Result<(), CliError> {
     let mut binaries = defib_lab::provide_lab_binaries(&print_progress)?;
     if with_test_tools {
-        binaries.extend(defib_lab::ensure_talosctl_installed(&print_progress)?);
+        binaries.extend(defib_lab::provide_talosctl(&print_progress)?);
         binaries.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
         binaries.extend(defib_lab::provide_talos_node_binaries(&print_progress)?);
         let kubeadm_programs = defib_lab::provide_kubeadm_node_binaries(None, &print_progress)?;
         binaries.extend(kubeadm_programs.into_iter().filter(|program| program.name == "kube-scheduler"));
-        binaries.extend(defib_lab::fetch_or_build_proxmox_clients(&print_progress)?);
+        binaries.extend(defib_lab::provide_proxmox_clients(&print_progress)?);
         binaries.push(defib_lab::provide_axe_core(&print_progress)?);
     }
     print_result(json, &binaries, "all binaries are installed");

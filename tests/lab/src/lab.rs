@@ -246,7 +246,7 @@ impl Lab {
         let lab = Self::attach_even_if_down()?;
         let mut binaries = binaries::provide_lab_binaries(&options.on_progress)?;
         if options.uses_real_talos {
-            binaries.extend(binaries::ensure_talosctl_installed(&options.on_progress)?);
+            binaries.extend(binaries::provide_talosctl(&options.on_progress)?);
             binaries.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
         }
         let lock = lab.lock_and_remove_leftovers()?;

@@ -37,9 +37,9 @@ pub mod vip_agent;
 mod workers;
 
 pub use binaries::{
-    AvailableLabBinary, ProvideBinaryError, ensure_talosctl_installed, fetch_or_build_proxmox_clients,
-    provide_axe_core, provide_kubeadm_node_binaries, provide_kubernetes_and_etcd_clis, provide_lab_binaries,
-    provide_talos_node_binaries,
+    AvailableLabBinary, ProvideBinaryError, provide_axe_core, provide_kubeadm_node_binaries,
+    provide_kubernetes_and_etcd_clis, provide_lab_binaries, provide_proxmox_clients, provide_talos_node_binaries,
+    provide_talosctl,
 };
 pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner};
 pub use exec::{ExecError, ExecTarget, exec_at_target};

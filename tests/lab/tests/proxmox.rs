@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use defib_lab::proxmox::{HypervisorFault, InventoryFile};
-use defib_lab::{AvailableLabBinary, LabNode, fetch_or_build_proxmox_clients};
+use defib_lab::{AvailableLabBinary, LabNode, provide_proxmox_clients};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::{Value, json};
@@ -89,7 +89,7 @@ impl Drop for StandaloneProxmox {
 /// Returns the third-party clients. `make test-lab` has fetched them already, but these tests also run on their own.
 fn reference_clients() -> &'static [AvailableLabBinary] {
     static CLIENTS: OnceLock<Vec<AvailableLabBinary>> = OnceLock::new();
-    CLIENTS.get_or_init(|| fetch_or_build_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap())
+    CLIENTS.get_or_init(|| provide_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap())
 }
 
 /// Runs `command` with JSON on stdin, and parses its JSON output.

@@ -146,7 +146,7 @@ impl SimHypervisors {
             ["task", kind] => vm.running_task = Some((*kind).to_owned()),
             ["ha", token] => vm.ha_state = Some((*token).to_owned()),
             ["cpuunits", value] => vm.cpu_units = Some(parse_number(value)?),
-            ["cpuunits", value, "beside"] => vm.max_neighbour_cpu_units = Some(parse_number(value)?),
+            ["cpuunits", value, "beside"] => vm.max_neighbor_cpu_units = Some(parse_number(value)?),
             ["cpulimit", value] => vm.cpu_limit = Some(parse_number(value)?),
             ["cpu", value, "%"] => vm.cpu_percent = parse_percent(value)?,
             ["pressure", value, "%"] => vm.pressure_cpu_percent = parse_percent(value)?,

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    ApiserverStatus, BootStage, ClusterApiState, CrashLoopBackOff, EtcdMember, EtcdMembers, EtcdStatus, KernelLog,
-    KubeletLog, LeaderElectionLeases, MachineReplacement, NodeName, NodeService, NodeServices, PodContainer, ProbeData,
-    ProbeFailure, ProbeKind, TimeoutStage, TlsServer, VipStatus,
+    ApiserverStatus, ClusterApiState, CrashLoopBackOff, EtcdMember, EtcdMembers, EtcdStatus, KernelLog, KubeletLog,
+    LeaderElectionLeases, LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, PodContainer,
+    ProbeData, ProbeFailure, ProbeKind, TimeoutStage, TlsServer, VipStatus,
 };
 use defib_engine::platform::talos;
 use defib_engine::time::MonotonicTime;
@@ -389,7 +389,7 @@ impl SimNode {
             ProbeKind::MachineMetrics => {
                 ProbeData::MachineMetrics(Box::new(self.metrics.sample_machine_metrics(sent_at)))
             }
-            ProbeKind::BootStage => ProbeData::BootStage(BootStage::from_name(&self.stage)),
+            ProbeKind::LifecycleStage => ProbeData::LifecycleStage(LifecycleStage::from_name(&self.stage)),
             ProbeKind::ClusterApi => ProbeData::ClusterApi(self.cluster_api.clone()),
             ProbeKind::MachineIdentity => {
                 ProbeData::MachineIdentity(self.identity_overrides.identity_at_address(&self.name, self.member_id))

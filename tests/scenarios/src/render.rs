@@ -13,7 +13,7 @@ use defib_engine::diagnosis;
 use defib_engine::interface::command::{CommandReply, RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::event::StepExecutionPermit;
 use defib_engine::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent};
-use defib_engine::interface::status::{ClusterStatus, UnevaluableRule};
+use defib_engine::interface::status::{ClusterStatus, UnevaluatedFinding};
 use defib_engine::safety::blocker::{Blocker, TRIGGER_FINDING_CHECK_NAME};
 use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS};
 use defib_engine::time::MonotonicTime;
@@ -157,7 +157,7 @@ fn record_lines(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFind
             lines.extend(names.chunks(CHECKS_PER_LINE).map(|names| format!("{:17}{}", "", names.join(", "))));
             lines
         }
-        JournalRecord::PostStepRegression(regression) => single_line("harm", regression.to_string()),
+        JournalRecord::PostRepairRegression(regression) => single_line("harm", regression.to_string()),
         JournalRecord::ClusterChanged(change) if verbose.contains(CLUSTER_CHANGES_SELECTOR) => {
             single_line("changed", change.description.clone())
         }
@@ -269,8 +269,8 @@ pub(crate) fn status_lines(
         let evidence = verbose.detail(finding.key.rule_name, finding.evidence_with_staleness_note(status.evaluated_at));
         lines.push(format_line(at, "open", &format!("{}{evidence}{because}", finding.key)));
     }
-    let unknown = status.findings_with_unknown_state.iter().filter(|entry| show_all || entry.severity.is_failure());
-    let reason_of = |entry: &UnevaluableRule| verbose.detail(entry.key.rule_name, &entry.reason);
+    let unknown = status.unevaluated_findings.iter().filter(|entry| show_all || entry.severity.is_outage_or_degraded());
+    let reason_of = |entry: &UnevaluatedFinding| verbose.detail(entry.key.rule_name, &entry.reason);
     lines.extend(unknown.map(|entry| format_line(at, "unknown", &format!("{}{}", entry.key, reason_of(entry)))));
     for incident in &status.open_incidents {
         let findings: Vec<_> = incident.open_findings.iter().map(ToString::to_string).collect();

@@ -2,12 +2,12 @@
 //! Each is idempotent, except that a second leader move fails because the member that gets the call no longer leads.
 //! `action_execution` decides when they are called.
 //!
-//! Deadlines are `TimeoutInstant`s, whose clock stops while defib itself is stalled. `ProbeError` is the error of any
-//! request to a node, not only of a probe.
+//! Deadlines are `StallAwareInstant`s, whose clock stops while defib itself is stalled. `ProbeError` is the error of
+//! any request to a node, not only of a probe.
 
 use std::time::Duration;
 
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
 use tonic::{Code, Status};
@@ -20,7 +20,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn compact(&self, deadline: TimeoutInstant) -> Result<i64, ProbeError> {
+    pub async fn compact(&self, deadline: StallAwareInstant) -> Result<i64, ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut kv = client.kv_client();
             let newest =
@@ -40,7 +40,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn defragment(&self, deadline: TimeoutInstant) -> Result<(), ProbeError> {
+    pub async fn defragment(&self, deadline: StallAwareInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().defragment().await.map(drop).map_err(to_grpc_status)
         })
@@ -51,7 +51,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`], also if this member is not the leader.
-    pub async fn move_leader(&self, target_id: u64, deadline: TimeoutInstant) -> Result<(), ProbeError> {
+    pub async fn move_leader(&self, target_id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().move_leader(target_id).await.map(drop).map_err(to_grpc_status)
         })
@@ -63,7 +63,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn remove_member(&self, id: u64, deadline: TimeoutInstant) -> Result<(), ProbeError> {
+    pub async fn remove_member(&self, id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             match client.cluster_client().member_remove(id).await.map_err(to_grpc_status) {
                 Err(status) if status.code() == Code::NotFound => Ok(()),
@@ -77,7 +77,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_corrupt_alarm(&self, id: u64, deadline: TimeoutInstant) -> Result<(), ProbeError> {
+    pub async fn disarm_corrupt_alarm(&self, id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut options = AlarmOptions::new();
             options.with_member(id);
@@ -95,7 +95,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_no_space_alarms(&self, deadline: TimeoutInstant) -> Result<usize, ProbeError> {
+    pub async fn disarm_no_space_alarms(&self, deadline: StallAwareInstant) -> Result<usize, ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut maintenance = client.maintenance_client();
             let raised = maintenance.alarm(AlarmAction::Get, AlarmType::Nospace, None).await;
@@ -122,6 +122,6 @@ fn is_already_compacted(status: &Status) -> bool {
     status.code() == Code::OutOfRange && status.message().contains("compacted")
 }
 
-fn time_left(deadline: TimeoutInstant) -> Duration {
-    deadline.saturating_duration_since(TimeoutInstant::now())
+fn time_left(deadline: StallAwareInstant) -> Duration {
+    deadline.saturating_duration_since(StallAwareInstant::now())
 }

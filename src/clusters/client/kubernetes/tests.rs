@@ -1,4 +1,4 @@
-//! Tests the API server client against faulty loopback servers. `TimeoutInstant`'s clock stops while defib stalls.
+//! Tests the API server client against faulty loopback servers. `StallAwareInstant`'s clock stops while defib stalls.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -107,8 +107,8 @@ impl TlsFixture {
     }
 }
 
-fn long_deadline() -> TimeoutInstant {
-    TimeoutInstant::now() + LONG_TIMEOUT
+fn long_deadline() -> StallAwareInstant {
+    StallAwareInstant::now() + LONG_TIMEOUT
 }
 
 fn loopback_params() -> CertificateParams {
@@ -160,7 +160,7 @@ async fn respond_to_all(mut stream: TlsStream<TcpStream>, response: &[u8]) {
 }
 
 async fn expect_failure(client: &ApiServerClient, timeout: Duration) -> ProbeFailure {
-    match client.get("/readyz", TimeoutInstant::now() + timeout).await {
+    match client.get("/readyz", StallAwareInstant::now() + timeout).await {
         Err(ProbeError::ServerFailed(failure)) => failure,
         unexpected => panic!("not a failure: {unexpected:?}"),
     }
@@ -248,7 +248,7 @@ async fn slow_response_times_out_at_deadline() {
     };
     let fixture = TlsFixture::new();
     let (address, _) = fixture.serve(drip).await;
-    let started_at = TimeoutInstant::now();
+    let started_at = StallAwareInstant::now();
     assert_eq!(
         expect_failure(&fixture.client(address), SHORT_TIMEOUT).await,
         ProbeFailure::Timeout(TimeoutStage::Response)
@@ -371,7 +371,7 @@ async fn unreadable_credential_is_local_error_until_fixed() {
     let response = loop {
         match client.get("/livez", long_deadline()).await {
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(_)))
-                if TimeoutInstant::now() < deadline =>
+                if StallAwareInstant::now() < deadline =>
             {
                 tokio::task::yield_now().await
             }
@@ -494,7 +494,7 @@ async fn vip_lost_during_request_is_reported_before_deadline() {
         let mut stream = acceptor.accept(stream).await.unwrap();
         while stream.read_u8().await.is_ok() {}
     });
-    let started_at = TimeoutInstant::now();
+    let started_at = StallAwareInstant::now();
     let timeouts = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
     let outcome = probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
@@ -592,7 +592,7 @@ async fn hung_readyz_means_not_ready_and_hung_livez_fails_at_first_response_time
 
     let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
     let timeouts = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
-    let started_at = TimeoutInstant::now();
+    let started_at = StallAwareInstant::now();
     let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT / 2);
@@ -613,7 +613,7 @@ async fn server_that_hangs_during_etcd_wait_is_reported_before_deadline() {
     let fixture = TlsFixture::new();
     let first_response = Duration::from_millis(600);
     let (address, _) = fixture.serve(serve_livez_once).await;
-    let started_at = TimeoutInstant::now();
+    let started_at = StallAwareInstant::now();
     let timeouts = ProbeTimeouts { first_response, total: ENDLESS_TIMEOUT };
     let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
@@ -667,8 +667,10 @@ async fn retries_closed_cached_connection_but_reports_timeout() {
 
     let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
     let mut cached = None;
-    let response =
-        fixture.client(address).get_with_connection(&mut cached, "/livez", TimeoutInstant::now() + SHORT_TIMEOUT).await;
+    let response = fixture
+        .client(address)
+        .get_with_connection(&mut cached, "/livez", StallAwareInstant::now() + SHORT_TIMEOUT)
+        .await;
     assert_eq!(response, Err(ProbeFailure::Timeout(TimeoutStage::Response).into()));
     assert!(cached.is_none());
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{BootStage, ProbeFailure, UnknownStateCause};
+use defib_engine::observation::{LifecycleStage, ProbeFailure, UnknownStateCause};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -142,7 +142,7 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`CosiReadError`].
-    pub async fn boot_stage(&self, timeout: Duration) -> Result<BootStage, CosiReadError> {
+    pub async fn lifecycle_stage(&self, timeout: Duration) -> Result<LifecycleStage, CosiReadError> {
         self.read_cosi_resource::<MachineStatus>("machine", timeout).await.map(|status| to_boot_stage(status.stage))
     }
 
@@ -191,18 +191,18 @@ fn decode_spec<R: CosiResource>(spec: Option<Vec<u8>>) -> Result<R, CosiReadErro
 }
 
 /// Translates a Talos stage. Newer Talos versions may have stages that defib does not know.
-fn to_boot_stage(number: i32) -> BootStage {
+fn to_boot_stage(number: i32) -> LifecycleStage {
     match MachineStage::try_from(number) {
-        Ok(MachineStage::Unknown) => BootStage::Other("unknown".to_owned()),
-        Ok(MachineStage::Booting) => BootStage::Booting,
-        Ok(MachineStage::Installing) => BootStage::Installing,
-        Ok(MachineStage::Maintenance) => BootStage::Maintenance,
-        Ok(MachineStage::Running) => BootStage::Running,
-        Ok(MachineStage::Rebooting) => BootStage::Rebooting,
-        Ok(MachineStage::ShuttingDown) => BootStage::ShuttingDown,
-        Ok(MachineStage::Resetting) => BootStage::Resetting,
-        Ok(MachineStage::Upgrading) => BootStage::Upgrading,
-        Err(_) => BootStage::Other(format!("unknown ({number})")),
+        Ok(MachineStage::Unknown) => LifecycleStage::Other("unknown".to_owned()),
+        Ok(MachineStage::Booting) => LifecycleStage::Booting,
+        Ok(MachineStage::Installing) => LifecycleStage::Installing,
+        Ok(MachineStage::Maintenance) => LifecycleStage::Maintenance,
+        Ok(MachineStage::Running) => LifecycleStage::Running,
+        Ok(MachineStage::Rebooting) => LifecycleStage::Rebooting,
+        Ok(MachineStage::ShuttingDown) => LifecycleStage::ShuttingDown,
+        Ok(MachineStage::Resetting) => LifecycleStage::Resetting,
+        Ok(MachineStage::Upgrading) => LifecycleStage::Upgrading,
+        Err(_) => LifecycleStage::Other(format!("unknown ({number})")),
     }
 }
 
@@ -222,7 +222,7 @@ mod tests {
         let status: MachineStatus =
             decode_hex("0804122612240a096e6f6465526561647912176e6f6465202263703122206973206e6f74207265616479");
         let conditions = &status.status.as_ref().unwrap().unmet_conditions;
-        assert_eq!(to_boot_stage(status.stage), BootStage::Running);
+        assert_eq!(to_boot_stage(status.stage), LifecycleStage::Running);
         assert_eq!((&conditions[0].name[..], &conditions[0].reason[..]), ("nodeReady", "node \"cp1\" is not ready"));
         let member: LocalMember = decode_hex("0a1030303030303030303532633064336339");
         assert_eq!(u64::from_str_radix(&member.member_id, 16), Ok(0x52c0_d3c9));

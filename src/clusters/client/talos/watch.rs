@@ -33,7 +33,7 @@ pub(crate) enum TalosWatchSource {
     Services,
     /// The kubelet's view of the static pods. It is up to 15 s old, and does not update while no API server responds.
     StaticPods,
-    BootStage,
+    LifecycleStage,
     HostName,
     Addresses,
     EtcdMember,
@@ -72,7 +72,7 @@ async fn follow_source(
     let (namespace, kind) = match source {
         TalosWatchSource::Services => (ServiceStatus::NAMESPACE, ServiceStatus::TYPE),
         TalosWatchSource::StaticPods => ("k8s", "StaticPodStatuses.kubernetes.talos.dev"),
-        TalosWatchSource::BootStage => (MachineStatus::NAMESPACE, MachineStatus::TYPE),
+        TalosWatchSource::LifecycleStage => (MachineStatus::NAMESPACE, MachineStatus::TYPE),
         TalosWatchSource::HostName => (HostnameStatus::NAMESPACE, HostnameStatus::TYPE),
         TalosWatchSource::Addresses => (NodeAddresses::NAMESPACE, NodeAddresses::TYPE),
         TalosWatchSource::EtcdMember => (LocalMember::NAMESPACE, LocalMember::TYPE),

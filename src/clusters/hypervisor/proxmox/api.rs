@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use credential::ProxmoxCredential;
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use endpoint::ProxmoxApiEndpoint;
@@ -102,7 +102,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn version(&self, deadline: TimeoutInstant) -> Result<ProxmoxVersion, ProbeError> {
+    pub async fn version(&self, deadline: StallAwareInstant) -> Result<ProxmoxVersion, ProbeError> {
         self.get("version", None, deadline).await
     }
 
@@ -110,7 +110,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`] for the read token. An error for the write token is part of the result.
-    pub async fn token_permissions(&self, deadline: TimeoutInstant) -> Result<TokenPermissions, ProbeError> {
+    pub async fn token_permissions(&self, deadline: StallAwareInstant) -> Result<TokenPermissions, ProbeError> {
         let path = "access/permissions";
         let read_token = self.get(path, None, deadline).await?;
         let Some(write_credential) = &self.write_credential else {
@@ -128,7 +128,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_resources(&self, deadline: TimeoutInstant) -> Result<ProxmoxResources, ProbeError> {
+    pub async fn cluster_resources(&self, deadline: StallAwareInstant) -> Result<ProxmoxResources, ProbeError> {
         self.get("cluster/resources", None, deadline).await
     }
 
@@ -136,7 +136,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_status(&self, deadline: TimeoutInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
+    pub async fn cluster_status(&self, deadline: StallAwareInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let (index, response) = self.get_with_failover(&auth, "cluster/status", None, deadline).await?;
         let cluster: ProxmoxClusterStatus = response.parse_data()?;
@@ -156,7 +156,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`]. A status from 595 to 599 means that another host reports it as not answering.
-    pub async fn host_status(&self, host: &str, deadline: TimeoutInstant) -> Result<ProxmoxHostStatus, ProbeError> {
+    pub async fn host_status(&self, host: &str, deadline: StallAwareInstant) -> Result<ProxmoxHostStatus, ProbeError> {
         self.get(&format!("nodes/{}/status", percent_encode(host)), Some(host), deadline).await
     }
 
@@ -168,7 +168,7 @@ impl ProxmoxClient {
     pub async fn vm_status(
         &self,
         vm: VmRef<'_>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Option<ProxmoxVmStatus>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("status/current"), Some(vm.host), deadline).await)
     }
@@ -180,7 +180,7 @@ impl ProxmoxClient {
     pub async fn vm_config(
         &self,
         vm: VmRef<'_>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("config?current=1"), Some(vm.host), deadline).await)
     }
@@ -193,7 +193,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         id: u64,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         let path = format!("nodes/{}/lxc/{id}/config?current=1", percent_encode(host));
         absent_to_none(self.get(&path, Some(host), deadline).await)
@@ -207,7 +207,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         guest_id: Option<u64>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Vec<ProxmoxTask>, ProbeError> {
         self.get(&tasks_api_path(host, guest_id), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
     }
@@ -216,7 +216,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// As [`ProxmoxClient::host_status`].
-    pub async fn replicating_guest_ids(&self, host: &str, deadline: TimeoutInstant) -> Result<Vec<u64>, ProbeError> {
+    pub async fn replicating_guest_ids(&self, host: &str, deadline: StallAwareInstant) -> Result<Vec<u64>, ProbeError> {
         let path = format!("nodes/{}/replication", percent_encode(host));
         self.get(&path, Some(host), deadline).await.map(|wire::ReplicatingGuests(guests)| guests)
     }
@@ -228,7 +228,7 @@ impl ProxmoxClient {
     pub async fn zfs_pool_being_scanned(
         &self,
         host: &str,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Option<String>, ProbeError> {
         let path = format!("nodes/{}/disks/zfs", percent_encode(host));
         let wire::ZfsPoolNames(pools) = self.get_once(&path, host, deadline).await?;
@@ -248,7 +248,7 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: &str,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let endpoints = self.endpoints_by_preference(Some(host));
@@ -260,7 +260,7 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: Option<&str>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let (_, response) = self.get_with_failover(&auth, path, host, deadline).await?;
@@ -274,7 +274,7 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         path: &str,
         host: Option<&str>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<(usize, ProxmoxResponse), ProbeError> {
         let endpoints = self.endpoints_by_preference(host);
         let mut failover_error = BestErrorAcrossEndpoints::default();
@@ -313,14 +313,14 @@ impl ProxmoxClient {
 }
 
 /// Returns the deadline of one attempt when `remaining` endpoints are left, including this one.
-fn failover_attempt_deadline(deadline: TimeoutInstant, remaining: usize) -> TimeoutInstant {
+fn failover_attempt_deadline(deadline: StallAwareInstant, remaining: usize) -> StallAwareInstant {
     if remaining > 1 { leave_time_for_next_request(deadline) } else { deadline }
 }
 
 /// Returns a deadline after five eighths of the remaining time. That is 5 s of a probe's 8 s: enough for the status of
 /// a VM whose QEMU hangs, which takes 3.15 s.
-fn leave_time_for_next_request(deadline: TimeoutInstant) -> TimeoutInstant {
-    let now = TimeoutInstant::now();
+fn leave_time_for_next_request(deadline: StallAwareInstant) -> StallAwareInstant {
+    let now = StallAwareInstant::now();
     now + deadline.saturating_duration_since(now) * 5 / 8
 }
 

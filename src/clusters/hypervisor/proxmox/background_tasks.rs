@@ -4,7 +4,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_engine::observation::HostTask;
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 
 use super::ProxmoxDriver;
 
@@ -18,7 +18,7 @@ const ZFS_QUERY_RETRY_DELAY: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 pub(super) struct CachedZfsScan {
     /// No request is sent until then.
-    valid_until: TimeoutInstant,
+    valid_until: StallAwareInstant,
     pool_being_scanned: Option<String>,
 }
 
@@ -27,7 +27,7 @@ impl ProxmoxDriver {
     pub(super) async fn background_tasks(
         &self,
         host: &str,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> (Vec<HostTask>, Option<String>) {
         let (replicating, pool) =
             tokio::join!(self.client.replicating_guest_ids(host, deadline), self.cached_scanning_pool(host, deadline));
@@ -41,22 +41,26 @@ impl ProxmoxDriver {
         (tasks, pool)
     }
 
-    async fn cached_scanning_pool(&self, host: &str, deadline: TimeoutInstant) -> Option<String> {
+    async fn cached_scanning_pool(&self, host: &str, deadline: StallAwareInstant) -> Option<String> {
         {
             let mut scans = self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(cached) = scans.get(host)
-                && TimeoutInstant::now() < cached.valid_until
+                && StallAwareInstant::now() < cached.valid_until
             {
                 return cached.pool_being_scanned.clone();
             }
             // Insert before the request, so that several nodes on one host cause only one request.
-            let placeholder =
-                CachedZfsScan { valid_until: TimeoutInstant::now() + ZFS_QUERY_RETRY_DELAY, pool_being_scanned: None };
+            let placeholder = CachedZfsScan {
+                valid_until: StallAwareInstant::now() + ZFS_QUERY_RETRY_DELAY,
+                pool_being_scanned: None,
+            };
             scans.insert(host.to_owned(), placeholder);
         }
         let pool = self.client.zfs_pool_being_scanned(host, deadline).await.ok()?;
-        let scan =
-            CachedZfsScan { valid_until: TimeoutInstant::now() + ZFS_SCAN_CACHE_TTL, pool_being_scanned: pool.clone() };
+        let scan = CachedZfsScan {
+            valid_until: StallAwareInstant::now() + ZFS_SCAN_CACHE_TTL,
+            pool_being_scanned: pool.clone(),
+        };
         self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner).insert(host.to_owned(), scan);
         pool
     }

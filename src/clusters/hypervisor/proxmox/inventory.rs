@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
+use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use defib_transport::ProbeError;
 
 use super::ProxmoxDriver;
@@ -28,19 +28,19 @@ const BUSY_CPU_THRESHOLD: f64 = 0.8;
 /// The last inventory, or the error from fetching it.
 #[derive(Debug)]
 pub(super) struct CachedProxmoxInventory {
-    requested_at: TimeoutInstant,
-    finished_at: TimeoutInstant,
+    requested_at: StallAwareInstant,
+    finished_at: StallAwareInstant,
     result: Result<Arc<ProxmoxClusterInventory>, ProbeError>,
 }
 
 /// The state of a Proxmox cluster's guests and hosts at one point in time.
 #[derive(Debug)]
 pub(super) struct ProxmoxClusterInventory {
-    requested_at: TimeoutInstant,
+    requested_at: StallAwareInstant,
     pub(super) resources: ProxmoxResources,
     pub(super) cluster_status: ProxmoxClusterStatus,
     /// The uptime that each host and guest reported, and since when it has reported the same one.
-    uptimes: BTreeMap<String, (Duration, TimeoutInstant)>,
+    uptimes: BTreeMap<String, (Duration, StallAwareInstant)>,
 }
 
 impl ProxmoxDriver {
@@ -48,9 +48,9 @@ impl ProxmoxDriver {
     pub(super) async fn current_inventory(
         &self,
         bypass_cache: bool,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Arc<ProxmoxClusterInventory>, ProbeError> {
-        let called_at = TimeoutInstant::now();
+        let called_at = StallAwareInstant::now();
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut last = timeout_at(deadline, self.last_inventory.lock()).await.map_err(timed_out)?;
         let ttl = if bypass_cache { BYPASS_CACHE_INVENTORY_TTL } else { INVENTORY_CACHE_TTL };
@@ -66,7 +66,7 @@ impl ProxmoxDriver {
         }
         let previous_uptimes =
             last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|inventory| inventory.uptimes.clone());
-        let requested_at = TimeoutInstant::now();
+        let requested_at = StallAwareInstant::now();
         let (resources, cluster_status) =
             tokio::join!(self.client.cluster_resources(deadline), self.client.cluster_status(deadline));
         let result = resources.and_then(|resources| {
@@ -82,8 +82,11 @@ impl ProxmoxDriver {
                 &previous_uptimes.unwrap_or_default(),
             )))
         });
-        *last =
-            Some(CachedProxmoxInventory { requested_at, finished_at: TimeoutInstant::now(), result: result.clone() });
+        *last = Some(CachedProxmoxInventory {
+            requested_at,
+            finished_at: StallAwareInstant::now(),
+            result: result.clone(),
+        });
         result
     }
 }
@@ -92,8 +95,8 @@ impl ProxmoxClusterInventory {
     pub(super) fn new(
         resources: ProxmoxResources,
         cluster_status: ProxmoxClusterStatus,
-        requested_at: TimeoutInstant,
-        previous_uptimes: &BTreeMap<String, (Duration, TimeoutInstant)>,
+        requested_at: StallAwareInstant,
+        previous_uptimes: &BTreeMap<String, (Duration, StallAwareInstant)>,
     ) -> ProxmoxClusterInventory {
         let hosts = resources.hosts.iter().map(|host| (host_key(&host.name), host.uptime));
         let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));

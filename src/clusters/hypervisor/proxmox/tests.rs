@@ -94,7 +94,7 @@ fn vm_handle(stub: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> Prox
         etcd_clients: Vec::new(),
     };
     let handle = ProxmoxVmHandle { driver, vm_search_criteria, cache: Mutex::default() };
-    handle.lock_cache().last_known_node_uuid = uuid.map(|uuid| (TimeoutInstant::now(), uuid.to_owned()));
+    handle.lock_cache().last_known_node_uuid = uuid.map(|uuid| (StallAwareInstant::now(), uuid.to_owned()));
     handle
 }
 
@@ -124,7 +124,7 @@ async fn queries_vm_in_detail_only_first_and_when_bypassing_cache() {
         (detailed.is_qemu_responding, detailed.cpu_units, detailed.cpu_units_default),
         (Some(true), Some(100), Some(100))
     );
-    assert_eq!((detailed.max_neighbour_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
+    assert_eq!((detailed.max_neighbor_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
     assert_eq!((vm_status_request_count(&stub), detailed.cpu_percent), (1, Some(48.0)), "the first probe is detailed");
     let from_inventory = probe_vm(&handle, USE_CACHE).await.unwrap();
     assert_eq!(
@@ -196,7 +196,7 @@ async fn vm_is_unlisted_only_if_token_sees_every_vm() {
         let handle = vm_handle(&stub, Some(101), None);
         assert!(probe_vm(&handle, BYPASS_CACHE).await.is_err(), "a VM that was never seen is unknown, not unlisted");
         handle.lock_cache().last_detailed_status =
-            Some((TimeoutInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
+            Some((StallAwareInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
         assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.ok().map(|vm| vm.state), state);
     }
 }
@@ -348,10 +348,10 @@ async fn finds_vm_on_renamed_host() {
     assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.unwrap().host, "pve1");
     renamed.store(true, std::sync::atomic::Ordering::Relaxed);
     let host = async || probe_vm(&handle, BYPASS_CACHE).await.map(|vm| vm.host);
-    let deadline = TimeoutInstant::now() + TIMEOUT;
+    let deadline = StallAwareInstant::now() + TIMEOUT;
     // The inventory is cached briefly.
     while host().await != Ok("rack-a".to_owned()) {
-        assert!(TimeoutInstant::now() < deadline, "{:?}", host().await);
+        assert!(StallAwareInstant::now() < deadline, "{:?}", host().await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -394,7 +394,7 @@ fn metric_is_stale_while_uptime_does_not_increase() {
         serde_json::from_value(sample_resources(&json!({"status": "running", "cpu": 0.5}))).unwrap()
     };
     let cpu = |elapsed_s: u64, uptime_s: u64| {
-        let since = TimeoutInstant::now();
+        let since = StallAwareInstant::now();
         let previous = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
         let inventory = ProxmoxClusterInventory::new(
             read(),

@@ -4,7 +4,7 @@
 //! task's type and guest. *CPU units* are Proxmox's name for the cgroup CPU weight.
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
 use super::api::{self, ProxmoxTask, ProxmoxTaskId, ProxmoxVmConfig, ProxmoxVmStatus, VmRef};
@@ -36,7 +36,7 @@ impl ProxmoxVmHandle {
     pub(super) async fn probe_vm_state(
         &self,
         bypass_cache: bool,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<VirtualMachine, ProbeError> {
         let inventory = self.driver.current_inventory(bypass_cache, deadline).await?;
         if let Some(gone) = self.unlisted_vm(&inventory, deadline).await {
@@ -57,7 +57,7 @@ impl ProxmoxVmHandle {
     async fn unlisted_vm(
         &self,
         inventory: &ProxmoxClusterInventory,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Option<VirtualMachine> {
         let (_, last) = self.lock_cache().last_detailed_status.clone()?;
         if inventory.find_vm(last.id).is_some() {
@@ -105,7 +105,7 @@ impl ProxmoxVmHandle {
         &self,
         inventory: &ProxmoxClusterInventory,
         id: u64,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<VirtualMachine, ProbeError> {
         let host_in = |inventory: &ProxmoxClusterInventory| inventory.find_vm(id).map(|guest| guest.host.clone());
         let Some(host) = host_in(inventory) else { return Err(self.no_host_error(id)) };
@@ -138,7 +138,7 @@ impl ProxmoxVmHandle {
         if vm.state == VmState::Running {
             cache.last_running_host = Some(host);
         }
-        cache.last_detailed_status = Some((TimeoutInstant::now(), vm.clone()));
+        cache.last_detailed_status = Some((StallAwareInstant::now(), vm.clone()));
         Ok(vm)
     }
 
@@ -156,7 +156,7 @@ impl ProxmoxVmHandle {
 
     /// Returns whether defib can know what stopped the VM, which requires that its token may see all tasks of the host.
     /// A missing task is conclusive only on the host where the VM last ran.
-    async fn can_know_stop_cause(&self, vm: &VirtualMachine, deadline: TimeoutInstant) -> bool {
+    async fn can_know_stop_cause(&self, vm: &VirtualMachine, deadline: StallAwareInstant) -> bool {
         let ran_here = self.lock_cache().last_running_host.as_ref() == Some(&vm.host);
         if vm.stopped_by == Some(VmStopInitiator::GuestOrCrash) && !ran_here {
             return false;
@@ -178,7 +178,7 @@ impl ProxmoxVmHandle {
         &self,
         id: u64,
         host: &str,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Option<VmDetail>, ProbeError> {
         let client = &self.driver.client;
         let vm = VmRef { host, id };
@@ -241,7 +241,7 @@ impl ProxmoxVmHandle {
             ha_state: if status.is_ha_managed { status.ha_state } else { None },
             cpu_units: config.cpu_units.or(default_units),
             cpu_units_default: default_units,
-            max_neighbour_cpu_units: default_units
+            max_neighbor_cpu_units: default_units
                 .and_then(|default_units| self.max_neighbor_cpu_units(inventory, host, default_units, identities)),
             cpu_limit: config.cpu_limit,
             cpu_percent: status.cpu_utilization.map(|cpu| cpu * 100.0),

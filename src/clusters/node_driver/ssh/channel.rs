@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
+use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use defib_transport::ProbeError;
 use tokio::sync::Mutex;
 
@@ -33,7 +33,7 @@ impl SshChannel {
     pub(super) async fn request(
         &self,
         request: &str,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
         connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
     ) -> Result<String, ProbeError> {
         let exchange = async { self.0.lock().await.request(request, connect).await };

@@ -6,7 +6,7 @@ use defib_engine::observation::{APISERVER_POD_NAME, ContainerExit, KubeletLog, N
 use defib_engine::platform::Platform;
 use defib_engine::platform::systemd::ETCD_POD_ID;
 use defib_node_logs::parsers::{apiserver_exit_reason, fatal_line, image_pull};
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
 use super::channel::SshChannel;
@@ -17,14 +17,19 @@ const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_EVIDENCE_BYTES_PER_REQUEST: usize = 256 << 10;
 
 impl SshDriver {
-    async fn query(&self, channel: &SshChannel, request: &str, deadline: TimeoutInstant) -> Result<String, ProbeError> {
+    async fn query(
+        &self,
+        channel: &SshChannel,
+        request: &str,
+        deadline: StallAwareInstant,
+    ) -> Result<String, ProbeError> {
         channel.request(request, deadline, || self.start_session(SshRole::Reader)).await
     }
 
     pub(super) async fn fetch_probe_data(
         &self,
         kind: ProbeKind,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<ProbeData, ProbeError> {
         let query_state = |request| self.query(&self.state_channel, request, deadline);
         Ok(match kind {
@@ -36,9 +41,12 @@ impl SshDriver {
             ProbeKind::KernelLog => {
                 ProbeData::KernelLog(responses::parse_kernel_log(&query_state("kernel-log").await?)?)
             }
-            ProbeKind::BootStage => {
+            ProbeKind::LifecycleStage => {
                 let has_manifests = self.platform == Platform::Kubeadm && self.node.runs_apiserver();
-                ProbeData::BootStage(responses::parse_stage(&query_state("maintenance").await?, has_manifests)?)
+                ProbeData::LifecycleStage(responses::parse_boot_stage(
+                    &query_state("maintenance").await?,
+                    has_manifests,
+                )?)
             }
             ProbeKind::MachineIdentity => {
                 ProbeData::MachineIdentity(responses::parse_identity(&query_state("identity").await?, self.vip)?)
@@ -53,7 +61,7 @@ impl SshDriver {
         })
     }
 
-    async fn fetch_services(&self, deadline: TimeoutInstant) -> Result<NodeServices, ProbeError> {
+    async fn fetch_services(&self, deadline: StallAwareInstant) -> Result<NodeServices, ProbeError> {
         let output = self.query(&self.state_channel, "services", deadline).await?;
         let mut listed = units::parse_services(&output, self.platform)?;
         // An API server node must have its distribution's kubelet unit.
@@ -80,7 +88,7 @@ impl SshDriver {
         }
     }
 
-    async fn fetch_kubelet_log(&self, deadline: TimeoutInstant) -> Result<KubeletLog, ProbeError> {
+    async fn fetch_kubelet_log(&self, deadline: StallAwareInstant) -> Result<KubeletLog, ProbeError> {
         let output = self.query(&self.runtime_channel, &self.kubelet_log_request(), deadline).await?;
         let last_container_exit = self.fetch_apiserver_exit(deadline).await;
         let log = KubeletLog { last_container_exit, ..responses::parse_kubelet_log(&output)? };
@@ -89,7 +97,7 @@ impl SshDriver {
     }
 
     /// Returns `None` unless the newest API server container has exited and its log is readable.
-    async fn fetch_apiserver_exit(&self, deadline: TimeoutInstant) -> Option<ContainerExit> {
+    async fn fetch_apiserver_exit(&self, deadline: StallAwareInstant) -> Option<ContainerExit> {
         let [state_request, log_request] =
             ["last-container", "pod-log"].map(|verb| format!("{verb} {APISERVER_POD_NAME}"));
         let state = self.query(&self.runtime_channel, &state_request, deadline).await.ok()?;
@@ -102,7 +110,7 @@ impl SshDriver {
 
     /// A restarted kubelet soon removes the pod logs, so those are read first.
     pub(super) async fn fetch_evidence(&self) -> String {
-        let deadline = TimeoutInstant::now() + EVIDENCE_TIMEOUT;
+        let deadline = StallAwareInstant::now() + EVIDENCE_TIMEOUT;
         let kubelet_log = self.kubelet_log_request();
         let requests = [
             "pod-log kube-apiserver",

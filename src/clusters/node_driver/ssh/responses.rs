@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::{
-    BootStage, CpuTimes, FilesystemUsage, KernelLog, KubeletLog, MachineIdentity, MachineMetrics, ManualChange,
+    CpuTimes, FilesystemUsage, KernelLog, KubeletLog, LifecycleStage, MachineIdentity, MachineMetrics, ManualChange,
     PodContainer, ProbeFailure,
 };
 use defib_formats::sanitize::sanitize_server_text;
@@ -77,17 +77,17 @@ pub fn parse_kernel_log(output: &str) -> Result<KernelLog, ProbeFailure> {
 /// kubeadm or package manager (`process`), and a static pod manifest that is `missing` or recently `changed`.
 ///
 /// `has_manifests` is false if the node's static pods, if any, are not in `/etc/kubernetes/manifests`.
-pub fn parse_stage(output: &str, has_manifests: bool) -> Result<BootStage, ProbeFailure> {
+pub fn parse_boot_stage(output: &str, has_manifests: bool) -> Result<LifecycleStage, ProbeFailure> {
     let has = |key| value_of(output, key).is_some();
     Ok(match value_of(output, "system").unwrap_or_default() {
         "" => return Err(missing_field("system state")),
-        "stopping" => BootStage::ShuttingDown,
-        _ if has("process") => BootStage::ManualChange(ManualChange::ToolRunning),
-        _ if has_manifests && has("missing") => BootStage::ManualChange(ManualChange::ManifestMissing),
-        _ if has_manifests && has("changed") => BootStage::ManualChange(ManualChange::ManifestChanged),
-        "initializing" | "starting" => BootStage::Booting,
-        "running" | "degraded" => BootStage::Running,
-        other => BootStage::from_name(&sanitize_server_text(other)),
+        "stopping" => LifecycleStage::ShuttingDown,
+        _ if has("process") => LifecycleStage::ManualChange(ManualChange::ToolRunning),
+        _ if has_manifests && has("missing") => LifecycleStage::ManualChange(ManualChange::ManifestMissing),
+        _ if has_manifests && has("changed") => LifecycleStage::ManualChange(ManualChange::ManifestChanged),
+        "initializing" | "starting" => LifecycleStage::Booting,
+        "running" | "degraded" => LifecycleStage::Running,
+        other => LifecycleStage::from_name(&sanitize_server_text(other)),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Tests the SSH driver with a local shell in place of `ssh`, and its parsers with constructed responses.
 
 use defib_engine::action::RestartableService;
-use defib_engine::observation::{BootStage, ManualChange, ProbeFailure, ServiceState, TimeoutStage};
+use defib_engine::observation::{LifecycleStage, ManualChange, ProbeFailure, ServiceState, TimeoutStage};
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn fake_node(script: &str, role: SshRole) -> Result<ScriptSession, ProbeError> {
 }
 
 async fn read(channel: &SshChannel, script: &str, request: &str, timeout: Duration) -> Result<String, ProbeError> {
-    channel.request(request, TimeoutInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
+    channel.request(request, StallAwareInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
 }
 
 #[tokio::test]
@@ -126,13 +126,13 @@ fn unit_state_tells_a_crash_from_a_stop_and_ignores_unused_units() {
 #[test]
 fn stage_shows_manual_changes() {
     for (output, expected) in [
-        ("system=degraded", Some(BootStage::Running)),
-        ("system=starting\nprocess=dpkg", Some(BootStage::ManualChange(ManualChange::ToolRunning))),
-        ("system=running\nmissing=etcd", Some(BootStage::ManualChange(ManualChange::ManifestMissing))),
-        ("system=running\nchanged=yes", Some(BootStage::ManualChange(ManualChange::ManifestChanged))),
+        ("system=degraded", Some(LifecycleStage::Running)),
+        ("system=starting\nprocess=dpkg", Some(LifecycleStage::ManualChange(ManualChange::ToolRunning))),
+        ("system=running\nmissing=etcd", Some(LifecycleStage::ManualChange(ManualChange::ManifestMissing))),
+        ("system=running\nchanged=yes", Some(LifecycleStage::ManualChange(ManualChange::ManifestChanged))),
         ("system=", None),
     ] {
-        assert_eq!(responses::parse_stage(output, true).ok(), expected, "{output}");
+        assert_eq!(responses::parse_boot_stage(output, true).ok(), expected, "{output}");
     }
 }
 

@@ -12,7 +12,7 @@ use defib_engine::observation::{
     TimeoutStage, UnknownStateCause, apiserver_runs_without_port_conflict,
 };
 use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog};
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
 use crate::client::talos::TalosClient;
@@ -53,11 +53,11 @@ async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, timeout: Durati
         ProbeKind::KernelLog => fetch_kernel_log(client, timeout).await.map(ProbeData::KernelLog),
         ProbeKind::EtcdStatus => client.etcd_status(timeout).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
         ProbeKind::EtcdReadLinearizable => {
-            let sent_at = TimeoutInstant::now();
+            let sent_at = StallAwareInstant::now();
             client.check_etcd_quorum(timeout).await.map_err(to_etcd_error)?;
             Ok(ProbeData::EtcdRead { latency: sent_at.elapsed() })
         }
-        ProbeKind::BootStage => Ok(ProbeData::BootStage(client.boot_stage(timeout).await?)),
+        ProbeKind::LifecycleStage => Ok(ProbeData::LifecycleStage(client.lifecycle_stage(timeout).await?)),
         ProbeKind::MachineIdentity => Ok(ProbeData::MachineIdentity(client.machine_identity(timeout).await?)),
         ProbeKind::EtcdMembers => client.etcd_members(timeout).await.map(ProbeData::EtcdMembers).map_err(to_etcd_error),
         ProbeKind::MachineMetrics => {
@@ -90,10 +90,10 @@ async fn fetch_kubelet_log(client: &TalosClient, timeout: Duration) -> Result<Ku
 
 async fn fetch_kernel_log(client: &TalosClient, timeout: Duration) -> Result<KernelLog, ProbeError> {
     let sent_unix_ms = current_unix_ms();
-    let deadline = TimeoutInstant::now() + timeout;
+    let deadline = StallAwareInstant::now() + timeout;
     let parsers = client.fold_kernel_log(KernelLogParsers::push_line, timeout).await?;
     // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
-    let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
+    let remaining = deadline.saturating_duration_since(StallAwareInstant::now());
     let pods = if parsers.oom_kills.has_kills_naming_only_a_cgroup() {
         client.kube_system_containers(remaining).await?
     } else {
@@ -109,7 +109,7 @@ async fn last_apiserver_exit(
     now_unix_ms: i64,
     timeout: Duration,
 ) -> Option<(String, ContainerExit)> {
-    let deadline = TimeoutInstant::now() + timeout;
+    let deadline = StallAwareInstant::now() + timeout;
     let containers = client.kube_system_containers(timeout).await.ok()?;
     if apiserver_runs_without_port_conflict(&containers) {
         return None;
@@ -118,7 +118,7 @@ async fn last_apiserver_exit(
         containers.iter().filter(|container| container.name == APISERVER_POD_NAME && !container.is_running);
     let mut exits = Vec::new();
     for exited in exited_apiservers.take(MAX_EXITED_CONTAINERS) {
-        let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
+        let remaining = deadline.saturating_duration_since(StallAwareInstant::now());
         let log = client.container_log(exited, EXIT_LOG_LINES, remaining).await.ok();
         if let Some(log) = log
             && let Some(exit) = apiserver_exit_reason::parse_container_exit(&log, now_unix_ms)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{EtcdMetrics, HistogramSample, ProbeData, ProbeFailure, ProbeOutcome};
 use defib_formats::prometheus_text::PrometheusSample;
-use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::timeout_clock::StallAwareInstant;
 
 use crate::client::metrics_scrape::EtcdMetricsClient;
 
@@ -46,7 +46,7 @@ const METRIC_NAMES: [&str; 22] = [
 pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, timeout: Duration) -> ProbeOutcome {
     let mut metrics = EtcdMetrics::default();
     let scraped = client
-        .scrape(&METRIC_NAMES, TimeoutInstant::now() + timeout, |sample| record_sample(&mut metrics, &sample))
+        .scrape(&METRIC_NAMES, StallAwareInstant::now() + timeout, |sample| record_sample(&mut metrics, &sample))
         .await;
     match scraped {
         Err(error) => error.into(),

@@ -4,10 +4,10 @@
 //! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile, so while the response is pending, the VIP is
 //! checked for accepting connections at its normal probe interval.
 //!
-//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
+//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
-use defib_system::timeout_clock::{TimeoutInstant, sleep};
+use defib_system::timeout_clock::{StallAwareInstant, sleep};
 use defib_transport::ProbeError;
 
 use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
@@ -35,20 +35,20 @@ async fn probe_vip(
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
 ) -> Result<VipStatus, ProbeError> {
-    let deadline = TimeoutInstant::now() + timeouts.total;
-    client.resolve_address(TimeoutInstant::now() + timeouts.total / 2).await;
+    let deadline = StallAwareInstant::now() + timeouts.total;
+    client.resolve_address(StallAwareInstant::now() + timeouts.total / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
-    let connect_deadline = || deadline.min(TimeoutInstant::now() + timeouts.first_response);
+    let connect_deadline = || deadline.min(StallAwareInstant::now() + timeouts.first_response);
     let mut connection = client.connect(connect_deadline()).await?;
     let reached_other_apiserver = client.new_connection_reaches_other_apiserver(&connection, connect_deadline()).await;
-    let mut requested_at = TimeoutInstant::now();
+    let mut requested_at = StallAwareInstant::now();
     let mut response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
     match &response {
         Ok(_) if reached_other_apiserver => client.mark_as_load_balancer(),
         // The address has moved to another node meanwhile.
         Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) if reached_other_apiserver => {
             connection = client.connect(connect_deadline()).await?;
-            requested_at = TimeoutInstant::now();
+            requested_at = StallAwareInstant::now();
             response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
         }
         _ => {}
@@ -73,7 +73,7 @@ async fn request_readyz(
     connection: &mut ApiServerConnection,
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
-    deadline: TimeoutInstant,
+    deadline: StallAwareInstant,
 ) -> Result<ApiServerResponse, ProbeError> {
     tokio::select! {
         biased;
@@ -87,11 +87,11 @@ async fn wait_for_vip_loss(
     client: &ControlPlaneEndpoint,
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
-    deadline: TimeoutInstant,
+    deadline: StallAwareInstant,
 ) -> ProbeFailure {
     loop {
         sleep(kind.interval()).await;
-        let connect_by = TimeoutInstant::now() + timeouts.first_response;
+        let connect_by = StallAwareInstant::now() + timeouts.first_response;
         if connect_by >= deadline {
             return std::future::pending().await;
         }

@@ -20,10 +20,10 @@ use crate::cli::CliExit;
 
 /// Returns the lines that say why the daemon does not act, which run awaits approval, and whether the VIP is bypassed.
 pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
-    let observe_reasons = state.no_journal_reason.iter().chain(&state.observe_only_reason);
+    let observe_reasons = state.missing_journal_reason.iter().chain(&state.observe_only_reason);
     let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
     // If the cluster was never evaluated, the journal's state is unknown too.
-    if state.is_evaluated() && !state.journal_writable && state.no_journal_reason.is_none() {
+    if state.is_evaluated() && !state.journal_writable && state.missing_journal_reason.is_none() {
         lines.push("  ! the journal is not responding, so no action can start".to_owned());
     }
     // Always show this finding. The screen omits it during an outage, when notifications and the API fallback matter

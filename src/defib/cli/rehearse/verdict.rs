@@ -213,7 +213,7 @@ impl RehearsalVerdict {
                 }
                 self.missed_findings.retain(|expected| expected != name);
                 let severity = defib_engine::diagnosis::find_rule(name).map(|rule| rule.severity);
-                if severity.is_some_and(|severity| severity.is_failure()) {
+                if severity.is_some_and(|severity| severity.is_outage_or_degraded()) {
                     self.time_to_failure_detection_ms.get_or_insert(since_first_fault_ms);
                 }
                 if severity != Some(Severity::Advice) && !self.raised_findings.contains(name) {

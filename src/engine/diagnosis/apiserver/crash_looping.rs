@@ -6,7 +6,7 @@
 //! forgotten it, defib counts the starts within a window by container ID, as that alert did before the reason existed:
 //! `increase(…_restarts_total[10m])`. That metric comes from the API server, so it is missing when it is needed.
 
-use super::down::{describe_exit_cause, reports_cause_besides_cpu_memory};
+use super::down::{describe_exit_cause, has_non_resource_cause};
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
@@ -103,5 +103,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         (None, _) => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeContainers)),
         _ => RuleVerdict::ConditionAbsent,
     };
-    verdict.mark_evidence_names_cause_if(reports_cause_besides_cpu_memory(view, node))
+    verdict.mark_cause_identified_if(has_non_resource_cause(view, node))
 }

@@ -59,11 +59,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
-    verdict.mark_evidence_names_cause_if(reports_cause_besides_cpu_memory(view, node))
+    verdict.mark_cause_identified_if(has_non_resource_cause(view, node))
 }
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.
-pub(super) fn reports_cause_besides_cpu_memory(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(super) fn has_non_resource_cause(view: &ClusterView<'_>, node: &NodeName) -> bool {
     use PodStartFailureKind::{AdmissionRejected, ImageUnavailable, InvalidManifest};
     let problem = view.apiserver_pod_start_failure(node).map(|(problem, _)| problem.kind);
     matches!(problem, Some(ImageUnavailable | AdmissionRejected | InvalidManifest))

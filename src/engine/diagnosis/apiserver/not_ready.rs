@@ -1,6 +1,6 @@
 //! An API server that runs, and reports that it is not ready.
 
-use super::down::reports_cause_besides_cpu_memory;
+use super::down::has_non_resource_cause;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::interface::settings::Datastore;
@@ -56,7 +56,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             ))
         }
         Ok(status) => RuleVerdict::raised(format!("/readyz is failing ({})", status.failing_checks.join(", ")))
-            .mark_evidence_names_cause_if(reports_cause_besides_cpu_memory(view, node)),
+            .mark_cause_identified_if(has_non_resource_cause(view, node)),
         Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.is_port_closed() => {
             RuleVerdict::ConditionAbsent
         }

@@ -89,5 +89,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         )
     ))
     .mark_not_a_cause_if(!is_majority)
-    .explains_faults_regardless_of_onset_if(is_majority)
+    .mark_severe_if(is_majority)
 }

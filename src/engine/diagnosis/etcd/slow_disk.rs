@@ -115,6 +115,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         HumanDuration(window.duration)
     ))
     .with_time_since_onset(onset_age)
-    .explains_faults_regardless_of_onset_if(is_severe)
+    .mark_severe_if(is_severe)
     .mark_etcd_leader_fault_if(is_leader)
 }

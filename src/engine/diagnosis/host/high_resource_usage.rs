@@ -130,9 +130,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             ));
         }
         if !evidence.is_empty() {
-            return RuleVerdict::raised(evidence.join("; "))
-                .mark_not_a_cause_if(!short_of_memory)
-                .explains_faults_regardless_of_onset_if(true);
+            return RuleVerdict::raised(evidence.join("; ")).mark_not_a_cause_if(!short_of_memory).mark_severe_if(true);
         }
         if host.cpu_percent.is_none() || host.memory_used_percent().is_none() {
             let reason = reason!("{host} does not report its CPU or memory usage", host = &host.name);

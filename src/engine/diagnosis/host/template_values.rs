@@ -12,7 +12,7 @@ use crate::state::view::ClusterView;
 
 /// Returns the guest that used the most CPU when the node's host was last busy, or else the one that does now.
 /// Considers only guests whose CPU an operator may limit: VMs that are not nodes and do not run defib.
-pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
+pub(crate) fn noisy_neighbor<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
     if let Some(busy_host) = view.observations.host_history.host_when_last_busy(node, view.now)
         && let Some(guest) = busiest_cpu_limitable_guest(view, busy_host)
     {
@@ -29,7 +29,7 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
     }
     let host_of = |node: &NodeName| view.node_probe_data::<HypervisorHost>(node).ok();
     let host = host_of(node);
-    let neighbor = noisy_neighbour(view, node);
+    let neighbor = noisy_neighbor(view, node);
     let guest = neighbor.or_else(|| host?.busiest_guests.iter().find(|guest| guest.can_be_cpu_limited));
     let cpu_limit = neighbor.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
     let colocated_node = node_on_shared_host(view);

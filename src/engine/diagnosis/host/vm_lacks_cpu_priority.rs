@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 /// Returns the CPU weight to compare with and its label: the largest of the other guests, or else the default.
 fn competing_weight(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
-    match vm.max_neighbour_cpu_units {
+    match vm.max_neighbor_cpu_units {
         Some(units) => Some((units, "another VM has")),
         None => vm.cpu_units_default.map(|units| (units, "the default is")),
     }

@@ -77,6 +77,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             return RuleVerdict::ConditionAbsent;
         }
         RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} GiB of the VM's {total:.1} GiB", vm.host))
-            .explains_faults_regardless_of_onset_if(true)
+            .mark_severe_if(true)
     })
 }

@@ -10,7 +10,7 @@ use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{BootStage, NodeName, ProbeKind, VirtualMachine, VmState};
+use crate::observation::{LifecycleStage, NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -46,8 +46,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         .apiserver_failures
         .get(node)
         .is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
-    let was_running =
-        view.last_known_boot_stage(node).map_or(!port_closed_after_last_ready, |stage| *stage == BootStage::Running);
+    let was_running = view
+        .last_known_lifecycle_stage(node)
+        .map_or(!port_closed_after_last_ready, |stage| *stage == LifecycleStage::Running);
     // This finding refines `machine-unreachable`, for a node that was not shutting down.
     match (unreachable::RULE.assess)(view, subject, finding_was_open) {
         RuleVerdict::Raised(_) if was_running => {}

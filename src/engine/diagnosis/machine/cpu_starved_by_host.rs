@@ -207,7 +207,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     ))
     .with_time_since_onset(onset_age)
     .with_onset_uncertainty(onset_uncertainty)
-    .explains_faults_regardless_of_onset_if(starvation.is_severe(view))
+    .mark_severe_if(starvation.is_severe(view))
 }
 
 /// Describes the CPU load of the node's host and its consumers, as a sentence suffix.

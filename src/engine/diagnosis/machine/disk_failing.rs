@@ -54,7 +54,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         ))
         .with_time_since_onset(age + if error.log_line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
         .with_last_occurrence_age(age)
-        .explains_faults_regardless_of_onset_if(error.is_persistent),
+        .mark_severe_if(error.is_persistent),
         // `oom_kills` is `None` if the kernel log is unavailable.
         None if view.oom_kills(node).is_none() => {
             RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog))

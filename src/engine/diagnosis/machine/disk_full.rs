@@ -75,7 +75,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             }
         ))
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
-        .explains_faults_regardless_of_onset_if(true),
+        .mark_severe_if(true),
         None => RuleVerdict::ConditionAbsent,
     }
 }

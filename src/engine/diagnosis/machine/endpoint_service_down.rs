@@ -59,7 +59,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, role: ServiceRole) -
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<NodeServices>(node).map(|services| services.with_role(role)) {
         Ok(Some(service)) if !service.is_running() => RuleVerdict::raised(describe_service_fault_and_cause(service))
-            .mark_evidence_names_cause_if(!service.has_failed())
+            .mark_cause_identified_if(!service.has_failed())
             .mark_not_a_cause_if(is_covered_by_peer(view, node, role)),
         Ok(_) => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),

@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             // Unless the kubelet failed, its state explains why it is not running, so no other finding is blamed.
             RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
                 .mark_starts_etcd_if(starts_etcd)
-                .mark_evidence_names_cause_if(!kubelet.has_failed())
+                .mark_cause_identified_if(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("the node does not list a kubelet service").into()),
     }

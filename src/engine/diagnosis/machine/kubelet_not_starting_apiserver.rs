@@ -10,7 +10,7 @@ use super::container_runtime_unhealthy::find_unhealthy_runtime;
 use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{BootStage, ManualChange, NodeService, NodeServices, ProbeKind};
+use crate::observation::{LifecycleStage, ManualChange, NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -58,7 +58,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let pod_withheld = services.and_then(NodeServices::etcd).is_some_and(was_never_ready);
     // Over SSH, the boot stage probe also reports a missing static pod manifest.
     let is_explained = pod_withheld
-        || view.boot_stage(node) == Ok(&BootStage::ManualChange(ManualChange::ManifestMissing))
+        || view.lifecycle_stage(node) == Ok(&LifecycleStage::ManualChange(ManualChange::ManifestMissing))
         || view.apiserver_back_off(node).is_some()
         || view.apiserver_pod_start_failure(node).is_some();
     if !kubelet.is_some_and(is_healthy)

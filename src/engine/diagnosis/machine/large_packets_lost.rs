@@ -68,5 +68,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!("small requests succeed quickly, but {} time out", timed_out_requests.join(" and ")))
-        .explains_faults_regardless_of_onset_if(true)
+        .mark_severe_if(true)
 }

@@ -94,5 +94,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         "{available_mib} of {total_mib} MiB of memory available ({percent}%, {bound}%){growth}"
     ))
     .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
-    .explains_faults_regardless_of_onset_if(percent * 2 <= limit)
+    .mark_severe_if(percent * 2 <= limit)
 }

@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} rebooted unexpectedly")],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::BootStage],
+    probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::LifecycleStage],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,

@@ -5,7 +5,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{BootStage, NodeService, NodeServices, ProbeKind};
+use crate::observation::{LifecycleStage, NodeService, NodeServices, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::PluralTitle("{node} have not finished booting and will reboot automatically"),
     ],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // Other services may still pull their images.
     debounce_timing: DebounceTiming::open_after_ms(600_000),
     thresholds: &[],
@@ -37,9 +37,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    let services = match (view.boot_stage(node), view.node_probe_data::<NodeServices>(node)) {
-        (Ok(BootStage::Booting), Ok(services)) => services,
-        (Ok(BootStage::Booting), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),
+    let services = match (view.lifecycle_stage(node), view.node_probe_data::<NodeServices>(node)) {
+        (Ok(LifecycleStage::Booting), Ok(services)) => services,
+        (Ok(LifecycleStage::Booting), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),
         (Ok(_), _) => return RuleVerdict::ConditionAbsent,
     };
     if !services.etcd().is_some_and(NodeService::is_running) || !services.kubelet().is_some_and(NodeService::is_running)

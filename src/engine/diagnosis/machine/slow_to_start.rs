@@ -7,7 +7,7 @@
 use crate::diagnosis::etcd::voter_state::refuses_all_ports;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{BootStage, NodeName, NodeServices, ProbeKind, ServiceState};
+use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, ServiceState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are taking too long to boot or reboot")],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // A boot takes a minute or two, and an upgrade first drains the node.
     debounce_timing: DebounceTiming::open_after_ms(300_000),
     thresholds: &[],
@@ -45,18 +45,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     if idle.peek().is_none() {
         return RuleVerdict::ConditionAbsent;
     }
-    let stage = match view.boot_stage(node) {
-        Ok(BootStage::Running) => return RuleVerdict::ConditionAbsent,
+    let stage = match view.lifecycle_stage(node) {
+        Ok(LifecycleStage::Running) => return RuleVerdict::ConditionAbsent,
         Ok(stage) => stage,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     // An etcd in the preparing state is trying to join; `etcd-member-down` quotes why it cannot.
-    let Some(service) = idle.find(|service| *stage != BootStage::Booting || service.state == ServiceState::Waiting)
+    let Some(service) =
+        idle.find(|service| *stage != LifecycleStage::Booting || service.state == ServiceState::Waiting)
     else {
         return RuleVerdict::ConditionAbsent;
     };
     if view.is_one_shot_check
-        && (*stage != BootStage::Booting || view.uptime(node) < Some(RULE.debounce_timing.open_after))
+        && (*stage != LifecycleStage::Booting || view.uptime(node) < Some(RULE.debounce_timing.open_after))
     {
         return RuleVerdict::Unknown(
             reason!("Talos is in the {stage} stage; a one-time check cannot tell for how long", stage).into(),
@@ -68,8 +69,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
 
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
 fn assess_stuck_after_shutdown(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
-    let stage = view.last_known_boot_stage(node)?;
-    if *stage == BootStage::Running || !refuses_all_ports(view, node) {
+    let stage = view.last_known_lifecycle_stage(node)?;
+    if *stage == LifecycleStage::Running || !refuses_all_ports(view, node) {
         return None;
     }
     Some(RuleVerdict::raised(format!(

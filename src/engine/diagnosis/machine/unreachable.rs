@@ -4,7 +4,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{BootStage, ProbeKind, ProbeOutcome};
+use crate::observation::{LifecycleStage, ProbeKind, ProbeOutcome};
 use crate::reason::reason;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -55,8 +55,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     }
     match unknown {
         None if !failures.is_empty() => {
-            let stage_note = match view.last_known_boot_stage(node) {
-                Some(BootStage::Running) | None => String::new(),
+            let stage_note = match view.last_known_lifecycle_stage(node) {
+                Some(LifecycleStage::Running) | None => String::new(),
                 Some(stage) if view.uses_ssh() => format!("; the node was last seen {stage}"),
                 Some(stage) => format!("; Talos last reported the node as \"{stage}\""),
             };
@@ -65,7 +65,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             failures.sort_unstable();
             failures.dedup();
             RuleVerdict::raised(format!("all port probes failed ({}){stage_note}", failures.join(", ")))
-                .mark_evidence_names_cause_if(is_planned)
+                .mark_cause_identified_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

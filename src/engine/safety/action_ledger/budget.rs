@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use super::{
-    ActionLedger, INEFFECTIVE_RUN_WINDOW, LedgerEntry, MAX_INEFFECTIVE_RUNS, MIN_DISRUPTION_INTERVAL,
-    RateLimitDecision, RateLimitRequest, RunEffectOnFinding, SlidingWindow, StepReservation,
+    ActionLedger, LedgerEntry, MAX_REPEATED_RUNS, MIN_DISRUPTION_INTERVAL, REPEATED_RUN_WINDOW, RateLimitDecision,
+    RateLimitRequest, RepairStatus, SlidingWindow, StepReservation,
 };
 use crate::action::{Action, ActionRiskLevel};
 use crate::reason::{MessageValue, ReasonMessage, reason};
@@ -54,10 +54,10 @@ impl ActionLedger {
             );
             blocking.add(reason, wait);
         }
-        let has_too_many_ineffective_runs = self.has_too_many_ineffective_runs(cluster, node, playbook, now);
-        if has_too_many_ineffective_runs {
-            let times = MAX_INEFFECTIVE_RUNS;
-            let within = INEFFECTIVE_RUN_WINDOW;
+        let has_too_many_repeated_runs = self.has_too_many_repeated_runs(cluster, node, playbook, now);
+        if has_too_many_repeated_runs {
+            let times = MAX_REPEATED_RUNS;
+            let within = REPEATED_RUN_WINDOW;
             let reason = reason!(
                 "this playbook ran {times} times on {node} within {within} without a lasting fix",
                 times,
@@ -81,7 +81,7 @@ impl ActionLedger {
         } else {
             reason!("{used}", used)
         };
-        RateLimitDecision { reason, retry_after: blocking.retry_after, has_too_many_ineffective_runs }
+        RateLimitDecision { reason, retry_after: blocking.retry_after, has_too_many_repeated_runs }
     }
 
     /// Checks the playbook's limits for the node and for the cluster. Returns the usage of each.
@@ -167,8 +167,8 @@ fn remaining_wait(wait: Duration, elapsed: Duration) -> Option<Duration> {
 
 /// Explains why this unsuccessful run delays the playbook.
 fn describe_backoff(reservation: &StepReservation) -> ReasonMessage {
-    let StepReservation { run_id: run, node, run_effect: effect, .. } = reservation;
-    if *effect == RunEffectOnFinding::Recurred {
+    let StepReservation { run_id: run, node, repair_status: effect, .. } = reservation;
+    if *effect == RepairStatus::Recurred {
         reason!("the fault on {node} recurred after run {run}, so this playbook is backing off on all nodes", node, run)
     } else {
         reason!(

@@ -52,7 +52,7 @@ fn reservation(node: &str, run: &str, wall_s: i64) -> StepReservation {
         risk_level: ActionRiskLevel::AffectsOneService,
         reserved_at: UnixMs(wall_s * 1_000),
         age_at_journal_load: None,
-        run_effect: RunEffectOnFinding::Unverified,
+        repair_status: RepairStatus::Unverified,
         action_text: String::new(),
         restart_with_unknown_outcome: None,
         changed_nothing: false,
@@ -213,30 +213,28 @@ fn five_runs_in_a_day_exhaust_a_playbook_until_acknowledged() {
             &restart_playbook(),
             clocks(0, twenty_days_s)
         )
-        .has_too_many_ineffective_runs
+        .has_too_many_repeated_runs
     );
     let mut ledger = ActionLedger::from_saved_reservations(runs(5), &[], clocks(0, twenty_days_s));
     assert!(
-        check_limits(&ledger, "n", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_ineffective_runs,
+        check_limits(&ledger, "n", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_repeated_runs,
         "waiting does not replace an acknowledgement"
     );
-    assert!(
-        !check_limits(&ledger, "other", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_ineffective_runs
-    );
+    assert!(!check_limits(&ledger, "other", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_repeated_runs);
     let six = ActionLedger::from_saved_reservations(runs(6), &[], clocks(0, twenty_days_s));
     assert!(
-        check_limits(&six, "n", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_ineffective_runs,
+        check_limits(&six, "n", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_repeated_runs,
         "a sixth run also needs an acknowledgement"
     );
     ledger.acknowledge("p".into(), "n".into(), clocks(10, twenty_days_s));
-    assert!(!check_limits(&ledger, "n", &restart_playbook(), clocks(11, twenty_days_s)).has_too_many_ineffective_runs);
+    assert!(!check_limits(&ledger, "n", &restart_playbook(), clocks(11, twenty_days_s)).has_too_many_repeated_runs);
 
     let ack = ExhaustedPlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
     let saved_acks =
         |at_s: i64| [TimestampedJournalRow { value: ack.clone(), written_at: UnixMs(at_s * 1_000), age: None }];
     let exhausted_after_restart = |at_s| {
         ActionLedger::from_saved_reservations(runs(5), &saved_acks(at_s), clocks(0, twenty_days_s))
-            .has_too_many_ineffective_runs(&"c".into(), &"n".into(), "p", clocks(0, twenty_days_s))
+            .has_too_many_repeated_runs(&"c".into(), &"n".into(), "p", clocks(0, twenty_days_s))
     };
     assert!(!exhausted_after_restart(17 * 3_600), "an acknowledgement outlives the process");
     assert!(!exhausted_after_restart(0), "an acknowledgement covers a run with the same timestamp");
@@ -246,7 +244,7 @@ fn five_runs_in_a_day_exhaust_a_playbook_until_acknowledged() {
 #[test]
 fn acknowledgement_ends_backoff_of_earlier_runs_only() {
     let ack = ExhaustedPlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
-    let failed = || vec![StepReservation { run_effect: RunEffectOnFinding::Ineffective, ..reservation("n", "r", 600) }];
+    let failed = || vec![StepReservation { repair_status: RepairStatus::Ineffective, ..reservation("n", "r", 600) }];
     let waits = |acked_s: i64| {
         let saved_acks = [TimestampedJournalRow { value: ack.clone(), written_at: UnixMs(acked_s * 1_000), age: None }];
         let ledger = ActionLedger::from_saved_reservations(failed(), &saved_acks, clocks(0, 1_200));

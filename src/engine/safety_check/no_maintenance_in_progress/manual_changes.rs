@@ -4,7 +4,7 @@
 //! them. An operator's own request is not blocked.
 
 use super::CHECK;
-use crate::observation::{BootStage, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState};
+use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety_check::{Blocker, SafetyCheckContext, UnblockCondition};
 use crate::state::view::ClusterView;
@@ -13,7 +13,7 @@ pub(super) fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget,
     if !ctx.view.uses_ssh() {
         return Vec::new();
     }
-    ctx.probes_on_all_nodes(ProbeKind::BootStage).chain(ctx.probes_on_all_nodes(ProbeKind::NodeServices)).collect()
+    ctx.probes_on_all_nodes(ProbeKind::LifecycleStage).chain(ctx.probes_on_all_nodes(ProbeKind::NodeServices)).collect()
 }
 
 pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
@@ -23,7 +23,7 @@ pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(),
     for node in ctx.view.nodes() {
         if let Some(sign) = find_sign_of_maintenance(&ctx.view, node) {
             let reason = reason!("{node} may be under maintenance ({why})", node, why = sign);
-            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
         }
     }
     Ok(())
@@ -31,8 +31,8 @@ pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(),
 
 fn find_sign_of_maintenance(view: &ClusterView<'_>, node: &NodeName) -> Option<ReasonMessage> {
     // Over SSH, the stage probe reports a running kubeadm or package manager, or a changed manifest, as `ManualChange`.
-    match view.boot_stage(node) {
-        Ok(stage @ BootStage::ManualChange(_)) => return Some(reason!("{stage}", stage)),
+    match view.lifecycle_stage(node) {
+        Ok(stage @ LifecycleStage::ManualChange(_)) => return Some(reason!("{stage}", stage)),
         Ok(stage) if stage.is_going_down() => return Some(reason!("the node is {stage}", stage)),
         Err(cause) if is_node_up(view, node) => return Some(cause.into()),
         _ => {}
@@ -50,7 +50,7 @@ fn find_sign_of_maintenance(view: &ClusterView<'_>, node: &NodeName) -> Option<R
 
 /// A node that is down or frozen must not block repairs. A node that is up and cannot be inspected may hide an upgrade.
 fn is_node_up(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::BootStage]
+    [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::LifecycleStage]
         .map(|kind| view.lookup_node_probe(node, kind))
         .into_iter()
         .any(|lookup| lookup.has_target_process_responded() || lookup.is_connection_refused())

@@ -42,7 +42,7 @@ pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result
             others = ctx.peers_with_simultaneous_finding.join(", "),
             node = ctx.target_node
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     check_peers_not_overloaded(ctx)?;
     check_exit_message_not_repeated(ctx)
@@ -60,7 +60,7 @@ fn check_peers_not_overloaded(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
             "every API server that still responds is overloaded, and a restart would add more load. Throttle the \
              clients first"
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ fn check_exit_message_not_repeated(ctx: &SafetyCheckContext<'_>) -> Result<(), B
             node,
             said = exit.log_line
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     Ok(())
 }

@@ -144,7 +144,7 @@ impl<'a> ClusterView<'a> {
             }
             Some(_) => None,
             None if lookup.probe_data().is_some()
-                && self.observations.sample_windows.is_vip_certificate_unrecognised(self.apiserver_nodes()) =>
+                && self.observations.sample_windows.is_vip_certificate_unrecognized(self.apiserver_nodes()) =>
             {
                 foreign("the certificate served at the VIP matches none of this cluster's API servers".to_owned())
             }

@@ -129,7 +129,7 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
         || status.unacknowledged_repair_regression.is_some()
         || !status.active_pauses.is_empty()
         || status.unreadable_credentials.is_some()
-        || !status.has_failure()
+        || !status.has_outage_or_degradation()
     {
         return None;
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, causal_map};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
-use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
+use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
 use defib_engine::observation::ProbeConfigPrerequisite;
 use defib_engine::platform::Platform;
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
@@ -55,7 +55,7 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
     // If all API servers fail, they probably share a cause that defib has not found, so the finding is only a symptom.
     // An API server that exited is the exception, because the evidence may include the reason that it logged.
     let all_apiservers_down = rule.component == Component::Apiserver
-        && rule.severity.is_failure()
+        && rule.severity.is_outage_or_degraded()
         && rule.failure_mode != FailureMode::Exited
         && health_level::all_apiservers_down(status);
     if is_top_level_symptom(rule.name) || all_apiservers_down {
@@ -192,7 +192,7 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
 
 /// Returns how to check a possible cause of `root` that defib could not evaluate, if there is one.
 fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
-    let in_scope = |unknown: &&UnevaluableRule| match (unknown.key.subject.node(), root.subject.node()) {
+    let in_scope = |unknown: &&UnevaluatedFinding| match (unknown.key.subject.node(), root.subject.node()) {
         (Some(node), Some(root_node)) => node == root_node,
         _ => true,
     };
@@ -201,7 +201,7 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
     let mut open_rules = status.findings.iter().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name));
     let rules_out_etcd = matches!(rule.component, Component::ControllerManager | Component::Scheduler)
         && open_rules.all(|open| !matches!(open.component, Component::Apiserver | Component::NodeLeases));
-    let could_explain = |unknown: &'_ UnevaluableRule| {
+    let could_explain = |unknown: &'_ UnevaluatedFinding| {
         let cause = diagnosis::find_rule(unknown.key.rule_name)?;
         let is_ruled_out = rules_out_etcd && cause.layer() == StackLayer::Etcd && unknown.is_not_configured();
         if cause.component == Component::DefibNetwork || is_ruled_out {
@@ -213,17 +213,17 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
         let rank = (!is_within_debounce_delay(&unknown.reason), Reverse(cause.component));
         Some((rank, how_to_check(unknown, cause, status.topology.distribution)?))
     };
-    status.findings_with_unknown_state.iter().filter(in_scope).filter_map(could_explain).min().map(|(_, hint)| hint)
+    status.unevaluated_findings.iter().filter(in_scope).filter_map(could_explain).min().map(|(_, hint)| hint)
 }
 
 /// Returns what the operator can do so that defib can evaluate `rule`. Returns `None` if the rule is only a risk, or if
 /// its probe fails because of the root cause: neither lowers the confidence.
-fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: Option<Platform>) -> Option<String> {
+fn how_to_check(unknown: &UnevaluatedFinding, rule: &DiagnosisRule, distribution: Option<Platform>) -> Option<String> {
     let component = rule.component.spec().name;
     if is_within_debounce_delay(&unknown.reason) {
         return Some(format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key])));
     }
-    if !unknown.severity.is_failure() {
+    if !unknown.severity.is_outage_or_degraded() {
         return None;
     }
     Some(match innermost_reason(&unknown.reason) {
@@ -314,7 +314,7 @@ fn root_cause_evidence(status: &ClusterStatus, root: &Finding, keys: &[&FindingK
         return Vec::new();
     }
     let differing = status.findings.iter().find(|finding| {
-        finding.severity.is_failure()
+        finding.severity.is_outage_or_degraded()
             && keys.contains(&&finding.key)
             && !finding.evidence_text.is_empty()
             && evidence_wording(finding).ne(evidence_wording(root))

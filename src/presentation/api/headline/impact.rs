@@ -73,7 +73,7 @@ fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option
     let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
     let machine_failures = status
         .currently_occurring_findings()
-        .filter(|finding| finding.severity.is_failure() && is_machine(finding.layer));
+        .filter(|finding| finding.severity.is_outage_or_degraded() && is_machine(finding.layer));
     let nodes = machine_failures.filter_map(|finding| finding.key.subject.node()).map(String::as_str);
     let nodes: BTreeSet<&str> = nodes.filter(|node| status.topology.runs_apiserver(node)).collect();
     if nodes.is_empty() || control_plane_impact(status, active_rules).is_some() {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use defib_engine::diagnosis::{self, DiagnosisRule, NODE_NOT_READY_FINDING, OutageImpact};
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 use defib_engine::interface::settings::Datastore;
-use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
+use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_journal::HeadlineTextParts;
@@ -44,7 +44,7 @@ pub(super) fn describe_state(
         ),
         HealthLevel::Unknown => {
             let unknown_outages =
-                status.findings_with_unknown_state.iter().filter(|unknown| unknown.severity == Severity::Outage);
+                status.unevaluated_findings.iter().filter(|unknown| unknown.severity == Severity::Outage);
             // Show the most useful reason: first a failure on defib's side, which the operator can fix, then any other
             // failed probe, and last a probe that is not configured.
             let unknown = unknown_outages.min_by_key(|unknown| {
@@ -82,24 +82,24 @@ fn api_is_up(problem: Option<String>, notes: [Option<String>; 2]) -> HeadlineTex
 
 /// Lists the monitoring gaps that qualify a healthy state.
 fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
-    let is_too_large = |unknown: &UnevaluableRule| {
+    let is_too_large = |unknown: &UnevaluatedFinding| {
         matches!(
             &unknown.reason,
             UnknownVerdictReason::TargetFailed { probe: ProbeKind::Workers, failure: ProbeFailure::ResponseTooLarge }
         )
     };
     let hides_readiness =
-        |unknown: &UnevaluableRule| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
+        |unknown: &UnevaluatedFinding| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
     let gaps = [
         (status.topology.has_etcd() && !status.is_layer_monitored(StackLayer::Etcd), "etcd is not monitored directly."),
         (status.topology.datastore == Some(Datastore::Unmonitored), "The datastore is not monitored directly."),
         (!status.is_layer_monitored(StackLayer::Apiserver), "The API servers are not monitored directly."),
         (
-            status.findings_with_unknown_state.iter().any(hides_readiness),
+            status.unevaluated_findings.iter().any(hides_readiness),
             "Node readiness is not monitored because defib is not allowed to list nodes.",
         ),
         (
-            status.findings_with_unknown_state.iter().any(is_too_large),
+            status.unevaluated_findings.iter().any(is_too_large),
             "Nodes are not monitored because the node list is too large.",
         ),
     ];
@@ -112,8 +112,9 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     if quorum_at_risk {
         return Some("etcd has no failure tolerance.".to_owned());
     }
-    let has_failure = status.currently_occurring_findings().any(|finding| finding.severity.is_failure());
-    if !has_failure || health_level::has_unknown_apiserver(status) {
+    let has_outage_or_degradation =
+        status.currently_occurring_findings().any(|finding| finding.severity.is_outage_or_degraded());
+    if !has_outage_or_degradation || health_level::has_unknown_apiserver(status) {
         return None;
     }
     let total = status.apiserver_nodes().count();
@@ -230,7 +231,7 @@ fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
         .filter(|key| HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Degraded));
     let unhealthy: Vec<_> = status
         .currently_occurring_findings()
-        .filter(|finding| finding.severity.is_failure())
+        .filter(|finding| finding.severity.is_outage_or_degraded())
         .map(|finding| &finding.key.subject)
         .collect();
     let flapping = flapping.filter(|key| !unhealthy.contains(&&key.subject));

@@ -3,7 +3,7 @@
 use defib_engine::finding::{FindingSubject, StackLayer};
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnevaluableRule};
+use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnevaluatedFinding};
 use defib_engine::observation::{ClusterChange, ClusterChangeKind, ProbeKind};
 use defib_engine::reason::{ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults, UnblockCondition};
@@ -247,9 +247,9 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     let cause_with = |unknown: &'static str, reason| {
         let key = finding_key(unknown);
         let rule = diagnosis::find_rule(finding_key(unknown).rule_name).unwrap();
-        let unknown = vec![UnevaluableRule { key, layer: rule.layer(), severity: rule.severity, reason }];
+        let unknown = vec![UnevaluatedFinding { key, layer: rule.layer(), severity: rule.severity, reason }];
         let (cause, confidence) = describe_cause(&ClusterStatus {
-            findings_with_unknown_state: unknown,
+            unevaluated_findings: unknown,
             ..incident_status(&["apiserver-down cp1"])
         })
         .unwrap();
@@ -369,7 +369,7 @@ fn approving_a_lab_tested_playbook_is_the_first_step() {
 fn first_step_in_unknown_state_is_to_verify_the_api() {
     let mut status = incident_status(&["apiserver-certificate-expired cp1"]);
     let reason = UnknownVerdictReason::NoResultYet(ProbeKind::Apiserver);
-    status.findings_with_unknown_state.push(UnevaluableRule {
+    status.unevaluated_findings.push(UnevaluatedFinding {
         key: finding_key("vip-lost"),
         layer: StackLayer::Vip,
         severity: Severity::Outage,

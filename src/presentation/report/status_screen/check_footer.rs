@@ -87,7 +87,7 @@ impl ClusterStateJson {
         if self.source == ClusterStateSource::OneShotCheck {
             return None;
         }
-        let faults = || self.unevaluated_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());
+        let faults = || self.unevaluated_findings.iter().filter(|unknown| unknown.is_outage_or_degraded());
         let is_missing = |key: &str| {
             (key != "etcd" || self.topology.has_etcd())
                 && faults().any(|unknown| missing_credential_key(unknown) == Some(key))
@@ -130,7 +130,7 @@ pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage
         .state
         .unevaluated_findings
         .iter()
-        .filter(|unknown| !unknown.is_degraded_or_worse() && !lacks_credential(unknown))
+        .filter(|unknown| !unknown.is_outage_or_degraded() && !lacks_credential(unknown))
         .map(|unknown| unknown.key.finding.as_str())
         .collect();
     let noun = match unchecked.len() {

@@ -88,8 +88,9 @@ fn consequences(state: &ClusterStateJson) -> Markup {
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let state = ctx.state;
     let headline = &ctx.state.headline;
-    let journal_down = state.is_evaluated() && !state.journal_writable && state.no_journal_reason.is_none();
-    let observe_only_reasons: Vec<&String> = state.no_journal_reason.iter().chain(&state.observe_only_reason).collect();
+    let journal_down = state.is_evaluated() && !state.journal_writable && state.missing_journal_reason.is_none();
+    let observe_only_reasons: Vec<&String> =
+        state.missing_journal_reason.iter().chain(&state.observe_only_reason).collect();
     if headline.health_level == HealthLevel::Healthy
         && state.active_run.is_none()
         && !journal_down

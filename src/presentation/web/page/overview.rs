@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use defib_journal::DailyClusterAvailability;
+use defib_journal::DailyUptime;
 use maud::{Markup, html};
 
 use super::super::layer_health_history::HistoryWindow;
@@ -13,7 +13,7 @@ use crate::plural::pluralize;
 const TITLE: &str = "clusters";
 
 /// A cluster without an entry gets no uptime chart.
-pub(in super::super) type DailyUptimeByCluster = BTreeMap<String, Vec<DailyClusterAvailability>>;
+pub(in super::super) type DailyUptimeByCluster = BTreeMap<String, Vec<DailyUptime>>;
 
 pub(in super::super) fn render_overview_page(
     cluster_summaries: &[ClusterSummary],
@@ -70,7 +70,7 @@ fn section(
 
 fn cluster_row(
     cluster_summary: &ClusterSummary,
-    recent_days: Option<&Vec<DailyClusterAvailability>>,
+    recent_days: Option<&Vec<DailyUptime>>,
     timestamps: PageTimestamps,
     is_updated_by_script: bool,
 ) -> Markup {

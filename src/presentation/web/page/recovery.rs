@@ -201,7 +201,7 @@ impl RecoveryPage<'_> {
     fn unblock_sentence(&self, condition: &UnblockCondition) -> String {
         let text = condition.describe(self.engine_time);
         match condition {
-            UnblockCondition::TargetNodeStateChange | UnblockCondition::ProbeReturnsResult(_) => String::new(),
+            UnblockCondition::ClusterStateChange | UnblockCondition::ProbeReturnsResult(_) => String::new(),
             _ => format!(" {}", components::to_sentence(&text)),
         }
     }

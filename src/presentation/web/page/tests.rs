@@ -12,7 +12,7 @@ use defib_engine::incident::Incident;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnevaluableRule};
+use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::action_ledger::RateLimitUsage;
@@ -117,7 +117,7 @@ fn outage_status() -> ClusterStatus {
     };
     ClusterStatus {
         findings,
-        findings_with_unknown_state: vec![UnevaluableRule {
+        unevaluated_findings: vec![UnevaluatedFinding {
             key: finding_key("apiserver-down", Some("cp3")),
             layer: StackLayer::Apiserver,
             severity: Severity::Outage,
@@ -324,8 +324,7 @@ fn unevaluated_or_unknown_is_never_green() {
     let unevaluated = render_page(&prod_cluster(), None, &[], Duration::ZERO);
     assert!(strip_tags(&unevaluated).contains("? Unknown Waiting for the first probe results"));
     assert!(!unevaluated.contains(r#"<td class="well""#));
-    let unknown_only =
-        ClusterStatus { findings_with_unknown_state: outage_status().findings_with_unknown_state, ..healthy_status() };
+    let unknown_only = ClusterStatus { unevaluated_findings: outage_status().unevaluated_findings, ..healthy_status() };
     let page = render_page(&prod_cluster(), Some(&unknown_only), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     assert!(
@@ -430,7 +429,7 @@ fn escapes_names_and_evidence() {
             unblock_condition: UnblockCondition::OperatorIntervention,
         });
     }
-    status.findings_with_unknown_state[0].reason = reason(HOSTILE).into();
+    status.unevaluated_findings[0].reason = reason(HOSTILE).into();
     status.active_run = Some(RunStatus {
         id: HOSTILE.into(),
         playbook: HOSTILE.into(),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use defib_journal::DailyClusterAvailability;
+use defib_journal::DailyUptime;
 use maud::{Markup, html};
 
 use super::super::long_term_history::{DAY_MS, UPTIME_DAYS_SHOWN};
@@ -27,7 +27,7 @@ impl DayBar {
     const ALL: [DayBar; 4] = [DayBar::Healthy, DayBar::Outage, DayBar::PartlyObserved, DayBar::Unobserved];
 
     /// `elapsed_minutes` is less than a full day only for today.
-    fn from_day(day: Option<&DailyClusterAvailability>, elapsed_minutes: f64) -> DayBar {
+    fn from_day(day: Option<&DailyUptime>, elapsed_minutes: f64) -> DayBar {
         match day {
             Some(day) if day.outage_minutes > 0.0 => DayBar::Outage,
             Some(day) if day.watched_minutes + JOURNAL_LAG_MINUTES >= elapsed_minutes * MIN_OBSERVED_SHARE => {
@@ -93,7 +93,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 }
 
 /// A bar for each day, today last.
-pub(super) fn render_daily_bars(days: &[DailyClusterAvailability], now_ms: i64) -> Markup {
+pub(super) fn render_daily_bars(days: &[DailyUptime], now_ms: i64) -> Markup {
     let bars = day_bars(days, now_ms);
     let mut aria_parts = Vec::new();
     for bar in DayBar::ALL {
@@ -111,7 +111,7 @@ pub(super) fn render_daily_bars(days: &[DailyClusterAvailability], now_ms: i64) 
     }
 }
 
-fn day_bars(days: &[DailyClusterAvailability], now_ms: i64) -> Vec<(i64, DayBar, Option<&DailyClusterAvailability>)> {
+fn day_bars(days: &[DailyUptime], now_ms: i64) -> Vec<(i64, DayBar, Option<&DailyUptime>)> {
     let today = now_ms.div_euclid(DAY_MS);
     let bar = |epoch_day: i64| {
         let day = days.iter().find(|entry| entry.days_since_epoch == epoch_day);
@@ -122,7 +122,7 @@ fn day_bars(days: &[DailyClusterAvailability], now_ms: i64) -> Vec<(i64, DayBar,
 }
 
 /// `2026-11-26: outage for 6m12s`.
-fn tooltip(epoch_day: i64, bar: DayBar, day: Option<&DailyClusterAvailability>) -> String {
+fn tooltip(epoch_day: i64, bar: DayBar, day: Option<&DailyUptime>) -> String {
     let date = components::format_date(epoch_day * DAY_MS);
     match (bar, day) {
         (DayBar::Outage, Some(day)) => format!("{date}: outage for {}", format_minutes(day.outage_minutes)),
@@ -133,14 +133,14 @@ fn tooltip(epoch_day: i64, bar: DayBar, day: Option<&DailyClusterAvailability>) 
     }
 }
 
-fn monitored_and_outage_minutes(days: &[DailyClusterAvailability]) -> (f64, f64) {
+fn monitored_and_outage_minutes(days: &[DailyUptime]) -> (f64, f64) {
     days.iter()
         .fold((0.0, 0.0), |(monitored, outage), day| (monitored + day.watched_minutes, outage + day.outage_minutes))
 }
 
 /// Formats the uptime as `99.98%` of the observed time, rounded down, so that 100% means no outage at all. `None` if
 /// nothing was observed.
-pub(super) fn format_uptime(days: &[DailyClusterAvailability]) -> Option<String> {
+pub(super) fn format_uptime(days: &[DailyUptime]) -> Option<String> {
     let (monitored, outage) = monitored_and_outage_minutes(days);
     if monitored > 0.0 && outage > 0.0 {
         let percent = ((monitored - outage) * 10_000.0 / monitored).floor().clamp(0.0, 9_999.0) / 100.0;
@@ -160,8 +160,8 @@ fn format_minutes(minutes: f64) -> String {
 mod tests {
     use super::*;
 
-    fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> DailyClusterAvailability {
-        DailyClusterAvailability { cluster: "prod".to_owned(), days_since_epoch: day, watched_minutes, outage_minutes }
+    fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> DailyUptime {
+        DailyUptime { cluster: "prod".to_owned(), days_since_epoch: day, watched_minutes, outage_minutes }
     }
 
     #[test]

@@ -129,7 +129,7 @@ impl<'a> DrillContext<'a> {
 
     /// Starts or stops the noisy neighbors, which take all the CPU time they can get on the nodes' host.
     pub(super) fn set_noisy_neighbors(&self, enabled: bool) -> Result<(), DrillError> {
-        let fault = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
+        let fault = LabFault::Hypervisor(HypervisorFault::NoisyNeighbors, None);
         Ok(if enabled { self.lab.inject_fault(fault) } else { self.lab.remove_fault(fault) }?)
     }
 

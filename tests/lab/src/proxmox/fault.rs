@@ -15,7 +15,7 @@ pub const VM_LOCK_NAMES: [&str; 9] =
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HypervisorFault {
     /// Four other VMs on the host saturate its CPUs, each with nine times the CPU weight of a node.
-    NoisyNeighbours,
+    NoisyNeighbors,
     /// A neighbor takes most of the host's memory.
     NeighborExhaustsMemory,
     /// The node's QEMU hangs, and the guest with it.
@@ -44,7 +44,7 @@ impl HypervisorFault {
     const VM_FAULTS: [Self; 6] =
         [Self::HangQemu, Self::KillQemu, Self::PauseVm, Self::LockVm(VM_LOCK_NAMES[0]), Self::MoveVm, Self::HaError];
     const HOST_FAULTS: [Self; 6] = [
-        Self::NoisyNeighbours,
+        Self::NoisyNeighbors,
         Self::NeighborExhaustsMemory,
         Self::PowerOffHost,
         Self::DisconnectHost,
@@ -72,7 +72,7 @@ impl HypervisorFault {
 
     fn name(self) -> &'static str {
         match self {
-            Self::NoisyNeighbours => "noisy-neighbours",
+            Self::NoisyNeighbors => "noisy-neighbours",
             Self::NeighborExhaustsMemory => "hungry-neighbours",
             Self::HangQemu => "hang-qemu",
             Self::KillQemu => "kill-qemu",
@@ -93,7 +93,7 @@ impl HypervisorFault {
             self.set_active_on_guest(guest, active);
         }
         match self {
-            Self::NoisyNeighbours => set_neighbor_workload(inventory, GuestWorkload::BurnCpu, active),
+            Self::NoisyNeighbors => set_neighbor_workload(inventory, GuestWorkload::BurnCpu, active),
             Self::NeighborExhaustsMemory => set_neighbor_workload(inventory, GuestWorkload::HoldMemory, active),
             Self::LoseQuorum => inventory.has_quorum = !active,
             Self::PowerOffHost | Self::DisconnectHost | Self::HangPvestatd => {
@@ -150,7 +150,7 @@ impl HypervisorFault {
         let host = inventory.hosts.get(&LabHypervisorHost::Pve1);
         let reachability = host.map_or(HostReachability::Up, |host| host.reachability);
         let host_faults = [
-            (any_runs(GuestWorkload::BurnCpu), Self::NoisyNeighbours),
+            (any_runs(GuestWorkload::BurnCpu), Self::NoisyNeighbors),
             (any_runs(GuestWorkload::HoldMemory), Self::NeighborExhaustsMemory),
             (reachability == HostReachability::Down, Self::PowerOffHost),
             (reachability == HostReachability::Disconnected, Self::DisconnectHost),

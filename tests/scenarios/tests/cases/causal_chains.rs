@@ -44,7 +44,7 @@ pub(super) fn generate_causal_chains(delay_between_faults: &str, cause_first: bo
         || SCENARIO_LINES_BY_FINDING.iter().filter_map(|(name, lines)| Some((diagnosis::find_rule(name)?, *lines)));
     let chain = |(cause, cause_lines): (&DiagnosisRule, &[&str]), (effect, effect_lines): (&DiagnosisRule, &[&str])| {
         // A machine that does not answer shows no other effect.
-        let is_effect_observable = effect.severity.is_failure()
+        let is_effect_observable = effect.severity.is_outage_or_degraded()
             && cause.component != effect.component
             && cause.component != Component::Machine;
         let relation = causal_link(cause, effect).filter(|_| is_effect_observable)?;

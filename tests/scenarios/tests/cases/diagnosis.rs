@@ -146,14 +146,14 @@ pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, Str
         runner.started_mutating_steps().iter().map(|action| format!("{} {}", action.playbook, action.node)).collect();
     let open =
         |finding: &Finding| (finding_name(&finding.key), finding.explained_by.iter().map(finding_name).collect());
-    let not_configured = status.findings_with_unknown_state.iter().filter(|unknown| unknown.is_not_configured());
+    let not_configured = status.unevaluated_findings.iter().filter(|unknown| unknown.is_not_configured());
     let lacks_source =
         |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !runner.is_probe_configured(*kind));
     Ok(CaseResult {
         diagnosis: CaseDiagnosis { health: state, root, node, actions },
         confidence: CauseConfidence::from_status(status),
         open: status.findings.iter().map(open).collect(),
-        unknown: status.findings_with_unknown_state.iter().map(|finding| finding_name(&finding.key)).collect(),
+        unknown: status.unevaluated_findings.iter().map(|finding| finding_name(&finding.key)).collect(),
         has_hypervisor: credentials.contains("hypervisor"),
         findings_lacking_credential: not_configured.map(|unknown| finding_name(&unknown.key)).collect(),
         rules_with_unconfigured_probe: diagnosis::ALL_RULES.iter().filter(lacks_source).map(|rule| rule.name).collect(),

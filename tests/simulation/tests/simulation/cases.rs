@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use defib::daemon::replay;
-use defib_engine::safety_check::{EnabledSafetyGuards, MANDATORY_SAFETY_CHECKS};
+use defib_engine::safety_check::{EnabledSafetyChecks, MANDATORY_SAFETY_CHECKS};
 use defib_journal::recording::Recording;
 use libtest_mimic::{Failed, Trial};
 
@@ -137,7 +137,7 @@ fn check_seeds(regressions: &[u64], seeds: Range<u64>) -> Result<(), Failed> {
         seeds.start,
         regressions.len()
     );
-    let stats = run_seeds(regressions, seeds, EnabledSafetyGuards::default());
+    let stats = run_seeds(regressions, seeds, EnabledSafetyChecks::default());
     stats.print_report(started.elapsed(), &[]);
     let text = "an invariant was violated, or something was left unrepaired: see above; `SEED=n make simulate` \
                 prints the trace of one seed";
@@ -147,7 +147,7 @@ fn check_seeds(regressions: &[u64], seeds: Range<u64>) -> Result<(), Failed> {
 /// Without this guard, some seed violates an invariant that it does not violate with every guard.
 fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
     let from = VIOLATION_SEARCH_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
-    let first_violation = EnabledSafetyGuards::all_except(name)
+    let first_violation = EnabledSafetyChecks::all_except(name)
         .and_then(|guards| find_first_violation(guards, from, MAX_VIOLATION_SEARCH_SEEDS).0);
     report_disabled_guard_result(name, first_violation.as_ref())
         .map(|_| ())

@@ -38,7 +38,7 @@ use std::time::Instant;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::safety_check::{EnabledSafetyGuards, MANDATORY_SAFETY_CHECKS};
+use defib_engine::safety_check::{EnabledSafetyChecks, MANDATORY_SAFETY_CHECKS};
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use instance_group::DefibInstanceGroup;
@@ -69,12 +69,12 @@ fn env_number(name: &str) -> Option<u64> {
 
 fn main() -> ExitCode {
     let started = Instant::now();
-    let disabled_guard = std::env::var("WITHOUT").ok();
+    let disabled_check = std::env::var("WITHOUT").ok();
     let guards =
-        disabled_guard.as_deref().map_or(Some(EnabledSafetyGuards::default()), EnabledSafetyGuards::all_except);
+        disabled_check.as_deref().map_or(Some(EnabledSafetyChecks::default()), EnabledSafetyChecks::all_except);
     let Some(guards) = guards else {
         let names: Vec<&str> = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name).collect();
-        println!("there is no guard {}; there are {}", disabled_guard.unwrap_or_default(), names.join(", "));
+        println!("there is no guard {}; there are {}", disabled_check.unwrap_or_default(), names.join(", "));
         return ExitCode::FAILURE;
     };
     let exit = |passed| if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE };
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
         return exit(stats.has_passed());
     }
     let count = env_number("SEEDS");
-    if let Some(name) = &disabled_guard {
+    if let Some(name) = &disabled_check {
         let (first, stats) = find_first_violation(guards, 1, count.unwrap_or(MAX_VIOLATION_SEARCH_SEEDS));
         let wall_time = started.elapsed();
         let caught = report_disabled_guard_result(name, first.as_ref());
@@ -101,7 +101,7 @@ fn main() -> ExitCode {
 
 /// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
 /// found.
-fn run_seeds(regression_seeds: &[u64], seeds: Range<u64>, guards: EnabledSafetyGuards) -> SimulationStats {
+fn run_seeds(regression_seeds: &[u64], seeds: Range<u64>, guards: EnabledSafetyChecks) -> SimulationStats {
     let started = Instant::now();
     let total = regression_seeds.len() as u64 + (seeds.end - seeds.start);
     let completed = AtomicU64::new(0);
@@ -145,7 +145,7 @@ fn run_parallel<T>(
 
 /// Runs fixed seeds, one per core, until the first violation. Returns it and the statistics of all seeds that ran.
 fn find_first_violation(
-    guards: EnabledSafetyGuards,
+    guards: EnabledSafetyChecks,
     from: u64,
     last_seed: u64,
 ) -> (Option<(u64, InvariantViolation)>, SimulationStats) {
@@ -165,7 +165,7 @@ fn report_disabled_guard_result(name: &str, first: Option<&(u64, InvariantViolat
         println!("NOT CAUGHT: without {name} no seed violates anything");
         return None;
     };
-    let total = run_seeds(&[*seed], 0..0, EnabledSafetyGuards::default());
+    let total = run_seeds(&[*seed], 0..0, EnabledSafetyChecks::default());
     if !total.violations.is_empty() {
         println!("NOT CAUGHT: SEED={seed} violates {invariant} with every guard, too: {text}");
         return None;
@@ -176,7 +176,7 @@ fn report_disabled_guard_result(name: &str, first: Option<&(u64, InvariantViolat
 
 #[derive(Clone, Copy, Default)]
 struct SeedOptions<'a> {
-    guards: EnabledSafetyGuards,
+    guards: EnabledSafetyChecks,
     /// Whether to print the trace.
     verbose: bool,
     recordings_dir: Option<&'a Path>,
@@ -191,7 +191,7 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
     if verbose {
         println!("{script}");
     }
-    let settings = FleetSettings { enabled_safety_guards: guards, ..script.settings() };
+    let settings = FleetSettings { enabled_safety_checks: guards, ..script.settings() };
     let mut daemon = SimulatedDaemon::new(settings.clone(), script.build_model(), seed);
     daemon.recordings_dir = recordings_dir.map(Path::to_owned);
     daemon.next_crash = crash;

@@ -10,7 +10,7 @@ use defib_engine::interface::command::{OperatorCommandPayload, RecoveryRequest};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{
-    Fault, FaultKind, HARD_TO_DETECT_FAULTS, HYPERVISOR_FAULTS, NON_HYPERVISOR_FAULTS, REJECTED_REQUEST_FAULTS,
+    BASIC_FAULTS, Fault, FaultKind, HARD_TO_DETECT_FAULTS, HYPERVISOR_FAULTS, REJECTED_REQUEST_FAULTS,
     UNREPAIRABLE_FAULTS,
 };
 use defib_simulator::rng::SplitMix64;
@@ -316,7 +316,7 @@ fn add_basic_faults(rng: &mut SplitMix64, node_count: u64, mut at_s: u64, events
         let same_node = last.take().filter(|_| rng.chance_one_in(2));
         let node = same_node.unwrap_or_else(|| format!("cp{}", rng.next_in_range(1, node_count)));
         last = Some(node.clone());
-        let Some(&(kind, _)) = rng.choose(&NON_HYPERVISOR_FAULTS) else { continue };
+        let Some(&(kind, _)) = rng.choose(&BASIC_FAULTS) else { continue };
         let longest_s = if rng.chance_one_in(2) { 20 } else { 400 };
         let duration_secs = rng.next_in_range(1, longest_s);
         let fault = Fault { kind, node };

@@ -10,7 +10,7 @@
 //! back-off.
 
 use defib_simulator::ClusterModel;
-use defib_simulator::fault::{Fault, FaultKind, HYPERVISOR_FAULTS, NON_HYPERVISOR_FAULTS};
+use defib_simulator::fault::{BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS};
 use defib_simulator::rng::SplitMix64;
 use defib_simulator::vip::SimulatedVipProvider;
 
@@ -135,11 +135,11 @@ impl SingleFault {
         vip_provider: SimulatedVipProvider,
         starts_at_s: u64,
     ) -> SingleFault {
-        let kind_count = u64::try_from(NON_HYPERVISOR_FAULTS.len()).unwrap_or(u64::MAX);
+        let kind_count = u64::try_from(BASIC_FAULTS.len()).unwrap_or(u64::MAX);
         match rng.next_in_range(0, kind_count + 1) {
             0 => SingleFault::all_vip_agents_killed(rng, node_count, vip_provider, starts_at_s),
             1 => SingleFault::apiserver_back_off(rng, node_count, starts_at_s),
-            _ => SingleFault::random_from(&NON_HYPERVISOR_FAULTS, rng, node_count, starts_at_s),
+            _ => SingleFault::random_from(&BASIC_FAULTS, rng, node_count, starts_at_s),
         }
     }
 

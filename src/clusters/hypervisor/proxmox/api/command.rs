@@ -7,13 +7,13 @@
 //!
 //! Does not check whether the command helped. A VM may still be paused after a successful reset.
 //!
-//! Deadlines use [`TimeoutInstant`], whose clock stops while defib itself is stalled.
+//! Deadlines use [`StallAwareInstant`], whose clock stops while defib itself is stalled.
 
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{TimeoutInstant, sleep_until};
+use defib_system::timeout_clock::{StallAwareInstant, sleep_until};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use hyper::Method;
@@ -122,7 +122,7 @@ impl ProxmoxClient {
         send_before: Instant,
         timeout: Duration,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        let now = TimeoutInstant::now();
+        let now = StallAwareInstant::now();
         let deadline = now + timeout;
         let connect_deadline = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let write_credential = self
@@ -161,8 +161,8 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         send_before: Instant,
-        connect_deadline: TimeoutInstant,
-        deadline: TimeoutInstant,
+        connect_deadline: StallAwareInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
         let (method, path, form) = command.request_parts(vm);
         let endpoints = self.endpoints_by_preference(Some(vm.host));
@@ -202,7 +202,7 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<Vec<ProxmoxTaskId>, ProbeError> {
         let (_, response) =
             self.get_with_failover(auth, &tasks_api_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
@@ -220,9 +220,9 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         earlier_tasks: &[ProxmoxTaskId],
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while TimeoutInstant::now() < deadline {
+        while StallAwareInstant::now() < deadline {
             let tasks = self.list_own_tasks(auth, vm, command, deadline).await.unwrap_or_default();
             if let Some(task) = tasks.iter().find(|task| !earlier_tasks.contains(task)) {
                 return self.await_task(auth, task, deadline).await;
@@ -237,10 +237,10 @@ impl ProxmoxClient {
         &self,
         auth: &TlsConfigAndAuthHeader,
         upid: &ProxmoxTaskId,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         let path = format!("nodes/{}/tasks/{}/status", percent_encode(&upid.host), percent_encode(&upid.to_string()));
-        while TimeoutInstant::now() < deadline {
+        while StallAwareInstant::now() < deadline {
             let response = self.get_with_failover(auth, &path, Some(&upid.host), deadline).await;
             if let Ok(task) = response.and_then(|(_, response)| response.parse_data::<ProxmoxTask>())
                 && let Some(succeeded) = task.succeeded()
@@ -265,9 +265,9 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         cpu_units: u64,
-        deadline: TimeoutInstant,
+        deadline: StallAwareInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while TimeoutInstant::now() < deadline {
+        while StallAwareInstant::now() < deadline {
             let response =
                 self.get_with_failover(auth, &vm.api_path("config?current=1"), Some(vm.host), deadline).await;
             let config = response.and_then(|(_, response)| response.parse_data::<ProxmoxVmConfig>());
@@ -280,8 +280,8 @@ impl ProxmoxClient {
     }
 }
 
-async fn wait_for_next_poll(deadline: TimeoutInstant) {
-    sleep_until(deadline.min(TimeoutInstant::now() + TASK_POLL_INTERVAL)).await;
+async fn wait_for_next_poll(deadline: StallAwareInstant) {
+    sleep_until(deadline.min(StallAwareInstant::now() + TASK_POLL_INTERVAL)).await;
 }
 
 /// Returns the error for a task that failed with this exit status.

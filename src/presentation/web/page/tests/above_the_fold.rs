@@ -168,7 +168,7 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
     };
     let node_metrics =
         [("cp1".to_owned(), certificate_expiring_in(300)), ("cp2".to_owned(), certificate_expiring_in(41))].into();
-    let day = DailyClusterAvailability {
+    let day = DailyUptime {
         cluster: "prod".to_owned(),
         days_since_epoch: NOW_MS / DAY_MS - 3,
         watched_minutes: 1440.0,
