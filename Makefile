@@ -211,9 +211,9 @@ mutants: setup ## run mutation tests on the safety checks and the ledger; takes 
 	  cargo install --quiet --root "$(TOOLS)" --locked --version $(MUTANTS_VERSION) cargo-mutants; }
 	@# No first run without a change, for `make test` is that; the scenarios are played where the engine's own tests noticed
 	@# nothing. Survivors end it with 2, a test that ran too long with 3.
-	CARGO_PROFILE_DEV_DEBUG=0 "$(TOOLS)/bin/cargo-mutants" mutants $(MUTATED) \
+	"$(TOOLS)/bin/cargo-mutants" mutants $(MUTATED) \
 	  --test-package defib-engine --cargo-arg=--lib || [ $$? = 2 ] || [ $$? = 3 ]
-	FAIL_FAST=1 CARGO_PROFILE_DEV_DEBUG=0 "$(TOOLS)/bin/cargo-mutants" mutants $(MUTATED) --iterate \
+	FAIL_FAST=1 "$(TOOLS)/bin/cargo-mutants" mutants $(MUTATED) --iterate \
 	  --test-package defib-scenarios || [ $$? = 2 ] || [ $$? = 3 ]
 	@echo "== survivors are in target/mutants/mutants.out/missed.txt; each needs a test (CONTRIBUTING.md, Mutation tests)"
 
