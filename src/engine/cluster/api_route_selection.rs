@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, UnknownStateCause};
+use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome, UnknownStateCause};
 use crate::state::apiserver_route::{ApiRoute, VIP_FAILBACK_DELAY};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
@@ -194,7 +194,7 @@ fn server_readiness(view: ClusterView<'_>, node: &NodeName) -> ServerReadiness {
 
 /// Whether a ready server responds at the VIP. Rejected credentials count as healthy, because defib cannot learn more.
 fn is_vip_healthy(view: ClusterView<'_>) -> bool {
-    match view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip) {
+    match view.lookup_vip_probe() {
         ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Vip(status)), .. }) => {
             status.is_ready
         }

@@ -14,9 +14,7 @@ use std::time::Duration;
 
 use crate::action::{Action, ActionRiskLevel};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
-use crate::observation::{
-    LifecycleStage, NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator,
-};
+use crate::observation::{LifecycleStage, NodeName, ProbeData, ProbeKind, VirtualMachine, VmStopInitiator};
 use crate::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
@@ -248,7 +246,7 @@ fn is_api_up(view: &ClusterView<'_>) -> Option<bool> {
         _ => false,
     };
     let nodes = view.nodes().iter().map(|node| view.lookup_node_probe(node, ProbeKind::Apiserver));
-    let lookups = nodes.chain([view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip)]);
+    let lookups = nodes.chain([view.lookup_vip_probe()]);
     let mut all_known = true;
     let mut any_probed = false;
     for lookup in lookups.filter(|lookup| !matches!(lookup, ProbeLookup::NotConfigured)) {

@@ -81,33 +81,33 @@ impl ClusterEngine {
         let now = poll.now;
         let first_new_record = poll.journal_batch.records.len();
         let mut tracker = std::mem::take(&mut self.tracked_findings);
+        let view = self.cluster_view(poll);
+        let memory_increases = view.observations.memory_histories.memory_increases();
+        let mut newly_suspect_targets = Vec::new();
         tracker.update_all(|key, tracked| {
             let rule = tracked.rule;
             let finding_was_open = tracked.debouncer.open_since().is_some();
-            let verdict = evaluate_rule(&self.cluster_view(poll), rule, &key.subject, finding_was_open);
-            let timing = self.debounce_timing(rule);
+            let verdict = evaluate_rule(&view, rule, &key.subject, finding_was_open);
             let raised = matches!(verdict, RuleVerdict::Raised(_)) && !finding_was_open;
             if raised && tracked.debouncer.pending_since().is_none() && rule.severity.is_outage_or_degraded() {
-                let target = match &key.subject {
+                newly_suspect_targets.push(match &key.subject {
                     FindingSubject::Cluster => ProbeTarget::Vip(self.id.clone()),
-                    FindingSubject::Node(node) => ProbeTarget::Node(self.id.clone(), node.clone()),
-                };
-                self.observation_state.probe_bursts.on_rule_raised(target, now.monotonic);
+                    FindingSubject::Node(node) => view.node_probe_target(node),
+                });
             }
             // The machine was given more memory. Only what happens from then on shows whether that helped.
-            let memory_increased_at = key
-                .subject
-                .node()
-                .and_then(|node| self.observation_state.store.memory_histories.get(node)?.memory_increased_at());
-            if let Some(at) = memory_increased_at {
-                tracked.forget_flaps_before(at);
+            if let Some((_, at)) = memory_increases.iter().find(|(node, _)| key.subject.node() == Some(node)) {
+                tracked.forget_flaps_before(*at);
             }
-            let forwarded_log_evidence =
-                evidence_from_forwarded_logs(&self.cluster_view(poll), rule, &key.subject, &verdict);
-            if let Some(record) = tracked.apply_verdict(key, (verdict, forwarded_log_evidence), timing, now) {
+            let log_evidence = evidence_from_forwarded_logs(&view, rule, &key.subject, &verdict);
+            let timing = || self.debounce_timing(rule);
+            if let Some(record) = tracked.apply_verdict(key, verdict, log_evidence, timing, now) {
                 poll.journal_batch.records.push(record);
             }
         });
+        for target in newly_suspect_targets {
+            self.observation_state.probe_bursts.on_rule_raised(target, now.monotonic);
+        }
         poll.journal_batch.records.extend(tracker.open_warnings_that_explain_failures(now));
         self.tracked_findings = tracker;
         for index in first_new_record..poll.journal_batch.records.len() {

@@ -102,21 +102,28 @@ impl ClusterEngine {
     }
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
-    fn unevaluated_findings(&self, open_findings: &FindingGraph) -> Vec<status::UnevaluatedFinding> {
-        let mut unevaluated_findings = Vec::new();
+    fn unevaluated_findings(&self, open_findings: &FindingGraph) -> Arc<[status::UnevaluatedFinding]> {
+        let mut current = Vec::with_capacity(self.status.unevaluated_findings.len());
         for (key, tracked) in self.tracked_findings.iter() {
             if let Some(reason) = tracked.reportable_unknown_reason()
                 && !open_findings.contains_key(key)
             {
-                unevaluated_findings.push(status::UnevaluatedFinding {
-                    key: key.clone(),
-                    layer: tracked.rule.layer(),
-                    severity: tracked.rule.severity,
-                    reason,
-                });
+                current.push((key, tracked.rule, reason));
             }
         }
-        unevaluated_findings
+        // The list is long and rarely changes, so the previous one is shared if possible.
+        let previous = &self.status.unevaluated_findings;
+        let previous_entries = previous.iter().map(|finding| (&finding.key, &finding.reason));
+        if previous_entries.eq(current.iter().map(|(key, _, reason)| (*key, reason.as_ref()))) {
+            return Arc::clone(previous);
+        }
+        let findings = current.into_iter().map(|(key, rule, reason)| status::UnevaluatedFinding {
+            key: key.clone(),
+            layer: rule.layer(),
+            severity: rule.severity,
+            reason: reason.into_owned(),
+        });
+        findings.collect()
     }
 
     fn limit_usage(&self, now: ClockReading) -> Arc<[RateLimitUsage]> {

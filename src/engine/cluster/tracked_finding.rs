@@ -4,6 +4,7 @@
 //! A *warning* is a finding that is not a failure. Log lines that nodes forward to defib are *unauthenticated*:
 //! anybody could have sent them.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -150,12 +151,12 @@ impl TrackedFinding {
     /// Returns why the finding is unknown. A pending condition that was clear before may be a blip and is not shown
     /// until it opens. One that was present at the first evaluation, or the first after a gap, is unknown until it
     /// opens.
-    pub(crate) fn reportable_unknown_reason(&self) -> Option<UnknownVerdictReason> {
+    pub(crate) fn reportable_unknown_reason(&self) -> Option<Cow<'_, UnknownVerdictReason>> {
         let is_pending = !self.was_known_clear && self.debouncer.pending_since().is_some();
         if self.last_unknown_reason.is_none() && is_pending {
-            return Some(UnknownVerdictReason::PendingDebounce(self.latest_evidence.clone()));
+            return Some(Cow::Owned(UnknownVerdictReason::PendingDebounce(self.latest_evidence.clone())));
         }
-        self.last_unknown_reason.clone()
+        self.last_unknown_reason.as_ref().map(Cow::Borrowed)
     }
 
     /// Whether a fault is raised now but has not lasted long enough to open.
@@ -181,6 +182,11 @@ impl TrackedFinding {
             || !self.recurrences.is_empty()
     }
 
+    /// Whether the finding is neither open nor pending, and its rule does not count flaps.
+    fn is_idle(&self) -> bool {
+        self.flaps.is_none() && self.debouncer.pending_since().is_none() && !self.is_open_ignoring_flapping()
+    }
+
     /// Whether the finding is flapping and currently absent.
     pub(crate) fn is_flapping_and_absent(&self) -> bool {
         self.open_since().is_some() && !self.is_open_ignoring_flapping() && !self.may_be_active()
@@ -199,8 +205,9 @@ impl TrackedFinding {
     pub(crate) fn apply_verdict(
         &mut self,
         key: &FindingKey,
-        (verdict, log_evidence): (RuleVerdict, Option<Evidence>),
-        timing: DebounceTiming,
+        verdict: RuleVerdict,
+        log_evidence: Option<Evidence>,
+        timing: impl FnOnce() -> DebounceTiming,
         now: ClockReading,
     ) -> Option<JournalRecord> {
         let (signal, unknown) = match verdict {
@@ -219,6 +226,11 @@ impl TrackedFinding {
             DebounceSignal::Unknown => self.was_known_clear = false,
             DebounceSignal::Raised => {}
         }
+        // Most findings are absent and stay so. They have no timer to advance.
+        if !self.is_raised && log_evidence.is_none() && self.is_idle() {
+            return None;
+        }
+        let timing = timing();
         let finding_was_open = self.open_since().is_some();
         // defib's own observations take precedence.
         let is_observed =
@@ -425,14 +437,16 @@ impl FindingTable {
             let directly_follows_warning = |fault: &TrackedFinding| {
                 is_warning && fault.open_since() <= Some(last.monotonic + WARNING_BEFORE_FAULT_WINDOW)
             };
-            let masks = |(peer, fault): &&(FindingKey, TrackedFinding)| {
+            let masks = |(peer, fault): &(FindingKey, TrackedFinding)| {
                 is_observed(fault)
                     && peer.subject == key.subject
                     && peer != key
                     && is_lower_fault(fault)
                     && !directly_follows_warning(fault)
             };
-            let masked_by = self.entries.iter().find(masks).map(|(peer, _)| peer);
+            // The lowest layer comes first in `entries`.
+            let masking_index = self.detected_by_key.iter().filter(|&&index| masks(&self.entries[index])).min();
+            let masked_by = masking_index.map(|&index| &self.entries[index].0);
             let is_confirmed = is_warning && same_rule().any(|(_, peer)| is_observed(peer));
             let is_contradicted = masked_by.is_some() || same_rule().any(|(_, peer)| closed_since(peer));
             if is_contradicted && !is_confirmed {

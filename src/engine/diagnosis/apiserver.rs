@@ -24,11 +24,11 @@ pub(crate) mod slow;
 pub(super) mod stale_after_etcd_restore;
 pub(super) mod static_pod_failing;
 
-use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
+use crate::observation::ProbeData;
 use crate::state::view::ClusterView;
 
 /// Whether a ready API server responds at the VIP.
 pub(crate) fn is_vip_ready(view: &ClusterView<'_>) -> bool {
-    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let lookup = view.lookup_vip_probe();
     matches!(lookup.probe_data(), Some(ProbeData::Vip(vip)) if vip.is_ready)
 }

@@ -9,14 +9,14 @@ pub(crate) mod lost;
 pub(super) mod multiple_holders;
 
 use crate::finding::RuleVerdict;
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::ProbeKind;
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 
 /// Returns the verdict of a rule that saw too few VIP moves to raise a finding. That count means something only if
 /// defib can tell the VIP's holder by the certificate that the VIP presents.
 fn absent_if_vip_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
-    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let lookup = view.lookup_vip_probe();
     if lookup.probe_data().is_none() {
         return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
     }

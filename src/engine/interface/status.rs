@@ -39,7 +39,7 @@ pub struct ClusterStatus {
     /// Neither a cluster nor a network check address responds, so defib's own network is down, not the clusters.
     pub is_own_network_down: bool,
     /// The findings that may or may not be present, because their rules lack data.
-    pub unevaluated_findings: Vec<UnevaluatedFinding>,
+    pub unevaluated_findings: Arc<[UnevaluatedFinding]>,
     /// The open incidents, the oldest first.
     pub open_incidents: Vec<Incident>,
     /// How many outages ended in the last ten minutes.

@@ -108,6 +108,17 @@ macro_rules! probes {
     };
 }
 
+/// [`ProbeKind::max_age`] of every kind, precomputed because every poll needs it thousands of times.
+static MAX_AGES_MS: [u64; ProbeKind::ALL.len()] = {
+    let mut ages = [0; ProbeKind::ALL.len()];
+    let mut index = 0;
+    while index < ages.len() {
+        ages[index] = (PROBES[index].interval.as_millis() * 2 + PROBES[index].timeout.as_millis()) as u64;
+        index += 1;
+    }
+    ages
+};
+
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
@@ -513,7 +524,11 @@ impl ProbeKind {
 
     /// How old an observation of this kind may be before it counts as unknown: two intervals and a deadline.
     pub fn max_age(self) -> Duration {
-        self.interval() * 2 + self.timeout()
+        Duration::from_millis(self.max_age_ms())
+    }
+
+    pub(crate) fn max_age_ms(self) -> u64 {
+        MAX_AGES_MS[self as usize]
     }
 
     /// See [`ProbeSpec::empty_probe_data`].

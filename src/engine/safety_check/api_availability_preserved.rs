@@ -75,7 +75,7 @@ fn check_apiserver_not_serving(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
 /// Checks that the target node does not hold a working VIP, given that no other node can take it over.
 fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
-    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let lookup = view.lookup_vip_probe();
     if let Some(ProbeData::Vip(VipStatus { is_ready: true, certificate_sha256: vip_certificate, .. })) =
         lookup.probe_data()
     {

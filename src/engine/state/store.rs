@@ -37,7 +37,8 @@ pub(crate) const CLUSTER_API_STATE_TTL: Duration = Duration::from_secs(3_600);
 pub struct ObservationStore {
     /// By node, so that frequent look-ups need no [`ProbeTarget`].
     pub(crate) latest_by_node: LatestResultsByNode,
-    latest_by_non_node_target: BTreeMap<ProbeTarget, LatestResults>,
+    pub(crate) latest_for_vip: LatestResults,
+    pub(crate) latest_for_cluster: LatestResults,
     pub(crate) apiserver_pods: BTreeMap<NodeName, ApiserverPodState>,
     /// The last known Cluster API state of each node, and when it was reported.
     cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
@@ -171,10 +172,10 @@ impl ObservationStore {
     fn replace_latest(&mut self, observation: Observation) {
         let kinds = match &observation.target {
             ProbeTarget::Node(_, node) => self.latest_by_node.get_or_insert(node),
-            target => match self.latest_by_non_node_target.get_mut(target) {
-                Some(kinds) => kinds,
-                None => self.latest_by_non_node_target.entry(target.clone()).or_default(),
-            },
+            ProbeTarget::Vip(_) => &mut self.latest_for_vip,
+            ProbeTarget::WholeCluster(_) => &mut self.latest_for_cluster,
+            // The fleet engine stores these, because they belong to no cluster.
+            ProbeTarget::NetworkCheck(_) => return,
         };
         let log_unreadable =
             observation.kind == ProbeKind::KernelLog && !matches!(observation.outcome, ProbeOutcome::Healthy(_));
@@ -190,7 +191,7 @@ impl ObservationStore {
 
     /// Drops the observations of these kinds, which defib no longer probes.
     pub fn forget_probe_kinds(&mut self, kinds: &BTreeSet<ProbeKind>) {
-        for known in self.latest_by_node.values_mut().chain(self.latest_by_non_node_target.values_mut()) {
+        for known in self.latest_by_node.values_mut().chain([&mut self.latest_for_vip, &mut self.latest_for_cluster]) {
             known.remove_kinds(|kind| kinds.contains(kind));
         }
         if kinds.contains(&ProbeKind::ClusterApi) {
@@ -291,12 +292,17 @@ impl ObservationStore {
     pub fn latest_observation(&self, target: &ProbeTarget, kind: ProbeKind) -> Option<&Observation> {
         match target {
             ProbeTarget::Node(_, node) => self.latest_by_node.get(node)?.get(&kind),
-            other_target => self.latest_by_non_node_target.get(other_target)?.get(&kind),
+            ProbeTarget::Vip(_) => self.latest_for_vip.get(&kind),
+            ProbeTarget::WholeCluster(_) => self.latest_for_cluster.get(&kind),
+            ProbeTarget::NetworkCheck(_) => None,
         }
     }
 
     /// Iterates over the latest observations, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Observation> {
-        self.latest_by_node.values().chain(self.latest_by_non_node_target.values()).flat_map(LatestResults::values)
+        self.latest_by_node
+            .values()
+            .chain([&self.latest_for_vip, &self.latest_for_cluster])
+            .flat_map(LatestResults::values)
     }
 }

@@ -103,19 +103,23 @@ impl<'a> ClusterView<'a> {
 
     /// Looks up the latest result of one probe kind for a target.
     pub fn lookup_probe(&self, target: &ProbeTarget, kind: ProbeKind) -> ProbeLookup<'a> {
-        if !self.settings.topology.has_probe_target(target.node().map(String::as_str), kind) {
-            return ProbeLookup::NotConfigured;
-        }
-        self.check_freshness(self.observations.latest_observation(target, kind), kind)
+        self.evaluate_lookup(target.node(), kind, self.observations.latest_observation(target, kind))
+    }
+
+    /// Looks up the latest result of the request to the VIP.
+    pub fn lookup_vip_probe(&self) -> ProbeLookup<'a> {
+        self.evaluate_lookup(None, ProbeKind::Vip, self.observations.latest_for_vip.get(&ProbeKind::Vip))
+    }
+
+    /// Looks up the latest result of one probe kind for the cluster as a whole.
+    pub fn lookup_cluster_probe(&self, kind: ProbeKind) -> ProbeLookup<'a> {
+        self.evaluate_lookup(None, kind, self.observations.latest_for_cluster.get(&kind))
     }
 
     /// Looks up the latest result of one probe kind for a node.
     pub fn lookup_node_probe(&self, node: &NodeName, kind: ProbeKind) -> ProbeLookup<'a> {
-        if !self.settings.topology.has_probe_target(Some(node), kind) {
-            return ProbeLookup::NotConfigured;
-        }
         let latest = self.observations.latest_by_node.get(node).and_then(|kinds| kinds.get(&kind));
-        self.check_freshness(self.unauthenticated_kernel_log_for(node, kind).or(latest), kind)
+        self.evaluate_lookup(Some(node), kind, self.unauthenticated_kernel_log_for(node, kind).or(latest))
     }
 
     /// Returns a node's probe data of type `T`.
@@ -127,15 +131,25 @@ impl<'a> ClusterView<'a> {
         lookup.probe_data().and_then(T::from_data).ok_or_else(|| lookup.missing_data_reason(T::KIND))
     }
 
-    fn check_freshness(&self, latest: Option<&'a Observation>, kind: ProbeKind) -> ProbeLookup<'a> {
+    /// Classifies a probe's latest observation. Every poll calls this thousands of times.
+    #[inline]
+    fn evaluate_lookup(
+        &self,
+        node: Option<&NodeName>,
+        kind: ProbeKind,
+        latest: Option<&'a Observation>,
+    ) -> ProbeLookup<'a> {
+        if !self.settings.topology.has_probe_target(node.map(String::as_str), kind) {
+            return ProbeLookup::NotConfigured;
+        }
         match latest {
             // Without a credential, a probe may still show whether its port accepts connections.
             None if !self.settings.enabled_probes.contains(&kind) => ProbeLookup::NotConfigured,
             None => ProbeLookup::NoResultYet,
             Some(observation) => {
-                let age = self.now.duration_since(observation.finished_at);
-                if age > kind.max_age() && !self.is_one_shot_check && self.rejects_stale_observations {
-                    ProbeLookup::Stale(age)
+                let age_ms = self.now.0.saturating_sub(observation.finished_at.0);
+                if age_ms > kind.max_age_ms() && !self.is_one_shot_check && self.rejects_stale_observations {
+                    ProbeLookup::Stale(Duration::from_millis(age_ms))
                 } else {
                     ProbeLookup::Fresh(observation)
                 }
@@ -369,7 +383,7 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the credentials are unknown.
     pub fn credentials(&self) -> Result<&'a [CredentialInfo], UnknownVerdictReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Credentials);
+        let lookup = self.lookup_cluster_probe(ProbeKind::Credentials);
         match lookup.probe_data() {
             Some(ProbeData::Credentials(credentials)) => Ok(credentials),
             _ => Err(lookup.missing_data_reason(ProbeKind::Credentials)),
@@ -393,7 +407,7 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the workers are unknown.
     pub fn workers(&self) -> Result<&'a WorkerPool, UnknownVerdictReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Workers);
+        let lookup = self.lookup_cluster_probe(ProbeKind::Workers);
         match lookup.probe_data() {
             Some(ProbeData::Workers(workers)) => Ok(workers),
             _ => Err(lookup.missing_data_reason(ProbeKind::Workers)),
@@ -405,7 +419,7 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the snapshots are unknown.
     pub fn etcd_snapshot_status(&self) -> Result<&'a SnapshotStatus, UnknownVerdictReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Snapshots);
+        let lookup = self.lookup_cluster_probe(ProbeKind::Snapshots);
         match lookup.probe_data() {
             Some(ProbeData::Snapshots(snapshots)) => Ok(snapshots),
             _ => Err(lookup.missing_data_reason(ProbeKind::Snapshots)),
@@ -417,7 +431,7 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the value is unknown.
     pub fn time_since_last_log(&self, node: &NodeName) -> Result<(Duration, bool), UnknownVerdictReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Logs);
+        let lookup = self.lookup_cluster_probe(ProbeKind::Logs);
         match lookup {
             ProbeLookup::Fresh(Observation {
                 outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)), sent_at, ..

@@ -81,7 +81,7 @@ mod tests {
         };
         ClusterStatus {
             findings: vec![finding],
-            unevaluated_findings: vec![
+            unevaluated_findings: [
                 unknown(
                     "etcd-member-hung",
                     "cp1",
@@ -96,7 +96,8 @@ mod tests {
                 ),
                 // On kubeadm, containers are not probed.
                 unknown("scheduler-crash-looping", "cp3", StackLayer::Apiserver, containers),
-            ],
+            ]
+            .into(),
             ..ClusterStatus::default()
         }
     }
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn root_cause_cell_never_shows_ok() {
         let cells = |root_cause: FindingKey, is_root_open: bool, layer| {
-            let mut status = ClusterStatus { unevaluated_findings: Vec::new(), ..status() };
+            let mut status = ClusterStatus { unevaluated_findings: [].into(), ..status() };
             // If the root's rule is open on another node, that is the root.
             if root_cause.rule_name == status.findings[0].key.rule_name {
                 status.findings[0].key.rule_name = "etcd-member-hung";

@@ -103,7 +103,7 @@ impl RehearsalProgress {
         }
         self.condition_unknown_since
             .retain(|key, _| status.unevaluated_findings.iter().any(|condition| condition.key == *key));
-        for condition in &status.unevaluated_findings {
+        for condition in status.unevaluated_findings.iter() {
             let since = *self.condition_unknown_since.entry(condition.key.clone()).or_insert(now);
             if since >= self.first_event_at && now.duration_since(since) >= MIN_REPORTED_MONITORING_GAP {
                 let FindingKey { rule_name, subject, .. } = &condition.key;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::interface::settings::ClusterSettings;
-use crate::observation::{ApiserverStatus, ProbeAccessRoute, ProbeFailure, VipStatus};
+use crate::observation::{ApiserverStatus, ProbeAccessRoute, ProbeFailure, ProbeTarget, VipStatus};
 use crate::safety::action_ledger::ActionLedger;
 use crate::state::store::ObservationStore;
 use crate::state::view::CrossClusterContext;

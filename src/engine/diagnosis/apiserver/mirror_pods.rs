@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, NodeName, ProbeData, ProbeKind, ProbeTarget};
+use crate::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, NodeName, ProbeData, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::HumanDuration;
 
@@ -29,7 +29,7 @@ pub(crate) fn lookup_control_plane_objects<'a>(view: &ClusterView<'a>) -> ProbeL
     if !view.settings.enabled_probes.contains(&ProbeKind::ControlPlaneObjects) {
         return ProbeLookup::NotConfigured;
     }
-    view.lookup_probe(&ProbeTarget::WholeCluster(view.cluster.clone()), ProbeKind::ControlPlaneObjects)
+    view.lookup_cluster_probe(ProbeKind::ControlPlaneObjects)
 }
 
 pub(crate) fn control_plane_objects<'a>(view: &ClusterView<'a>) -> Option<&'a ControlPlaneObjects> {

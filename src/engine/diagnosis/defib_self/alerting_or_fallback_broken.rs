@@ -6,7 +6,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
+use crate::observation::{ProbeData, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let lookup = view.lookup_probe(&ProbeTarget::WholeCluster(view.cluster.clone()), PROBE_KIND);
+    let lookup = view.lookup_cluster_probe(PROBE_KIND);
     match lookup.probe_data() {
         Some(ProbeData::DefibSubsystems(health)) if health.problems.is_empty() => RuleVerdict::ConditionAbsent,
         Some(ProbeData::DefibSubsystems(health)) => RuleVerdict::raised(health.problems.join("; ")),

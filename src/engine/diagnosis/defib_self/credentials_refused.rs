@@ -60,10 +60,11 @@ fn describe_rejections(view: &ClusterView<'_>, server: &tls_endpoints::TlsEndpoi
             messages.push(message);
         }
     }
+    let first_message = messages.first()?;
     let file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
     let file = file.map(|file| format!(" in {file}")).unwrap_or_default();
     let port = server.port_suffix(view);
     let server = server.display_name;
     let nodes = join_with_and(&nodes);
-    Some(format!("{server}{port} on {nodes} rejects defib's certificate{file} ({})", messages.first()?))
+    Some(format!("{server}{port} on {nodes} rejects defib's certificate{file} ({first_message})"))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
+use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, TimeoutStage};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
 
@@ -50,7 +50,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive) && sent_while_ready
     };
     let holds_vip = view.observations.sample_windows.last_vip_holder_by_certificate() == Some(node);
-    let vip_lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let vip_lookup = view.lookup_vip_probe();
     let mut timed_out_requests = Vec::new();
     if timed_out(view.lookup_node_probe(node, ProbeKind::EtcdMetrics)) {
         timed_out_requests.push("etcd metrics requests");

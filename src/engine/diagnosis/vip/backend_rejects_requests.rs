@@ -5,7 +5,7 @@ use crate::diagnosis::apiserver::rejects_requests::assess_readyz_rejection;
 use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -33,6 +33,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let lookup = view.lookup_vip_probe();
     assess_readyz_rejection(lookup, ProbeKind::Vip)
 }

@@ -10,7 +10,7 @@
 use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, FIND_VIP_HOLDER_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeData, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
-    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let lookup = view.lookup_vip_probe();
     if lookup.is_connection_refused() {
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
         return match (view.vip_holder_without_apiserver(), view.nodes().iter().find(is_ready)) {

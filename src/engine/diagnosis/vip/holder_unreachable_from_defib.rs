@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
 use crate::time::debounce::DebounceTiming;
@@ -49,7 +49,7 @@ pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a
     let holder = view.observations.sample_windows.last_vip_holder_by_certificate()?;
     let since = view.observations.etcd_member_liveness.get(holder).machine_unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
-    let vip = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let vip = view.lookup_vip_probe();
     let apiserver = view.lookup_node_probe(holder, ProbeKind::Apiserver);
     if is_unreachable(vip) && is_unreachable(apiserver) { Some((holder, since)) } else { None }
 }

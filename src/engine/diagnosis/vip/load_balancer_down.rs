@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeData, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if !ready_nodes().any(has_stable_readiness) {
         return RuleVerdict::ConditionAbsent;
     }
-    let probe = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let probe = view.lookup_vip_probe();
     // `vip-lost` has the same test for an endpoint that does not respond.
     let vip_lost_verdict = (super::lost::RULE.assess)(view, subject, finding_was_open);
     let is_endpoint_unreachable = matches!(vip_lost_verdict, RuleVerdict::Raised(_));

@@ -3,7 +3,7 @@
 use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, FIND_VIP_HOLDER_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, TimeoutStage};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let lookup = view.lookup_vip_probe();
     if lookup.has_target_process_responded()
         || lookup.is_port_open_without_credential()
         || super::holder_unreachable_from_defib::unreachable_holder_and_connected_peer(view).is_some()

@@ -82,7 +82,14 @@ impl ControlPlaneTopology {
     }
 
     /// Whether the server that a probe queries exists on `node`, or anywhere in the cluster if `node` is `None`.
+    #[inline]
     pub fn has_probe_target(&self, node: Option<&str>, kind: ProbeKind) -> bool {
+        let runs_every_server =
+            self.node_roles.is_empty() && self.has_etcd() && self.distribution != Some(Platform::K3s);
+        runs_every_server || self.runs_probed_server(node, kind)
+    }
+
+    fn runs_probed_server(&self, node: Option<&str>, kind: ProbeKind) -> bool {
         if queries_etcd(kind) {
             return node.map_or(self.has_etcd(), |node| self.runs_etcd(node));
         }

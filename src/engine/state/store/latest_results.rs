@@ -46,6 +46,7 @@ impl LatestResults {
 pub(crate) struct LatestResultsByNode(Vec<(NodeName, LatestResults)>);
 
 impl LatestResultsByNode {
+    #[inline]
     pub(crate) fn get(&self, node: &str) -> Option<&LatestResults> {
         self.position(node).map(|index| &self.0[index].1)
     }
@@ -67,8 +68,9 @@ impl LatestResultsByNode {
         self.0.iter_mut().map(|(_, results)| results)
     }
 
-    /// Compares names from the end, where the nodes of one cluster usually differ.
+    /// Compares the last byte first, because the names in one cluster usually differ there.
+    #[inline]
     fn position(&self, node: &str) -> Option<usize> {
-        self.0.iter().position(|(name, _)| name.len() == node.len() && name.bytes().rev().eq(node.bytes().rev()))
+        self.0.iter().position(|(name, _)| name.as_bytes().last() == node.as_bytes().last() && name == node)
     }
 }

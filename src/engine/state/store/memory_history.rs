@@ -62,6 +62,11 @@ pub(crate) struct MemoryGrowth {
 }
 
 impl MemoryHistories {
+    /// Returns the nodes that were given more memory, and when.
+    pub(crate) fn memory_increases(&self) -> Vec<(&NodeName, MonotonicTime)> {
+        self.0.iter().filter_map(|(node, history)| Some((node, history.memory_increased_at()?))).collect()
+    }
+
     /// Records one observation. The caller must pass observations in order.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "sizes in bytes")]
     pub(crate) fn observe(&mut self, observation: &Observation) {

@@ -4,7 +4,7 @@
 //! explicitly, and may use them only to name a cause or to block an action.
 
 use super::{ClusterView, ProbeLookup};
-use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
+use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome};
 
 impl<'a> ClusterView<'a> {
     /// Calls `read` with a view in which the lines sent from this node's address substitute for its kernel log. Returns
@@ -27,7 +27,7 @@ impl<'a> ClusterView<'a> {
             sent_at,
             finished_at,
             ..
-        }) = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Logs)
+        }) = self.lookup_cluster_probe(ProbeKind::Logs)
         else {
             return None;
         };

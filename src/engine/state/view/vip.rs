@@ -65,7 +65,7 @@ impl<'a> ClusterView<'a> {
         if self.settings.enabled_probes.contains(&ProbeKind::MachineIdentity) {
             return self.vip_holder_from_nodes();
         }
-        let vip = self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
+        let vip = self.lookup_vip_probe();
         if !vip.is_connection_refused() {
             return None;
         }
@@ -86,7 +86,7 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
-        match self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).probe_data() {
+        match self.lookup_vip_probe().probe_data() {
             Some(_) => self.observations.sample_windows.last_vip_holder_by_certificate(),
             None if self.has_load_balancer() => None,
             None => self.vip_holder_from_nodes(),
@@ -103,7 +103,7 @@ impl<'a> ClusterView<'a> {
     /// Returns the server that responds at the VIP if it is not a known API server of this cluster. `None` if it is
     /// one, or if nothing responds.
     pub fn unexpected_vip_server(&self) -> Option<UnexpectedVipServer> {
-        let lookup = self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
+        let lookup = self.lookup_vip_probe();
         let cluster_node = |description: String| Some(UnexpectedVipServer { is_cluster_node: true, description });
         let foreign = |description: String| Some(UnexpectedVipServer { is_cluster_node: false, description });
         match lookup.failure() {

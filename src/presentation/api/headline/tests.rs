@@ -249,7 +249,7 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
         let rule = diagnosis::find_rule(finding_key(unknown).rule_name).unwrap();
         let unknown = vec![UnevaluatedFinding { key, layer: rule.layer(), severity: rule.severity, reason }];
         let (cause, confidence) = describe_cause(&ClusterStatus {
-            unevaluated_findings: unknown,
+            unevaluated_findings: unknown.into(),
             ..incident_status(&["apiserver-down cp1"])
         })
         .unwrap();
@@ -369,12 +369,9 @@ fn approving_a_lab_tested_playbook_is_the_first_step() {
 fn first_step_in_unknown_state_is_to_verify_the_api() {
     let mut status = incident_status(&["apiserver-certificate-expired cp1"]);
     let reason = UnknownVerdictReason::NoResultYet(ProbeKind::Apiserver);
-    status.unevaluated_findings.push(UnevaluatedFinding {
-        key: finding_key("vip-lost"),
-        layer: StackLayer::Vip,
-        severity: Severity::Outage,
-        reason,
-    });
+    let key = finding_key("vip-lost");
+    status.unevaluated_findings =
+        [UnevaluatedFinding { key, layer: StackLayer::Vip, severity: Severity::Outage, reason }].into();
     assert!(headline_of(&status).next_steps[0].starts_with("Check manually"));
     let next_steps =
         headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["observer-isolated"]) }).next_steps;

@@ -117,7 +117,7 @@ fn outage_status() -> ClusterStatus {
     };
     ClusterStatus {
         findings,
-        unevaluated_findings: vec![UnevaluatedFinding {
+        unevaluated_findings: [UnevaluatedFinding {
             key: finding_key("apiserver-down", Some("cp3")),
             layer: StackLayer::Apiserver,
             severity: Severity::Outage,
@@ -125,7 +125,8 @@ fn outage_status() -> ClusterStatus {
                 probe: ProbeKind::NodeContainers,
                 failure: ProbeFailure::Timeout(TimeoutStage::Response),
             },
-        }],
+        }]
+        .into(),
         open_incidents: vec![incident],
         playbook_decisions: blocked_decisions(),
         ..healthy_status()
@@ -429,7 +430,7 @@ fn escapes_names_and_evidence() {
             unblock_condition: UnblockCondition::OperatorIntervention,
         });
     }
-    status.unevaluated_findings[0].reason = reason(HOSTILE).into();
+    std::sync::Arc::make_mut(&mut status.unevaluated_findings)[0].reason = reason(HOSTILE).into();
     status.active_run = Some(RunStatus {
         id: HOSTILE.into(),
         playbook: HOSTILE.into(),
