@@ -1,196 +1,204 @@
-// Keeps an open page true: puts the sections that the daemon sends in the place of the old ones, counts times on, and says
-// "stale" on the page and on its tab as soon as the daemon's beats stay away. It draws nothing: the server's pages are whole
-// without it. It also makes the buttons work that copy a command or the address.
+// Adds copy buttons and live updates to the dashboard. The daemon renders all markup, so pages work without JavaScript.
 "use strict";
-(() => {
-  const SAID_FOR_MS = 2000;
-  let saying = 0;
 
-  // Browsers offer their clipboard only on the loopback and over HTTPS. Elsewhere the older way still works.
+// The buttons that copy a command or the page's URL.
+(() => {
+  const TOAST_DURATION_MS = 2000;
+  let toastTimer = 0;
+
+  // The Clipboard API is available only on localhost and over HTTPS. Elsewhere, fall back to `execCommand`.
   async function copy(text) {
     try {
       await navigator.clipboard.writeText(text);
       return true;
     } catch {
-      const take = (event) => {
+      const onCopy = (event) => {
         event.clipboardData.setData("text/plain", text);
         event.preventDefault();
       };
-      document.addEventListener("copy", take);
-      const done = document.execCommand("copy");
-      document.removeEventListener("copy", take);
-      return done;
+      document.addEventListener("copy", onCopy);
+      const copied = document.execCommand("copy");
+      document.removeEventListener("copy", onCopy);
+      return copied;
     }
   }
 
   document.addEventListener("click", async (event) => {
     const button = event.target.closest(".copy, [data-copy-address]");
     if (!button) return;
-    const done = await copy(button.matches(".copy") ? button.previousElementSibling.textContent : location.href);
-    const said = document.getElementById("copied");
-    said.textContent = done ? "Copied" : "Copy failed. Select the text and copy it manually.";
-    clearTimeout(saying);
-    saying = setTimeout(() => (said.textContent = ""), SAID_FOR_MS);
+    const copied = await copy(button.matches(".copy") ? button.previousElementSibling.textContent : location.href);
+    const toast = document.getElementById("copied");
+    toast.textContent = copied ? "Copied" : "Copy failed. Select the text and copy it manually.";
+    clearTimeout(toastTimer);
+    toastTimer = setTimeout(() => (toast.textContent = ""), TOAST_DURATION_MS);
   });
   document.documentElement.classList.add("js");
 })();
 
+// Live updates: replaces the sections that the daemon sends, advances durations, and marks the page and its browser tab
+// as stale when the daemon's heartbeats stop.
 (() => {
   const STALE_AFTER_MS = 3000;
-  const LOOK_EVERY_MS = 1000;
-  // A tab that nobody looks at gives its connection to others, and looks now and then; browsers let its timers run once a
-  // minute.
-  const HIDDEN_LOOK_EVERY_MS = 30000;
+  const TICK_INTERVAL_MS = 1000;
+  // A hidden tab frees its connection for other tabs and polls instead. It takes longer to become stale, because
+  // browsers may run its timers only once a minute.
+  const HIDDEN_POLL_INTERVAL_MS = 30000;
   const HIDDEN_STALE_AFTER_MS = 150000;
-  const own = document.currentScript.getAttribute("src");
+  const scriptUrl = document.currentScript.getAttribute("src");
   const main = document.getElementById("main");
-  const stale = document.getElementById("stale");
-  const live = document.getElementById("live");
-  const icon = document.querySelector("link[rel=icon]");
-  if (!main || !stale || !live || main.dataset.cluster === undefined) return;
+  const staleBanner = document.getElementById("stale");
+  const liveLabel = document.getElementById("live");
+  const favicon = document.querySelector("link[rel=icon]");
+  if (!main || !staleBanner || !liveLabel || main.dataset.cluster === undefined) return;
 
-  let asOf = Number(document.getElementById("age").dataset.asOf);
-  let offset = asOf - Date.now(); // the daemon's clock less ours
-  let beatAt = Date.now();
-  let late = 0;
+  let asOf = Number(document.getElementById("age").dataset.asOf); // when the daemon's main loop last ran
+  let clockOffset = asOf - Date.now(); // the daemon's clock minus the browser's
+  let heartbeatAt = Date.now();
+  let loopLag = 0; // how old `asOf` already was at the last heartbeat
   let source = null;
-  let taken = false; // what this source sent first
-  // How the tab looks while the page is live.
-  let title = document.title;
-  let sign = icon.getAttribute("href");
+  let receivedUpdate = false; // since `source` was opened
+  // The browser tab's title and icon while the page is not stale.
+  let liveTitle = document.title;
+  let liveIcon = favicon.getAttribute("href");
 
-  const utc = (ms) => new Date(ms).toISOString().slice(11, 19) + "Z";
-  const local = (ms) => new Date(ms).toTimeString().slice(0, 5) + " local";
+  const formatUtc = (ms) => new Date(ms).toISOString().slice(11, 19) + "Z";
+  const formatLocal = (ms) => new Date(ms).toTimeString().slice(0, 5) + " local";
 
-  function human(ms) {
+  function formatDuration(ms) {
     const s = Math.max(0, Math.floor(ms / 1000));
-    const two = (n) => String(n).padStart(2, "0");
+    const pad = (n) => String(n).padStart(2, "0");
     if (s < 60) return s + "s";
-    if (s < 3600) return Math.floor(s / 60) + "m" + (s % 60 ? two(s % 60) + "s" : "");
+    if (s < 3600) return Math.floor(s / 60) + "m" + (s % 60 ? pad(s % 60) + "s" : "");
     const [hours, minutes] = [Math.floor(s / 3600), Math.floor((s % 3600) / 60)];
-    if (hours < 48) return hours + "h" + (minutes ? two(minutes) + "m" : "");
-    return Math.floor(hours / 24) + "d" + (hours % 24 ? two(hours % 24) + "h" : "");
+    if (hours < 48) return hours + "h" + (minutes ? pad(minutes) + "m" : "");
+    return Math.floor(hours / 24) + "d" + (hours % 24 ? pad(hours % 24) + "h" : "");
   }
 
   function setText(element, text) {
     if (element && element.textContent !== text) element.textContent = text;
   }
 
-  function take(parts) {
-    const page = new DOMParser().parseFromString(parts, "text/html");
-    const face = page.querySelector("main");
-    // Another program answers now: its page and its script belong together.
-    if (face.dataset.script !== own) return location.reload();
-    for (const next of page.querySelectorAll("[data-live]")) {
-      const known = document.getElementById(next.id);
-      if (known) swap(known, next);
+  function applyUpdate(html) {
+    const update = new DOMParser().parseFromString(html, "text/html");
+    // An update's <main> is empty. Its attributes hold the tab's title and icon, the health level and the script URL.
+    const metadata = update.querySelector("main");
+    // The URL contains a content hash. If it differs, another defib version is running and needs its own script.
+    if (metadata.dataset.script !== scriptUrl) return location.reload();
+    for (const next of update.querySelectorAll("[data-live]")) {
+      const current = document.getElementById(next.id);
+      if (current) replaceSection(current, next);
     }
-    const box = document.querySelector("[data-said-of]");
-    if (box && box.dataset.saidOf !== document.getElementById("now").dataset.run) box.remove();
-    title = face.dataset.title;
-    sign = face.dataset.icon;
-    document.body.className = face.className;
+    // The flash message about a started run (`data-said-of`) is removed once that run is no longer in progress.
+    const flash = document.querySelector("[data-said-of]");
+    if (flash && flash.dataset.saidOf !== document.getElementById("now").dataset.run) flash.remove();
+    liveTitle = metadata.dataset.title;
+    liveIcon = metadata.dataset.icon;
+    document.body.className = metadata.className;
     tick();
   }
 
-  // What a person has opened, focused or scrolled stays so; what a screen reader was told is not told again.
-  function swap(known, next) {
-    fold(next);
-    for (const details of known.querySelectorAll("details[id]")) {
-      const same = next.querySelector("#" + CSS.escape(details.id));
-      if (same) same.open = details.open;
+  // Replaces a section, preserving its open <details> elements, focus and scroll positions.
+  function replaceSection(current, next) {
+    collapseCausesOnPhone(next);
+    for (const details of current.querySelectorAll("details[id]")) {
+      const counterpart = next.querySelector("#" + CSS.escape(details.id));
+      if (counterpart) counterpart.open = details.open;
     }
-    const verdict = known.querySelector("[aria-live]");
-    const said = next.querySelector("[aria-live]");
-    if (verdict && said) {
-      if (verdict.innerHTML !== said.innerHTML) verdict.innerHTML = said.innerHTML;
-      said.replaceWith(verdict);
+    // Reuse the live region, so that a screen reader announces it only when its content changes.
+    const liveRegion = current.querySelector("[aria-live]");
+    const nextLiveRegion = next.querySelector("[aria-live]");
+    if (liveRegion && nextLiveRegion) {
+      if (liveRegion.innerHTML !== nextLiveRegion.innerHTML) liveRegion.innerHTML = nextLiveRegion.innerHTML;
+      nextLiveRegion.replaceWith(liveRegion);
     }
     const active = document.activeElement;
-    const path = known.contains(active) && active !== known ? where(known, active) : null;
+    const focusPath = current.contains(active) && active !== current ? indexPath(current, active) : null;
     const adopted = document.adoptNode(next);
-    const scrolled = [...known.querySelectorAll("[tabindex]")].map((one) => one.scrollLeft);
-    const sideways = known.scrollLeft;
-    known.replaceWith(adopted);
-    adopted.scrollLeft = sideways;
-    adopted.querySelectorAll("[tabindex]").forEach((one, at) => (one.scrollLeft = scrolled[at] || 0));
-    if (path) {
-      const again = path.reduce((at, index) => at && at.children[index], adopted);
-      if (again && again.focus) again.focus({ preventScroll: true });
+    const childScrolls = [...current.querySelectorAll("[tabindex]")].map((child) => child.scrollLeft);
+    const sectionScroll = current.scrollLeft;
+    current.replaceWith(adopted);
+    adopted.scrollLeft = sectionScroll;
+    adopted.querySelectorAll("[tabindex]").forEach((child, index) => (child.scrollLeft = childScrolls[index] || 0));
+    if (focusPath) {
+      const focusTarget = focusPath.reduce((parent, index) => parent && parent.children[index], adopted);
+      if (focusTarget && focusTarget.focus) focusTarget.focus({ preventScroll: true });
     }
   }
 
-  // The tree of causes fills several screens of a phone.
-  function fold(root) {
+  // The causal chain would fill several screens on a phone.
+  function collapseCausesOnPhone(root) {
     const tree = root.querySelector("#why-fold");
     if (tree && matchMedia("(max-width: 40rem)").matches) tree.open = false;
   }
 
-  function where(root, element) {
+  // Returns the child indexes that lead from `root` to `element`.
+  function indexPath(root, element) {
     const path = [];
-    for (let at = element; at !== root; at = at.parentElement) {
-      path.unshift([...at.parentElement.children].indexOf(at));
+    for (let node = element; node !== root; node = node.parentElement) {
+      path.unshift([...node.parentElement.children].indexOf(node));
     }
     return path;
   }
 
-  function rest() {
+  function disconnect() {
     if (source) source.close();
     source = null;
   }
 
-  function listen() {
-    rest();
-    taken = false;
+  function connect() {
+    disconnect();
+    receivedUpdate = false;
     const { cluster, window } = main.dataset;
     source = new EventSource("/events?" + new URLSearchParams({ cluster, window }));
+    // A `parts` event holds the HTML of the changed sections. A `beat` event is the heartbeat, sent every second.
     source.addEventListener("parts", (event) => {
-      take(event.data);
-      taken = true;
+      applyUpdate(event.data);
+      receivedUpdate = true;
     });
     source.addEventListener("beat", (event) => {
       const beat = JSON.parse(event.data);
-      beatAt = Date.now();
+      heartbeatAt = Date.now();
       asOf = beat.as_of_ms;
-      late = beat.late_ms;
-      offset = asOf + late - beatAt;
+      loopLag = beat.late_ms;
+      clockOffset = asOf + loopLag - heartbeatAt;
       tick();
-      if (document.hidden && taken) rest();
+      if (document.hidden && receivedUpdate) disconnect();
     });
   }
 
   function tick() {
     const now = Date.now();
-    const age = now - beatAt + late;
-    const old = age > (document.hidden ? HIDDEN_STALE_AFTER_MS : STALE_AFTER_MS);
-    document.body.classList.toggle("is-stale", old);
-    stale.className = old ? "stale" : "stale off";
-    // The text changes once, so that a screen reader says it once; the age stands beside it.
-    setText(stale, old ? "✗ Stale data. The daemon has not responded since " + utc(asOf) + "." : "");
-    setText(live, old ? "✗ stale for " + human(age) + ", as of" : "● live");
-    const shown = old ? "stale: " + title.replace(/^\S+ [^·]*· (?=.* · )/, "") : title;
-    if (document.title !== shown) document.title = shown;
-    const signed = old ? document.body.dataset.stale : sign;
-    if (icon.getAttribute("href") !== signed) icon.setAttribute("href", signed);
-    setText(document.querySelector("#age time"), utc(asOf));
-    setText(document.getElementById("local"), " / " + local(asOf));
-    // On a stale page the times stand still.
-    for (const counted of document.querySelectorAll("[data-since]")) {
-      setText(counted, human((old ? asOf : now + offset) - Number(counted.dataset.since)));
+    const age = now - heartbeatAt + loopLag;
+    const isStale = age > (document.hidden ? HIDDEN_STALE_AFTER_MS : STALE_AFTER_MS);
+    document.body.classList.toggle("is-stale", isStale);
+    staleBanner.className = isStale ? "stale" : "stale off";
+    // The banner omits the age, so that a screen reader announces it only once.
+    setText(staleBanner, isStale ? "✗ Stale data. The daemon has not responded since " + formatUtc(asOf) + "." : "");
+    setText(liveLabel, isStale ? "✗ stale for " + formatDuration(age) + ", as of" : "● live");
+    // A stale title drops the leading health status, which may be outdated.
+    const title = isStale ? "stale: " + liveTitle.replace(/^\S+ [^·]*· (?=.* · )/, "") : liveTitle;
+    if (document.title !== title) document.title = title;
+    const icon = isStale ? document.body.dataset.stale : liveIcon;
+    if (favicon.getAttribute("href") !== icon) favicon.setAttribute("href", icon);
+    setText(document.querySelector("#age time"), formatUtc(asOf));
+    setText(document.getElementById("local"), " / " + formatLocal(asOf));
+    // Durations stop advancing while the page is stale.
+    for (const duration of document.querySelectorAll("[data-since]")) {
+      setText(duration, formatDuration((isStale ? asOf : now + clockOffset) - Number(duration.dataset.since)));
     }
   }
 
   document.addEventListener("visibilitychange", () => {
-    if (document.hidden) rest();
-    else if (!source) listen();
+    if (document.hidden) disconnect();
+    else if (!source) connect();
   });
 
   setInterval(() => {
     tick();
-    const listens = source && source.readyState !== EventSource.CLOSED;
-    if (!listens && (!document.hidden || Date.now() - beatAt > HIDDEN_LOOK_EVERY_MS)) listen();
-  }, LOOK_EVERY_MS);
-  fold(main);
-  listen();
+    const connected = source && source.readyState !== EventSource.CLOSED;
+    if (!connected && (!document.hidden || Date.now() - heartbeatAt > HIDDEN_POLL_INTERVAL_MS)) connect();
+  }, TICK_INTERVAL_MS);
+  collapseCausesOnPhone(main);
+  connect();
   tick();
 })();
