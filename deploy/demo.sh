@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 bin=target/debug
 log=target/demo.log
 port=9870
-lab=/run/defib-lab
+lab_dir=/run/defib-lab
 
 # Runs a command with its output in the log. If the command fails, shows the end of the log.
 logged() {
@@ -26,20 +26,20 @@ dashboard_is_ready() {
 
 # Continues from the drill's history and rate limit usage, but in observe mode. Requires root.
 start_dashboard() {
-  sed 's/^mode: act$/mode: observe/' "$lab/defib-drill.yaml" > "$lab/defib-demo.yaml"
-  setsid "$bin/defib-lab" exec ops -- "$(realpath "$bin/defib")" --config "$lab/defib-demo.yaml" run \
+  sed 's/^mode: act$/mode: observe/' "$lab_dir/defib-drill.yaml" > "$lab_dir/defib-demo.yaml"
+  setsid "$bin/defib-lab" exec ops -- "$(realpath "$bin/defib")" --config "$lab_dir/defib-demo.yaml" run \
     > target/demo/defib-run.log 2>&1 < /dev/null &
-  local run=$!
+  local defib_pid=$!
   setsid "$bin/defib-lab" relay "$port" > target/demo/relay.log 2>&1 < /dev/null &
-  local relay=$! sudo=${SUDO_USER:+sudo }
+  local relay_pid=$! sudo=${SUDO_USER:+sudo }
   for _ in $(seq 60); do
     # Check the processes first, because another process could be listening on the port.
-    kill -0 "$run" 2> /dev/null || { cat target/demo/defib-run.log >&2; return 1; }
-    kill -0 "$relay" 2> /dev/null || { cat target/demo/relay.log >&2; return 1; }
+    kill -0 "$defib_pid" 2> /dev/null || { cat target/demo/defib-run.log >&2; return 1; }
+    kill -0 "$relay_pid" 2> /dev/null || { cat target/demo/relay.log >&2; return 1; }
     if dashboard_is_ready; then
       echo
       echo "DASHBOARD  http://127.0.0.1:$port/    (observe mode; defib only reports what it would do)"
-      echo "TO ACT     $("$bin/defib" --config "$lab/defib-demo.yaml" dashboard)    (single use, valid for five minutes)"
+      echo "TO ACT     $("$bin/defib" --config "$lab_dir/defib-demo.yaml" dashboard)    (single use, valid for five minutes)"
       echo "BREAK      ${sudo}$bin/defib-lab break hang-etcd cp2    (undo with: ${sudo}$bin/defib-lab heal)"
       echo "STOP       make demo-down"
       return

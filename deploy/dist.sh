@@ -5,8 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 umask 022
 
-bytes_max=16000000
-built=${CARGO_TARGET_DIR:-target}
+max_binary_bytes=16000000
+target_dir=${CARGO_TARGET_DIR:-target}
 work=$PWD/target/dist
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 # Unreleased versions include the commit time, so that apt can upgrade from one build to the next.
@@ -18,7 +18,7 @@ export SOURCE_DATE_EPOCH
 
 # SQLite and ring contain C code, which needs the musl headers. Debian ships the ARM headers only in an arm64 package,
 # so unpack that package without installing it.
-musl_for_arm() {
+set_up_arm_musl() {
   local musl=$work/musl
   if [ ! -e "$musl/gcc.specs" ]; then
     echo "== fetching musl for ARM"
@@ -37,37 +37,38 @@ musl_for_arm() {
 }
 
 # Checks the size of the binary, and that it is static so that it runs on any distribution.
-check_program() {
+check_binary() {
   local bytes
   bytes=$(stat -c %s "$1")
   # An oversized binary still works, so only warn.
-  [ "$bytes" -le "$bytes_max" ] || echo "WARNING: $1 is $bytes bytes (target is at most $bytes_max)" >&2
+  [ "$bytes" -le "$max_binary_bytes" ] || echo "WARNING: $1 is $bytes bytes (target is at most $max_binary_bytes)" >&2
   if readelf --program-headers "$1" | grep -q INTERP; then
     echo "$1 is not statically linked" >&2
     return 1
   fi
 }
 
-# Files shared by both architectures: completions, man pages, documentation, examples and the licenses of linked code.
-shared_files() {
-  local program=$1 usr=$2/usr command about
+# Runs the binary $1 to fill the directory $2 with the files that both architectures share: completions, man pages,
+# documentation, examples and the licenses of linked code.
+stage_shared_files() {
+  local binary=$1 usr=$2/usr command about
   about=$(sed -n 's/^description = "\(.*\)"/\1/p' Cargo.toml)
   rm -rf "$2"
   install -D -m 0644 deploy/defib.service -t "$usr/lib/systemd/system"
   install -D -m 0644 deploy/package/sysusers.conf "$usr/lib/sysusers.d/defib.conf"
 
   install -d "$usr/share/"{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
-  "$program" completions bash > "$usr/share/bash-completion/completions/defib"
-  "$program" completions zsh > "$usr/share/zsh/vendor-completions/_defib"
-  "$program" completions fish > "$usr/share/fish/vendor_completions.d/defib.fish"
+  "$binary" completions bash > "$usr/share/bash-completion/completions/defib"
+  "$binary" completions zsh > "$usr/share/zsh/vendor-completions/_defib"
+  "$binary" completions fish > "$usr/share/fish/vendor_completions.d/defib.fish"
 
   local pages=$usr/share/man/man1
   install -d "$pages"
-  page defib "$program" "$about" > "$pages/defib.1"
+  man_page defib "$binary" "$about" > "$pages/defib.1"
   while read -r command about; do
-    page "defib-$command" "$program $command" "$about" > "$pages/defib-$command.1"
+    man_page "defib-$command" "$binary $command" "$about" > "$pages/defib-$command.1"
   # A command's description can continue on the next line.
-  done < <("$program" --help | sed -n '/^Commands:/,/^$/p' | sed -e ':a;N;$!ba;s/\n   \+/ /g' | sed -n 's/^  \([a-z]\)/\1/p')
+  done < <("$binary" --help | sed -n '/^Commands:/,/^$/p' | sed -e ':a;N;$!ba;s/\n   \+/ /g' | sed -n 's/^  \([a-z]\)/\1/p')
   gzip -9n "$pages"/*
 
   local documents=$usr/share/doc/defib
@@ -75,41 +76,41 @@ shared_files() {
   cp -r README.md CONTRIBUTING.md SECURITY.md CHANGELOG.md LICENSE docs playbooks "$documents"
   # Keep the paths that the documentation links to.
   find deploy \( -name '*.yaml' -o -name '*.json' -o -name defib-node.sh \) ! -name '*.test.yaml' -exec cp --parents {} "$documents" \;
-  licences > "$documents/copyright"
+  list_licenses > "$documents/copyright"
 }
 
 # Writes a man page from a name, a command and a description. The --help output is included verbatim, because
 # reflowing it would join the example lines.
-page() {
+man_page() {
   printf '.TH %s 1 "%s" "defib %s"\n.SH NAME\n%s \\- %s\n.SH DESCRIPTION\n.nf\n' \
     "${1^^}" "$(date -u -d "@$SOURCE_DATE_EPOCH" +%F)" "$version" "$1" "$3"
   COLUMNS=72 $2 --help | sed -e 's/\\/\\e/g; s/-/\\-/g' -e "s/^[.']/\\\\\&&/" -e 's/^\([A-Z][^:]*\):$/.SH \U\1\E\n.nf/'
 }
 
 # Lists each crate with its license, then each distinct license text.
-licences() {
-  local crates line text
+list_licenses() {
+  local crates crate license_file
   crates=$(cargo tree --locked -p defib --edges normal --target all --prefix none --format '{p}|{l}' \
     | sed 's/ (\*)$//; /^defib/d' | sort -u)
   echo "defib is licensed under the Apache License 2.0. The binary contains SQLite (public domain) and these crates:"
   echo
-  # shellcheck disable=SC2001 # The first bar of each line is replaced.
+  # shellcheck disable=SC2001 # Parameter expansion cannot replace the first | of every line.
   sed 's/|/: /' <<< "$crates"
-  while read -r line; do
-    for text in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$line"/{LICEN[SC]E,COPYING,COPYRIGHT,NOTICE}*; do
-      [ ! -f "$text" ] || sha256sum "$text"
+  while read -r crate; do
+    for license_file in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate"/{LICEN[SC]E,COPYING,COPYRIGHT,NOTICE}*; do
+      [ ! -f "$license_file" ] || sha256sum "$license_file"
     done
-  done < <(sed -n 's/^\([^ ]*\) v\([^ |]*\).*/\1-\2/p' <<< "$crates") | sort -u -k 1,1 | while read -r _ text; do
-    printf '\n---- %s\n\n' "${text#*/registry/src/*/}"
-    cat "$text"
+  done < <(sed -n 's/^\([^ ]*\) v\([^ |]*\).*/\1-\2/p' <<< "$crates") | sort -u -k 1,1 | while read -r _ license_file; do
+    printf '\n---- %s\n\n' "${license_file#*/registry/src/*/}"
+    cat "$license_file"
   done
 }
 
-package() {
-  local machine=$1 program=$2 root=$work/package-$1
+build_deb() {
+  local arch=$1 binary=$2 root=$work/package-$1
   rm -rf "$root"
   cp -r "$work/shared" "$root"
-  install -D -m 0755 "$program" "$root/usr/bin/defib"
+  install -D -m 0755 "$binary" "$root/usr/bin/defib"
   # kubectl finds a plugin by this name in the PATH.
   ln -s defib "$root/usr/bin/kubectl-defib"
   install -d "$root/etc/defib" "$root/DEBIAN"
@@ -118,7 +119,7 @@ package() {
   cat > "$root/DEBIAN/control" <<END
 Package: defib
 Version: $version
-Architecture: $machine
+Architecture: $arch
 Maintainer: The defib developers <defib@localhost>
 Installed-Size: $(du -sk "$root/usr" | cut -f 1)
 Depends: systemd (>= 250)
@@ -130,11 +131,11 @@ Description: defibrillator for Kubernetes control planes
  cluster and identifies the root cause of an outage. If you allow it, defib
  also restores service, within rate limits that persist across restarts.
 END
-  dpkg-deb --root-owner-group --build "$root" "dist/defib_${version}_$machine.deb" > /dev/null
+  dpkg-deb --root-owner-group --build "$root" "dist/defib_${version}_$arch.deb" > /dev/null
 }
 
 # Moves a file to the image's blobs and prints its checksum.
-blob() {
+store_blob() {
   local sum
   sum=$(sha256sum "$1" | cut -d ' ' -f 1)
   mv "$1" "$blobs/$sum"
@@ -142,18 +143,18 @@ blob() {
 }
 
 # Prints the OCI descriptor of a blob from its media type, checksum and optional extra keys.
-refer() {
+descriptor() {
   printf '{"mediaType":"application/vnd.oci.image.%s","digest":"sha256:%s","size":%s%s}' \
     "$1" "$2" "$(stat -c %s "$blobs/$2")" "${3:-}"
 }
 
 # Builds an OCI image that `docker load` and `podman load` also accept. It contains the binary, the public CA
 # certificates, and directories for the journal and for rehearsals.
-image() {
-  local machine=$1 program=$2 root=$work/image-$1 tag=${version/\~/-}
+build_image() {
+  local arch=$1 binary=$2 root=$work/image-$1 tag=${version/\~/-}
   local blobs=$root/layout/blobs/sha256
   rm -rf "$root"
-  install -D -m 0755 "$program" "$root/files/defib"
+  install -D -m 0755 "$binary" "$root/files/defib"
   install -D -m 0644 /etc/ssl/certs/ca-certificates.crt -t "$root/files/etc/ssl/certs"
   install -D -m 0644 "$work/shared/usr/share/doc/defib/copyright" -t "$root/files/usr/share/doc/defib"
   install -d "$root/files/etc/defib" "$root/files/var/lib" "$root/state/var/lib/defib" "$blobs"
@@ -165,41 +166,41 @@ image() {
   "${tar[@]}" --owner=65532 --group=65532 -C "$root/state" -rf "$root/layer" ./var/lib/defib ./tmp
 
   local layer config manifest
-  layer=$(blob "$root/layer")
+  layer=$(store_blob "$root/layer")
   printf '{"architecture":"%s","os":"linux","created":"%s","config":%s,"rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' \
-    "$machine" "$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ)" \
+    "$arch" "$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ)" \
     '{"User":"65532:65532","Entrypoint":["/defib"],"Cmd":["run"],"WorkingDir":"/var/lib/defib"}' "$layer" > "$root/config"
-  config=$(blob "$root/config")
+  config=$(store_blob "$root/config")
   printf '{"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json","config":%s,"layers":[%s]}' \
-    "$(refer config.v1+json "$config")" "$(refer layer.v1.tar "$layer")" > "$root/manifest"
-  manifest=$(blob "$root/manifest")
+    "$(descriptor config.v1+json "$config")" "$(descriptor layer.v1.tar "$layer")" > "$root/manifest"
+  manifest=$(store_blob "$root/manifest")
   printf '{"schemaVersion":2,"manifests":[%s]}' \
-    "$(refer manifest.v1+json "$manifest" ",\"annotations\":{\"org.opencontainers.image.ref.name\":\"defib:$tag\"}")" > "$root/layout/index.json"
+    "$(descriptor manifest.v1+json "$manifest" ",\"annotations\":{\"org.opencontainers.image.ref.name\":\"defib:$tag\"}")" > "$root/layout/index.json"
   printf '{"imageLayoutVersion":"1.0.0"}' > "$root/layout/oci-layout"
   # Docker's manifest format, for the same blobs.
   printf '[{"Config":"blobs/sha256/%s","RepoTags":["defib:%s"],"Layers":["blobs/sha256/%s"]}]' \
     "$config" "$tag" "$layer" > "$root/layout/manifest.json"
-  "${tar[@]}" --owner=0 --group=0 -C "$root/layout" -cf "dist/defib-$version-image-$machine.tar" .
+  "${tar[@]}" --owner=0 --group=0 -C "$root/layout" -cf "dist/defib-$version-image-$arch.tar" .
 }
 
-musl_for_arm
+set_up_arm_musl
 echo "== building defib for x86-64 and for ARM (about 7 minutes each)"
 # Each architecture as RUST_NAME:DEBIAN_AND_OCI_NAME.
-machines=(x86_64:amd64 aarch64:arm64)
-targets=("${machines[@]/%:*/-unknown-linux-musl}")
+architectures=(x86_64:amd64 aarch64:arm64)
+targets=("${architectures[@]/%:*/-unknown-linux-musl}")
 rustup target add "${targets[@]}"
 cargo build --profile dist --locked -p defib "${targets[@]/#/--target=}"
 
 echo "== packaging"
 rm -rf dist
 mkdir dist
-shared_files "$built/x86_64-unknown-linux-musl/dist/defib" "$work/shared"
-for machine in "${machines[@]}"; do
-  program=$built/${machine%:*}-unknown-linux-musl/dist/defib
-  check_program "$program"
-  install -m 0755 "$program" "dist/defib-$version-linux-${machine#*:}"
-  package "${machine#*:}" "$program"
-  image "${machine#*:}" "$program"
+stage_shared_files "$target_dir/x86_64-unknown-linux-musl/dist/defib" "$work/shared"
+for arch in "${architectures[@]}"; do
+  binary=$target_dir/${arch%:*}-unknown-linux-musl/dist/defib
+  check_binary "$binary"
+  install -m 0755 "$binary" "dist/defib-$version-linux-${arch#*:}"
+  build_deb "${arch#*:}" "$binary"
+  build_image "${arch#*:}" "$binary"
 done
 (cd dist && sha256sum defib* > SHA256SUMS)
 ls -l dist

@@ -8,38 +8,38 @@ cd "$(dirname "$0")/.."
 
 lab=$(realpath "$1")
 export DEFIB_LAB=install
-lab_folder=/run/defib-lab-install
+lab_dir=/run/defib-lab-install
 # shellcheck source=/dev/null
 . /etc/os-release
-debian=${XDG_CACHE_HOME:-$HOME/.cache}/defib-install/$VERSION_CODENAME
+rootfs=${XDG_CACHE_HOME:-$HOME/.cache}/defib-install/$VERSION_CODENAME
 package=$(ls dist/defib_*_amd64.deb)
 work=$(mktemp -d)
-machine=
+nspawn_pid=
 booted=
 
 clean_up() {
-  local ended=$?
-  [ -z "$machine" ] || [ -n "$booted" ] || cat "$work/boot.log" >&2
+  local status=$?
+  [ -z "$nspawn_pid" ] || [ -n "$booted" ] || cat "$work/boot.log" >&2
   # SIGTERM shuts the machine down.
-  [ -z "$machine" ] || { kill "$machine" && wait "$machine"; } 2> /dev/null || true
+  [ -z "$nspawn_pid" ] || { kill "$nspawn_pid" && wait "$nspawn_pid"; } 2> /dev/null || true
   "$lab" down > /dev/null 2>&1 || true
   # On a host without systemd, nspawn and podman leave their cgroups behind.
   find /sys/fs/cgroup/{,*/}{payload,supervisor,libpod_parent} -depth -type d -exec rmdir {} \; 2> /dev/null || true
   rm -rf "$work"
-  exit "$ended"
+  exit "$status"
 }
 trap clean_up EXIT
 
 step() { echo "== $1 (${SECONDS} s)"; }
 
-# Runs a script as root on the machine.
+# Runs a script as root on the test machine, a systemd-nspawn container.
 on_machine() {
-  nsenter --target "$init" --mount --uts --ipc --net --pid \
+  nsenter --target "$init_pid" --mount --uts --ipc --net --pid \
     env -i HOME=/root TERM=dumb PATH=/usr/sbin:/usr/bin:/sbin:/bin bash -euo pipefail -c 'cd; sudo() { "$@"; }; eval "$1"' - "$1"
 }
 
 # Receives notifications on port 9999 in the machine's network namespace and writes them to a file.
-inbox='
+inbox_script='
 import http.server, sys
 class Inbox(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
@@ -51,19 +51,19 @@ class Inbox(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(("127.0.0.1", 9999), Inbox).serve_forever()'
 
 # Prints the commands in one section of a document.
-commands_of() { awk -v section="$2" '/^#/ { here = $0 == section } here && sub(/^    /, "")' "$1"; }
+documented_commands() { awk -v section="$2" '/^#/ { in_section = $0 == section } in_section && sub(/^    /, "")' "$1"; }
 
-# Fails unless the output contains the given text.
-expect() { grep -qF -- "$1" "$work/printed" || { echo "missing from the output: $1" >&2; return 1; }; }
+# Fails unless $work/output contains the given text.
+expect() { grep -qF -- "$1" "$work/output" || { echo "missing from the output: $1" >&2; return 1; }; }
 
-if [ ! -d "$debian" ]; then
-  step "bootstrapping $PRETTY_NAME in $debian (first run only)"
+if [ ! -d "$rootfs" ]; then
+  step "bootstrapping $PRETTY_NAME in $rootfs (first run only)"
   mirror=$(apt-get indextargets --format '$(REPO_URI)' "Created-By: Packages" "Codename: $VERSION_CODENAME" | sort | head -n 1)
-  mkdir -p "$(dirname "$debian")"
-  rm -rf "$debian.new"
-  debootstrap --variant=minbase --include=systemd-sysv,dbus "$VERSION_CODENAME" "$debian.new" "$mirror" > "$work/debootstrap.log" \
+  mkdir -p "$(dirname "$rootfs")"
+  rm -rf "$rootfs.new"
+  debootstrap --variant=minbase --include=systemd-sysv,dbus "$VERSION_CODENAME" "$rootfs.new" "$mirror" > "$work/debootstrap.log" \
     || { tail "$work/debootstrap.log" >&2; exit 1; }
-  mv "$debian.new" "$debian"
+  mv "$rootfs.new" "$rootfs"
 fi
 
 step "starting a control plane"
@@ -71,53 +71,53 @@ step "starting a control plane"
 
 step "booting a fresh Debian next to the control plane"
 mkdir "$work/home"
-cp "$package" "$lab_folder/talosconfig" "$work/home"
+cp "$package" "$lab_dir/talosconfig" "$work/home"
 # Embed the certificates, as `talosctl kubeconfig` does.
-pki() { base64 -w 0 "$lab_folder/pki/$1"; }
-sed -E 's/(certificate-authority|client-certificate|client-key):/\1-data:/g' "$lab_folder/kubeconfig" \
-  | sed "s,$lab_folder/pki/kubernetes-ca.crt,$(pki kubernetes-ca.crt),; s,$lab_folder/pki/admin.crt,$(pki admin.crt),;
-      s,$lab_folder/pki/admin.key,$(pki admin.key)," > "$work/home/kubeconfig"
+pki() { base64 -w 0 "$lab_dir/pki/$1"; }
+sed -E 's/(certificate-authority|client-certificate|client-key):/\1-data:/g' "$lab_dir/kubeconfig" \
+  | sed "s,$lab_dir/pki/kubernetes-ca.crt,$(pki kubernetes-ca.crt),; s,$lab_dir/pki/admin.crt,$(pki admin.crt),;
+      s,$lab_dir/pki/admin.key,$(pki admin.key)," > "$work/home/kubeconfig"
 chmod 0600 "$work/home"/*config
 # The next version, for the upgrade.
 dpkg-deb --raw-extract "$package" "$work/next"
 sed -i 's/^Version: .*/&.next/' "$work/next/DEBIAN/control"
 dpkg-deb -Znone --root-owner-group --build "$work/next" "$work/home/next.deb" > /dev/null
-options=(--quiet --directory="$debian" --volatile=overlay --boot --register=no --network-namespace-path="$lab_folder/namespaces/ops"
+options=(--quiet --directory="$rootfs" --volatile=overlay --boot --register=no --network-namespace-path="$lab_dir/namespaces/ops"
   --bind-ro="$work/home:/mnt" --machine=defib-install)
 [ -d /run/systemd/system ] || options+=(--keep-unit)
 systemd-nspawn "${options[@]}" < /dev/null > "$work/boot.log" 2>&1 &
-machine=$!
-until init=$(pgrep --parent "$machine"); do kill -0 "$machine"; sleep 0.1; done
+nspawn_pid=$!
+until init_pid=$(pgrep --parent "$nspawn_pid"); do kill -0 "$nspawn_pid"; sleep 0.1; done
 until [[ "$(on_machine 'systemctl is-system-running --wait' 2> /dev/null)" =~ running|degraded ]]; do
-  kill -0 "$machine"
+  kill -0 "$nspawn_pid"
   sleep 0.2
 done
 booted=yes
 on_machine 'cp /mnt/* . && ! command -v openssl'
 
 step "installing the package and running the first check, following docs/installation.md"
-began=$SECONDS
-on_machine "$(commands_of docs/installation.md '## Debian package')" 2>&1 | tee "$work/printed"
+started_at=$SECONDS
+on_machine "$(documented_commands docs/installation.md '## Debian package')" 2>&1 | tee "$work/output"
 expect "HEALTHY"
-[ $((SECONDS - began)) -lt 300 ]
-on_machine 'kubectl-defib --help' > "$work/printed"
+[ $((SECONDS - started_at)) -lt 300 ]
+on_machine 'kubectl-defib --help' > "$work/output"
 expect "Usage: kubectl defib"
 
 step "a rehearsed outage sends a notification and produces a report"
-"$lab" exec ops -- python3 -c "$inbox" "$work/printed" 2> /dev/null &
-phone=$!
-: > "$work/printed"
+"$lab" exec ops -- python3 -c "$inbox_script" "$work/output" 2> /dev/null &
+inbox_pid=$!
+: > "$work/output"
 on_machine '
   for _ in $(seq 100); do if (: > /dev/tcp/127.0.0.1/9999) 2> /dev/null; then exit; fi; sleep 0.1; done; false'
 on_machine 'cp defib.yaml first.yaml'
 # Run the documented commands, with the local inbox in place of ntfy.sh.
-on_machine "$(commands_of docs/notifications.md '## Try it without a cluster' | grep -E '^(echo|defib) ' \
+on_machine "$(documented_commands docs/notifications.md '## Try it without a cluster' | grep -E '^(echo|defib) ' \
   | sed 's,https://ntfy.sh/TOPIC,http://127.0.0.1:9999/topic,')" > "$work/report" 2>&1 || { cat "$work/report" >&2; exit 1; }
 on_machine 'mv first.yaml defib.yaml'
-kill "$phone"
+kill "$inbox_pid"
 expect "REHEARSAL for cluster model: Outage"
 expect "recovered after"
-cp "$work/report" "$work/printed"
+cp "$work/report" "$work/output"
 expect "## Timeline (UTC)"
 
 step "installing the service, following docs/installation.md"
@@ -129,13 +129,13 @@ on_machine '
   rm defib.yaml
   defib init --talosconfig defib-talosconfig --kubeconfig pki/kubeconfig
 '
-on_machine "$(commands_of docs/installation.md '## systemd service' | sed '$d')"
+on_machine "$(documented_commands docs/installation.md '## systemd service' | sed '$d')"
 # The last command shows the state, which is unknown until defib has seen the cluster.
 on_machine 'for _ in $(seq 60); do if sudo defib status | grep HEALTHY; then exit; fi; sleep 0.5; done; false'
 # defib updates its systemd status every few seconds.
 on_machine 'for _ in $(seq 30); do if systemctl show defib --property=StatusText | grep Healthy; then exit; fi; sleep 0.5; done; false'
 on_machine 'systemctl show defib --property=ActiveState,StatusText,WatchdogUSec; stat -c "%U %a" /etc/defib/defib-talosconfig' \
-  | tee "$work/printed"
+  | tee "$work/output"
 expect "ActiveState=active"
 expect "StatusText=lab (Healthy)"
 expect "WatchdogUSec=2min"
@@ -152,11 +152,11 @@ on_machine '
   printf "[Service]\nWatchdogSec=15\n" > /run/systemd/system/defib.service.d/soon.conf
   systemctl daemon-reload
   systemctl restart defib
-  still=$(systemctl show defib --property=MainPID --value)
-  kill -STOP "$still"
+  hung_pid=$(systemctl show defib --property=MainPID --value)
+  kill -STOP "$hung_pid"
   for _ in $(seq 120); do
-    now=$(systemctl show defib --property=MainPID --value)
-    if [ "$now" != 0 ] && [ "$now" != "$still" ] && systemctl is-active --quiet defib; then exit; fi
+    pid=$(systemctl show defib --property=MainPID --value)
+    if [ "$pid" != 0 ] && [ "$pid" != "$hung_pid" ] && systemctl is-active --quiet defib; then exit; fi
     sleep 0.5
   done
   false'
@@ -168,7 +168,7 @@ on_machine '
   apt-get install -y ./next.deb
   [ "$before" != "$(systemctl show defib --property=MainPID)" ]
   systemctl is-active defib
-  defib status' 2>&1 | tee "$work/printed"
+  defib status' 2>&1 | tee "$work/output"
 expect "the next version"
 
 step "removal keeps the configuration and the journal, and purge deletes both"
@@ -177,21 +177,21 @@ on_machine '
   ls -d /etc/defib/defib.yaml /var/lib/defib/journal
   if grep -x defib /proc/[0-9]*/comm; then exit 1; fi
   apt-get purge -y defib
-  find / -xdev -path /root -prune -o -path /var/lib/apt -prune -o -path /proc -prune -o -iname "*defib*" -print' 2>&1 | tee "$work/printed"
-if sed '1,/Purging/d' "$work/printed" | grep '^/'; then
+  find / -xdev -path /root -prune -o -path /var/lib/apt -prune -o -path /proc -prune -o -iname "*defib*" -print' 2>&1 | tee "$work/output"
+if sed '1,/Purging/d' "$work/output" | grep '^/'; then
   echo "purge left these files behind" >&2
   exit 1
 fi
 
 step "a real API server accepts deploy/kubernetes.yaml"
-try_object() { # arguments: the object's position in the file, and its API path
+dry_run_create() { # arguments: the object's position in the file, and its API path
   awk -v RS='---\n' "NR == $1" deploy/kubernetes.yaml | "$lab" exec ops -- curl --silent --show-error --fail-with-body \
-    --cacert "$lab_folder/pki/kubernetes-ca.crt" --cert "$lab_folder/pki/admin.crt" --key "$lab_folder/pki/admin.key" \
-    --header 'Content-Type: application/yaml' --data-binary @- --output "$work/answer" \
-    "https://192.0.2.100:6443/$2?dryRun=All&fieldValidation=Strict" || { cat "$work/answer" >&2; return 1; }
+    --cacert "$lab_dir/pki/kubernetes-ca.crt" --cert "$lab_dir/pki/admin.crt" --key "$lab_dir/pki/admin.key" \
+    --header 'Content-Type: application/yaml' --data-binary @- --output "$work/response" \
+    "https://192.0.2.100:6443/$2?dryRun=All&fieldValidation=Strict" || { cat "$work/response" >&2; return 1; }
 }
-try_object 1 api/v1/namespaces/default/persistentvolumeclaims
-try_object 2 apis/apps/v1/namespaces/default/deployments
+dry_run_create 1 api/v1/namespaces/default/persistentvolumeclaims
+dry_run_create 2 apis/apps/v1/namespaces/default/deployments
 
 step "the container image loads and runs"
 podman=(podman --root "$work/images" --runroot "$work/run" --storage-driver vfs --runtime runc --cgroup-manager cgroupfs --events-backend none

@@ -4,37 +4,39 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-refuse() {
+fail() {
   echo "cannot release: $*" >&2
   exit 1
 }
 
-surface() {
+# Checks that no released part of the public surface was removed. If SURFACE_OF names a binary and SURFACE_TO a file,
+# records the surface of that binary in the file.
+check_surface() {
   cargo test --quiet --locked -p defib --test cli what_was_released_is_still_there
 }
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 tag=v$version
-newest=$(sed -n '/^## /{s///p;q}' CHANGELOG.md)
+changelog_version=$(sed -n '/^## /{s///p;q}' CHANGELOG.md)
 notes=$(awk '/^## /{ sections++; next } sections == 1' CHANGELOG.md | sed '/./,$!d')
 
-[ -z "$(git status --porcelain)" ] || refuse "there are uncommitted changes"
-[ "$newest" = "$version" ] || refuse "Cargo.toml has version $version, but CHANGELOG.md begins with '$newest'"
-[ -n "$notes" ] || refuse "CHANGELOG.md has no notes for $version"
+[ -z "$(git status --porcelain)" ] || fail "there are uncommitted changes"
+[ "$changelog_version" = "$version" ] || fail "Cargo.toml has version $version, but CHANGELOG.md begins with '$changelog_version'"
+[ -n "$notes" ] || fail "CHANGELOG.md has no notes for $version"
 if tagged=$(git rev-parse --quiet --verify "refs/tags/$tag^{commit}") && [ "$tagged" != "$(git rev-parse HEAD)" ]; then
-  refuse "$tag points to a different commit; bump the version in Cargo.toml"
+  fail "$tag points to a different commit; bump the version in Cargo.toml"
 fi
 
 echo "== checking backward compatibility"
-cargo test --quiet --locked -p defib --test older || refuse "cannot open files from a released version"
-surface || refuse "part of the released public surface was removed"
+cargo test --quiet --locked -p defib --test older || fail "cannot open files from a released version"
+check_surface || fail "part of the released public surface was removed"
 
 RELEASE=1 deploy/dist.sh
 
-program=$PWD/dist/defib-$version-linux-amd64
-said=$("$program" --version)
-[[ "$said " == "defib $version "* ]] || refuse "the binary reports '$said', expected version $version"
-SURFACE_OF=$program SURFACE_TO=$PWD/dist/defib-$version-surface.txt surface
+binary=$PWD/dist/defib-$version-linux-amd64
+version_output=$("$binary" --version)
+[[ "$version_output " == "defib $version "* ]] || fail "the binary reports '$version_output', expected version $version"
+SURFACE_OF=$binary SURFACE_TO=$PWD/dist/defib-$version-surface.txt check_surface
 (cd dist && sha256sum defib* > SHA256SUMS)
 # Relative links to repository files do not work on a release page.
 # shellcheck disable=SC2016 # The backticks are Markdown.

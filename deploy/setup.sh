@@ -15,7 +15,7 @@ set -euo pipefail
 
 purpose=${1:-lab}
 protox_version=0.10.0
-# Prints an error and exits.
+# Prints an error and exits. For the lab, lab-possible.sh prints it together with an alternative.
 fail() {
   [ "$purpose" != lab ] || "$(dirname "$0")/lab-possible.sh" "$1"
   echo "$1" >&2
@@ -26,11 +26,11 @@ command -v cargo > /dev/null || { echo "cargo not found; install Rust with rustu
 
 # Whether there is a compiler that also has the standard definitions, which Debian packages separately.
 has_protoc() {
-  local folder status=0
-  folder=$(mktemp -d)
-  echo 'syntax = "proto3"; import "google/protobuf/struct.proto";' > "$folder/check.proto"
-  "$(dirname "$0")/protoc.sh" -I "$folder" -o "$folder/out" "$folder/check.proto" 2> /dev/null || status=$?
-  rm -r "$folder"
+  local dir status=0
+  dir=$(mktemp -d)
+  echo 'syntax = "proto3"; import "google/protobuf/struct.proto";' > "$dir/check.proto"
+  "$(dirname "$0")/protoc.sh" -I "$dir" -o "$dir/out" "$dir/check.proto" 2> /dev/null || status=$?
+  rm -r "$dir"
   return "$status"
 }
 
@@ -59,7 +59,7 @@ case $purpose in
     needs_go="building etcd and the Talos components requires Go 1.26.6 or newer"
     command -v go > /dev/null || fail "$needs_go, but go was not found"
     # Check the module that needs the newest Go. An older Go downloads that toolchain unless GOTOOLCHAIN prevents it.
-    said=$(cd "$(dirname "$0")/../tests/lab/programs/talos" && go list -m 2>&1) || fail "$needs_go: ${said##*$'\n'}"
+    go_output=$(cd "$(dirname "$0")/../tests/lab/programs/talos" && go list -m 2>&1) || fail "$needs_go: ${go_output##*$'\n'}"
     packages=(containerd runc containernetworking-plugins iproute2 nftables iputils-arping openssl) ;;
   *)
     fail "usage: setup.sh [build|lint|lab|judges|kubeadm|dist|install]" ;;
@@ -89,7 +89,7 @@ else
 fi
 echo "== installing ${missing[*]}"
 "${as_root[@]}" apt-get update -qq
-# Ubuntu has no such package. Only a current package list shows that.
+# Skip chromium-headless-shell where it does not exist, as on Ubuntu. This check needs the updated package list.
 for index in "${!missing[@]}"; do
   [ "${missing[index]}" != chromium-headless-shell ] || [ -n "$(apt-cache policy chromium-headless-shell)" ] || unset 'missing[index]'
 done
