@@ -1,7 +1,8 @@
-//! What the tests of all crates share: reserved ports, skipping with a reason, time limits, and the format of a result.
+//! What the tests of all crates share: exit codes, reserved ports, skipping, time limits, and the format of a result.
 //!
 //! The binary `defib-test` in this package runs the tests for `make test` and `make test-lab`.
 
+pub mod exit_codes;
 mod ports;
 mod result;
 mod skip;

@@ -10,7 +10,7 @@ pub fn are_timing_assertions_enabled() -> bool {
     std::env::var_os(TIME_LIMITS_VARIABLE).is_some_and(|value| value == "1")
 }
 
-/// Checks that something took at most `limit`, if this run checks time limits. The test must prove the behaviour
+/// Checks that something took at most `limit`, if this run checks time limits. The test must prove the behavior
 /// without this check, too.
 ///
 /// # Panics
