@@ -107,7 +107,7 @@ fn responses_during_an_outage_match_the_openapi_document() {
 }
 
 #[test]
-fn a_monitor_may_send_head() {
+fn head_requests_are_supported() {
     let env = CliTestEnv::new();
     let _daemon = env.start_daemon();
     let head =

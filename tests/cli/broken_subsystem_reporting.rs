@@ -54,12 +54,12 @@ fn broken_subsystems_reported_until_fixed() {
         let output = collapse_whitespace(&(stdout + &stderr));
         assert!(subsystems.iter().all(|subsystem| output.contains(subsystem)), "{command}: {output}");
     }
-    assert!(env.run_defib(&["check", "--output", "json"]).1.contains("safety-net-broken"));
+    assert!(env.stdout_of(&["check", "--output", "json"]).contains("safety-net-broken"));
     drop(conflicting_listener);
     wait_until("the API fallback listens", || {
         !evidence().contains(subsystems[0]) && evidence().contains(subsystems[1])
     });
-    assert!(!env.run_defib(&["check"]).2.contains("cannot listen"), "the daemon's own listener is not a conflict");
+    assert!(!env.stderr_of(&["check"]).contains("cannot listen"), "the daemon's own listener is not a conflict");
 }
 
 #[test]
@@ -68,11 +68,11 @@ fn ineffective_playbook_allowlist_is_reported() {
     let original = read_file(&env.path_in_temp_dir("defib.yaml"));
     std::fs::write(env.path_in_temp_dir("defib.yaml"), original.replace("[restart-kubelet]", "[start-kubelet]"))
         .unwrap();
-    assert!(env.run_defib(&["check", "--output", "json"]).1.contains("playbook-not-allowed"));
+    assert!(env.stdout_of(&["check", "--output", "json"]).contains("playbook-not-allowed"));
     let _daemon = env.start_daemon();
     let evidence = || finding_evidence(&env, "playbook-not-allowed");
     wait_until("the finding opens", || evidence().is_some_and(|text| text.contains("from `arm` to `arm-unproven`")));
     std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
-    assert_eq!(env.run_defib(&["reload"]).0, 0);
+    assert_eq!(env.exit_code_of(&["reload"]), 0);
     wait_until("the finding closes", || evidence().is_none());
 }

@@ -3,6 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use defib_harness::exit_codes::{EXIT_UNKNOWN, EXIT_USAGE};
+
 use super::{CliTestEnv, exit_code_stdout_stderr, read_file, wait_until};
 use crate::collapse_whitespace;
 
@@ -71,7 +73,7 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
         assert!(!read_file(&file.unwrap().path()).contains(&secret), "a CA key must never be written");
     }
     let (code, _, stderr) = issue(&[]);
-    assert!(code == 2 && stderr.contains("kubernetes.key") && stderr.contains("--force"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("kubernetes.key") && stderr.contains("--force"), "{stderr}");
     assert_eq!(issue(&["--force", "--days", "30"]).0, 0);
 
     // The lines that it prints for defib.yaml must be valid.
@@ -81,14 +83,14 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     std::fs::write(&config, read_file(&config) + &lines).unwrap();
     let (code, stdout, stderr) = env.run_defib(&["check"]);
     // Every port closes its connections immediately, which is inconclusive and not a credential's fault.
-    assert_eq!((code, stderr.as_str()), (4, ""), "{stdout}");
+    assert_eq!((code, stderr.as_str()), (EXIT_UNKNOWN, ""), "{stdout}");
     let screen = collapse_whitespace(&stdout);
     assert!(screen.contains("defib cannot tell whether the cluster is available"), "{stdout}");
     assert!(screen.contains("- not configured"), "{stdout}");
 
     std::fs::write(&from, text.replace("key: ", "was: ")).unwrap();
     let (code, _, stderr) = issue(&["--force"]);
-    assert!(code == 2 && stderr.contains("only a control plane machine configuration has both"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("only a control plane machine configuration has both"), "{stderr}");
     std::fs::write(&from, "kind: HostnameConfig\n").unwrap();
     assert!(issue(&["--force"]).2.contains(" CA; specify a control plane machine configuration"));
 }
@@ -128,7 +130,10 @@ fn cas_are_read_from_talosctl_get_terraform_and_yaml_with_anchors() {
     let (code, stdout, stderr) = issue(&format!("cluster: {{ ca: {kubernetes} }}"));
     assert!(code == 0 && stderr.contains("contains no etcd CA") && !stdout.contains("etcd"), "{stdout}{stderr}");
     let (code, _, stderr) = issue("spec: |\n    version: v1alpha1\n    cluster: { ca: { crt: AAAA } }\n");
-    assert!(code == 2 && stderr.contains("source (spec):2:") && stderr.contains("cluster.ca is missing"), "{stderr}");
+    assert!(
+        code == EXIT_USAGE && stderr.contains("source (spec):2:") && stderr.contains("cluster.ca is missing"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -202,7 +207,7 @@ fn all_credential_errors_are_reported_together_with_locations() {
         "gone",
     ];
     let (code, _, stderr) = env.run_defib(&["check"]);
-    assert_eq!(code, 4, "{stderr}");
+    assert_eq!(code, EXIT_UNKNOWN, "{stderr}");
     for expected in expected_errors {
         assert!(stderr.contains(expected), "{expected}: {stderr}");
     }
@@ -210,7 +215,7 @@ fn all_credential_errors_are_reported_together_with_locations() {
     // The daemon reports the same and observes with what it has. It starts nothing until the credentials are readable.
     let mut daemon = env.start_daemon();
     wait_until("the cluster is only observed", || {
-        env.run_defib(&["status"]).1.contains("observing only: cannot read defib's ")
+        env.stdout_of(&["status"]).contains("observing only: cannot read defib's ")
     });
     let (_, explained, _) = env.run_defib(&["explain"]);
     assert!(explained.contains("Repairs are disabled until this is fixed (cannot read defib's"), "{explained}");

@@ -4,6 +4,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::process::Stdio;
 
 use defib_engine::time::UnixMs;
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED};
 use defib_journal::Journal;
 
 use crate::{ChildGuard, CliTestEnv, collapse_whitespace, exit_code_stdout_stderr, wait_until};
@@ -13,12 +14,15 @@ fn unresponsive_journal_holder_is_named() {
     let env = CliTestEnv::new();
     let journal = Journal::open(&env.journal_dir(), UnixMs(0)).unwrap();
     let pid = std::process::id().to_string();
-    let children =
-        [(&["status"][..], 4), (&["recover", "--dry-run"], 3), (&["pause", "--reason", "racks", "--for", "1h"], 3)]
-            .map(|(args, code)| {
-                let mut command = env.defib_command(args);
-                (args, code, command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
-            });
+    let children = [
+        (&["status"][..], EXIT_ERROR),
+        (&["recover", "--dry-run"], EXIT_REJECTED),
+        (&["pause", "--reason", "racks", "--for", "1h"], EXIT_REJECTED),
+    ]
+    .map(|(args, code)| {
+        let mut command = env.defib_command(args);
+        (args, code, command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+    });
     for (args, expected, child) in children {
         let (code, stdout, stderr) = exit_code_stdout_stderr(child.wait_with_output().unwrap());
         assert_eq!(code, expected, "{args:?}: {stdout}{stderr}");
@@ -38,19 +42,19 @@ fn unwatched_cluster_is_not_reported_healthy() {
     for args in [&["status"][..], &["explain"], &["explain", "staging"]] {
         let (code, stdout, stderr) = env.run_defib(args);
         let text = collapse_whitespace(&(stdout + &stderr));
-        assert_eq!(code, 4, "{args:?}: {text}");
+        assert_eq!(code, EXIT_ERROR, "{args:?}: {text}");
         assert!(
             text.contains("staging") && text.contains("run `defib reload` to load the current configuration"),
             "{args:?}: {text}"
         );
     }
     let (code, _, stderr) = env.run_defib(&["recover", "--dry-run", "--cluster", "staging"]);
-    assert_eq!(code, 4, "{stderr}");
+    assert_eq!(code, EXIT_ERROR, "{stderr}");
     assert!(stderr.contains("the daemon does not monitor staging"), "{stderr}");
 }
 
 #[test]
-fn a_socket_that_could_not_be_made_is_made_later() {
+fn socket_creation_is_retried_after_a_failure() {
     let env = CliTestEnv::new();
     std::fs::DirBuilder::new().mode(0o700).create(env.journal_dir()).unwrap();
     let socket = env.journal_dir().join("defib.sock");
@@ -59,8 +63,8 @@ fn a_socket_that_could_not_be_made_is_made_later() {
     let daemon = ChildGuard(child);
     wait_until("the daemon holds the journal", || defib_journal::writer_pid(&env.journal_dir()).is_some());
     std::fs::remove_dir(&socket).unwrap();
-    wait_until("commands reach the daemon", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
-    assert_eq!(daemon.terminate().1, 0);
+    wait_until("commands reach the daemon", || env.is_daemon_responding());
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
@@ -70,6 +74,6 @@ fn recover_fails_with_a_reason_if_the_socket_cannot_be_created() {
     let long = format!("journal: {}\n", "j".repeat(120));
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("journal: journal\n", &long)).unwrap();
     let (code, _, stderr) = env.run_defib(&["recover", "--dry-run"]);
-    assert_eq!(code, 3, "{stderr}");
+    assert_eq!(code, EXIT_REJECTED, "{stderr}");
     assert!(stderr.contains("cannot create socket"), "{stderr}");
 }

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use defib_harness::exit_codes::EXIT_USAGE;
+
 use crate::{CliTestEnv, exit_code_stdout_stderr, isolated_defib_command, read_file};
 
 #[test]
@@ -19,16 +21,22 @@ fn config_check_reports_every_error_or_a_summary() {
     let text = read_file(&env.path_in_temp_dir("defib.yaml")) + "    talos: { talosconfig: gone }\n";
     std::fs::write(&other_file, &text).unwrap();
     let (code, stdout, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos for cluster prod: "), "{stderr}");
+    assert!(
+        code == EXIT_USAGE && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos for cluster prod: "),
+        "{stderr}"
+    );
     let (code, _, stderr) = env.run_defib(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);
     assert_eq!((code, stderr.as_str()), (0, ""), "missing credentials are ignored");
     std::fs::write(&other_file, text.replace("mode: act", "mode: atc") + "jurnal: x\n").unwrap();
     let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
-    assert!(code == 2 && stderr.contains("other.yaml:1:7: ") && stderr.contains("other.yaml:10:1: "), "{stderr}");
+    assert!(
+        code == EXIT_USAGE && stderr.contains("other.yaml:1:7: ") && stderr.contains("other.yaml:10:1: "),
+        "{stderr}"
+    );
     let receivers = "notify:\n  - { name: phone, to: ntfy, url-file: topic }\n";
     std::fs::write(&other_file, read_file(&env.path_in_temp_dir("defib.yaml")) + receivers).unwrap();
     let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
-    assert!(code == 2 && stderr.contains("other.yaml:10:40: receiver phone: cannot use the file"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("other.yaml:10:40: receiver phone: cannot use the file"), "{stderr}");
     assert!(!env.journal_dir().exists(), "`config check` must not create a journal");
 }
 
@@ -47,7 +55,7 @@ fn config_path_precedence_is_flag_then_env_then_current_dir() {
     assert!(check(&[], "a.yaml").1.starts_with("a.yaml is valid"));
     assert!(check(&["--config", "b.yaml"], "a.yaml").1.starts_with("b.yaml is valid"));
     let (code, _, stderr) = check(&[], "gone.yaml");
-    assert!(code == 2 && stderr.starts_with("gone.yaml: cannot read the file: "), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.starts_with("gone.yaml: cannot read the file: "), "{stderr}");
     std::fs::remove_file(env.path_in_temp_dir("defib.yaml")).unwrap();
     if !Path::new("/etc/defib/defib.yaml").exists() {
         let (code, _, stderr) = check(&[], "");
@@ -58,7 +66,7 @@ fn config_path_precedence_is_flag_then_env_then_current_dir() {
             "DEFIB_CONFIG",
             "defib init",
         ] {
-            assert!(code == 2 && stderr.contains(part), "{part}: {stderr}");
+            assert!(code == EXIT_USAGE && stderr.contains(part), "{part}: {stderr}");
         }
     }
 }
@@ -133,7 +141,7 @@ fn windows_files_are_read_and_stray_characters_are_reported() {
     write("token", "Bearer tk_abc123");
     let (code, _, stderr) = env.run_defib(&["config", "check"]);
     for part in ["10:40: receiver phone: the port in the URL", "10:57: receiver phone: ", "starts with `Bearer`"] {
-        assert!(code == 2 && stderr.contains(part) && !stderr.contains("abc123"), "{part}: {stderr}");
+        assert!(code == EXIT_USAGE && stderr.contains(part) && !stderr.contains("abc123"), "{part}: {stderr}");
     }
     write("defib.yaml", &text.replace("name: cp1", "name:\u{a0}cp1"));
     let (_, _, stderr) = env.run_defib(&["config", "check"]);
@@ -144,13 +152,13 @@ fn windows_files_are_read_and_stray_characters_are_reported() {
 fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
     let env = CliTestEnv::new();
     let custom_playbook =
-        env.run_defib(&["playbook", "show", "start-kubelet"]).1.replace("name: start", "# Ours.\nname: start");
+        env.stdout_of(&["playbook", "show", "start-kubelet"]).replace("name: start", "# Ours.\nname: start");
     std::fs::create_dir_all(env.path_in_temp_dir("mine/old")).unwrap();
     for name in ["start-kubelet.YAML", "start-kubelet.yaml.txt", ".start-kubelet.yaml.swp"] {
         std::fs::write(env.path_in_temp_dir("mine").join(name), &custom_playbook).unwrap();
     }
     env.append_config("playbooks: mine\n");
-    assert!(env.run_defib(&["playbook", "show", "start-kubelet"]).1.contains("# Ours."));
+    assert!(env.stdout_of(&["playbook", "show", "start-kubelet"]).contains("# Ours."));
     for command in [["config", "check"], ["playbook", "lint"], ["playbook", "list"]] {
         let (code, _, stderr) = env.run_defib(&command);
         assert!(
@@ -161,7 +169,7 @@ fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
 }
 
 #[test]
-fn a_name_that_a_browser_or_a_command_cannot_use_is_warned_of() {
+fn name_unusable_in_urls_or_commands_gets_a_warning() {
     let env = CliTestEnv::new();
     let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     for (name, cause) in [("..", "browsers treat the name as a relative path"), ("-prod", "starts with a dash")] {
@@ -209,7 +217,7 @@ fn ineffective_playbook_allowlist_suggests_fix() {
         env.run_defib(&["config", "check", "--without-credentials"])
     };
     let (code, stdout, stderr) = check("arm: [start-kubelet, restart-kubelet]");
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("to fix this, "), "{stderr}");
+    assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("to fix this, "), "{stderr}");
     let lines = stderr.split_once("in cluster prod, set `").unwrap().1;
     let (code, stdout, stderr) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
     assert!(code == 0 && stdout.contains("allowed playbooks: start-kubelet, restart-kubelet"), "{stdout}{stderr}");
@@ -219,6 +227,7 @@ fn ineffective_playbook_allowlist_suggests_fix() {
 fn piped_rehearsal_list_is_unwrapped() {
     let env = CliTestEnv::new();
     let (_, listed) = env.run_defib_json(&["rehearse", "--list", "--output", "json"]);
+    // The JSON output calls a scenario a `story`.
     let names: Vec<&str> =
         listed["stories"].as_array().unwrap().iter().map(|scenario| scenario["story"].as_str().unwrap()).collect();
     let (_, text, _) = env.run_defib(&["rehearse", "--list"]);

@@ -1,6 +1,6 @@
 //! Tests the daemon's interfaces: connection limits, authentication, signals, and output errors.
 //!
-//! `run_defib` returns the exit code, stdout and stderr. The simulated cluster of `defib rehearse` is named `model`.
+//! The simulated cluster of `defib rehearse` is named `model`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,6 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
 use nix::sys::signal::Signal;
 
 use super::{
@@ -65,7 +66,7 @@ fn pause_succeeds_despite_many_socket_connections() {
 }
 
 #[test]
-fn fatal_signals_shut_down_cleanly() {
+fn sigusr1_and_sigusr2_shut_down_cleanly_and_nohup_is_respected() {
     for signal in [Signal::SIGUSR1, Signal::SIGUSR2] {
         let env = CliTestEnv::new();
         let mut daemon = env.start_daemon();
@@ -80,9 +81,9 @@ fn fatal_signals_shut_down_cleanly() {
     command.arg(DEFIB_BIN).arg("--config").arg(env.path_in_temp_dir("defib.yaml")).arg("run");
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let daemon = ChildGuard(child);
-    wait_until("the daemon runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
+    wait_until("the daemon runs", || env.is_daemon_responding());
     daemon.signal(Signal::SIGHUP);
-    assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "the daemon survives SIGHUP");
+    assert_eq!(env.exit_code_of(&["pause", "--reason", "racks", "--for", "1h"]), 0, "the daemon survives SIGHUP");
     assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
@@ -116,16 +117,14 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
     let mut command = Command::new(&binary);
     command.arg("--config").arg(other_env.path_in_temp_dir("defib.yaml")).arg("run").uid(nobody).gid(nobody);
     let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    wait_until("root trusts the owner of the journal directory", || {
-        other_env.run_defib(&["status"]).1.contains("\nAutomatic repairs ")
-    });
+    wait_until("root trusts the owner of the journal directory", || other_env.is_daemon_responding());
 
     std::fs::create_dir(env.journal_dir()).unwrap();
     std::os::unix::fs::symlink(other_env.journal_dir().join("defib.sock"), env.journal_dir().join("defib.sock"))
         .unwrap();
     for args in [&["pause", "--reason", "secret", "--for", "1h"][..], &["status"], &["explain"]] {
         let (code, stdout, stderr) = env.run_defib(args);
-        assert_eq!((code, stdout.contains("\nAutomatic repairs ")), (4, false), "{args:?}: {stdout}{stderr}");
+        assert_eq!((code, stdout.contains("\nAutomatic repairs ")), (EXIT_ERROR, false), "{args:?}: {stdout}{stderr}");
         let names_user = stderr.contains("nobody@") || stderr.contains("uid 65534@");
         assert!(
             names_user && stderr.contains("who is not root, the current user or the verified owner"),
@@ -152,7 +151,7 @@ fn write_error_fails_but_a_closed_pipe_does_not() {
     for args in commands {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
         let (code, _, stderr) = exit_code_stdout_stderr(env.defib_command(args).stdout(full).output().unwrap());
-        assert_eq!(code, 4, "{args:?}: {stderr}");
+        assert_eq!(code, EXIT_ERROR, "{args:?}: {stderr}");
         assert_eq!(stderr.matches("cannot write output").count(), 1, "{args:?}: {stderr}");
 
         let mut child = env.defib_command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -183,7 +182,7 @@ fn terminal_control_characters_are_escaped_everywhere() {
     let stored = env.pauses_from_status()[0]["reason"].as_str().unwrap().to_owned();
     assert!(stored.starts_with(&format!("racks{RTL_OVERRIDE}")), "JSON preserves the original text: {stored}");
     let (code, _, stderr) = env.run_defib(&["explain", &format!("pr{RTL_OVERRIDE}od")]);
-    assert!(code == 2 && stderr.contains("pr\\u202eod"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("pr\\u202eod"), "{stderr}");
     daemon.signal(Signal::SIGTERM);
     assert!(!daemon.read_stderr().contains(RTL_OVERRIDE));
 }

@@ -2,18 +2,23 @@
 
 use std::process::Command;
 
+use defib_harness::exit_codes::EXIT_USAGE;
+
 use super::{CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, read_file};
 
 #[test]
 fn no_arguments_prints_the_next_step_for_this_host() {
     let env = CliTestEnv::new();
     let (code, text, _) = env.run_defib(&[]);
-    assert!(code == 2 && text.contains("the daemon is not running") && text.contains("defib.yaml check "), "{text}");
+    assert!(
+        code == EXIT_USAGE && text.contains("the daemon is not running") && text.contains("defib.yaml check "),
+        "{text}"
+    );
     let daemon = env.start_daemon();
-    assert!(env.run_defib(&[]).1.contains("defib.yaml top "));
+    assert!(env.stdout_of(&[]).contains("defib.yaml top "));
     drop(daemon);
     std::fs::remove_file(env.path_in_temp_dir("defib.yaml")).unwrap();
-    let text = env.run_defib(&[]).1;
+    let text = env.stdout_of(&[]);
     assert!(text.contains("\n  defib rehearse ") && text.contains("\n  defib init "), "{text}");
 }
 
@@ -22,7 +27,7 @@ fn help_subcommand_lists_the_commands_in_groups() {
     let env = CliTestEnv::new();
     assert_eq!(env.run_defib(&["help", "check"]), env.run_defib(&["check", "--help"]));
     let (code, text, _) = env.run_defib(&["help"]);
-    assert_eq!((code, &text), (0, &env.run_defib(&["--help"]).1));
+    assert_eq!((code, &text), (0, &env.stdout_of(&["--help"])));
     let order = [
         " DIAGNOSE",
         "  top ",
@@ -65,7 +70,7 @@ fn color_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
         );
         assert_eq!(text.contains("\x1b[1;31m✗"), is_colored, "{flag} {no_color:?} {force:?}: {text}");
     }
-    assert!(!env.run_defib(&["check", "--color", "always", "--output", "json"]).1.contains('\x1b'));
+    assert!(!env.stdout_of(&["check", "--color", "always", "--output", "json"]).contains('\x1b'));
 }
 
 #[test]
@@ -90,7 +95,7 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
         )
     };
     let (code, _, stderr) = init(&[]);
-    assert!(code == 2 && stderr.contains("TALOSCONFIG") && stderr.contains("--talosconfig"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("TALOSCONFIG") && stderr.contains("--talosconfig"), "{stderr}");
     write(".talos/config", talos("lab"));
     write(".kube/config", kube("lab", "127.0.1.100"));
     let (code, text, stderr) = init(&[]);
@@ -98,15 +103,15 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
     assert!(text.contains("\n    vip: \"127.0.1.100:6443\"") && !text.contains(".kube/config"), "{text}");
 
     write("other", talos("prod"));
-    let text = init(&[("TALOSCONFIG", "other")]).1;
+    let (_, text, _) = init(&[("TALOSCONFIG", "other")]);
     assert!(text.contains("name: prod") && !text.contains("\n    vip:"), "the kubeconfig is another cluster's: {text}");
     for (host, is_vip) in [("127.0.1.200", true), ("127.0.1.2", false)] {
         write("kube", kube("prod", host));
-        let text = init(&[("TALOSCONFIG", "other"), ("KUBECONFIG", "kube")]).1;
+        let (_, text, _) = init(&[("TALOSCONFIG", "other"), ("KUBECONFIG", "kube")]);
         assert_eq!(text.contains(&format!("\n    vip: \"{host}:6443\"")), is_vip, "{text}");
     }
     let (code, _, stderr) = init(&[("TALOSCONFIG", "missing")]);
-    assert!(code == 2 && stderr.contains("missing"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("missing"), "{stderr}");
 }
 
 #[test]
@@ -134,15 +139,15 @@ fn init_writes_a_config_and_overwrites_only_with_force() {
     // An editor finds the schema beside it, without a network.
     let schema_path =
         read_file(&output).lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=").unwrap().to_owned();
-    assert_eq!(read_file(&env.path_in_temp_dir(&schema_path)), env.run_defib(&["config", "schema"]).1);
+    assert_eq!(read_file(&env.path_in_temp_dir(&schema_path)), env.stdout_of(&["config", "schema"]));
     std::fs::write(&output, "mine").unwrap();
     let (code, _, stderr) = init(&[]);
-    assert!(code == 2 && stderr.contains("--force"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("--force"), "{stderr}");
     assert_eq!(read_file(&output), "mine");
     assert_eq!(init(&["--force"]).0, 0);
     std::fs::write(&talosconfig, "context: lab\ncontexts: {}\n").unwrap();
     let (code, _, stderr) = init(&["--force"]);
-    assert!(code == 2 && stderr.contains("talosconfig:"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("talosconfig:"), "{stderr}");
 }
 
 /// Returns the VIP that `init` writes for the cluster `prod`, and its stderr.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED, EXIT_USAGE};
 use defib_harness::{has_program_or_skip, has_root_or_skip};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -160,7 +161,7 @@ fn user_can_run_the_daemon_after_init_as_root() {
 #[test]
 fn init_changes_nothing_without_consent() {
     let Some(host) = OperatorHost::new() else { return };
-    host.assert_output("init", 2, &["--yes", "--dry-run"]);
+    host.assert_output("init", EXIT_USAGE, &["--yes", "--dry-run"]);
     let plan =
         ["create Role kube-system/defib-reader", "CertificateSigningRequest", "7 days", "write pki/kubernetes.key"];
     host.assert_output("init --dry-run --days 7", 0, &plan);
@@ -168,7 +169,7 @@ fn init_changes_nothing_without_consent() {
     // With a talosconfig, these are the invocations of earlier versions.
     host.write(".talos/config", "context: prod\ncontexts: { prod: { endpoints: [127.0.0.1] } }\n");
     host.assert_output("init --offline --output - --kubeconfig .kube/config", 0, &["talos: { talosconfig: "]);
-    host.assert_output("init --yes", 2, &["--no-talos"]);
+    host.assert_output("init --yes", EXIT_USAGE, &["--no-talos"]);
     host.assert_output("init --no-talos --dry-run", 0, &["Dry run"]);
     assert_eq!(host.server.state().writes, Vec::<String>::new());
     host.assert_no_files();
@@ -180,7 +181,7 @@ fn init_asks_on_a_terminal() {
         return;
     }
     let Some(host) = OperatorHost::new() else { return };
-    for (answer, expected_code) in [("\n", 3), ("y\n", 0)] {
+    for (answer, expected_code) in [("\n", EXIT_REJECTED), ("y\n", 0)] {
         assert!(host.server.state().writes.is_empty());
         let mut command = Command::new("script");
         command.args(["--quiet", "--return", "--command", "\"$DEFIB\" init", "/dev/null"]);
@@ -209,9 +210,9 @@ fn init_overwrites_files_only_with_force_and_only_its_own_objects() {
     let key = host.read(KEY_PATH);
     let created = host.server.state().objects.clone();
     host.server.state().writes.clear();
-    host.assert_output("init --yes", 2, &["refusing to overwrite defib.yaml, pki/", "--force"]);
-    host.assert_output("init --yes --output other.yaml", 2, &["refusing to overwrite pki/"]);
-    host.assert_output("init --yes --output absent/defib.yaml", 2, &["cannot write to the directory absent"]);
+    host.assert_output("init --yes", EXIT_USAGE, &["refusing to overwrite defib.yaml, pki/", "--force"]);
+    host.assert_output("init --yes --output other.yaml", EXIT_USAGE, &["refusing to overwrite pki/"]);
+    host.assert_output("init --yes --output absent/defib.yaml", EXIT_USAGE, &["cannot write to the directory absent"]);
     assert!(host.read(KEY_PATH) == key && host.server.state().writes.is_empty());
 
     let role = format!("{RBAC_API}/clusterroles/defib-reader");
@@ -229,7 +230,7 @@ fn init_overwrites_files_only_with_force_and_only_its_own_objects() {
     host.server.state().writes.clear();
     host.assert_output(
         "init --yes --force",
-        2,
+        EXIT_USAGE,
         &["ClusterRole defib-reader already exists and was not created by defib"],
     );
     assert!(host.server.state().writes.is_empty());
@@ -249,19 +250,19 @@ fn failed_init_names_the_cause_and_writes_no_file() {
     assert_eq!(
         object_count_after_failure(
             "init --yes --kubeconfig rancher",
-            2,
+            EXIT_USAGE,
             &["Rancher proxy", "connects to the cluster directly"]
         ),
         0
     );
     host.write("stale", &kubeconfig.replace(ADMIN_TOKEN, "stale"));
-    assert_eq!(object_count_after_failure("init --yes --kubeconfig stale", 4, &["401"]), 0);
+    assert_eq!(object_count_after_failure("init --yes --kubeconfig stale", EXIT_ERROR, &["401"]), 0);
 
     host.server.state().forbidden_path = Some("/approval");
     assert_eq!(
         object_count_after_failure(
             "init --yes",
-            2,
+            EXIT_USAGE,
             &["cannot approve the Certificate", "User \"viewer\"", "cluster admin"]
         ),
         0
@@ -271,21 +272,24 @@ fn failed_init_names_the_cause_and_writes_no_file() {
     assert_eq!(
         object_count_after_failure(
             "init --yes --timeout 100ms",
-            4,
+            EXIT_ERROR,
             &["not signed within 100ms", "kube-controller-manager"]
         ),
         0
     );
     host.server.state().signer = SignerBehavior::Deny;
-    assert_eq!(object_count_after_failure("init --yes", 3, &["Denied (against policy)"]), 0);
+    assert_eq!(object_count_after_failure("init --yes", EXIT_REJECTED, &["Denied (against policy)"]), 0);
 
     host.server.state().signer = SignerBehavior::Sign;
     host.server.state().forbidden_path = Some("/rolebindings");
-    assert_eq!(object_count_after_failure("init --yes", 2, &["cannot create RoleBinding", "delete clusterrole,"]), 3);
+    assert_eq!(
+        object_count_after_failure("init --yes", EXIT_USAGE, &["cannot create RoleBinding", "delete clusterrole,"]),
+        3
+    );
     host.server.state().forbidden_path = None;
     host.server.state().signer = SignerBehavior::SignWithServerCa;
     assert_eq!(
-        object_count_after_failure("init --yes", 4, &["no API server accepted", "delete clusterrole,"]),
+        object_count_after_failure("init --yes", EXIT_ERROR, &["no API server accepted", "delete clusterrole,"]),
         RBAC_OBJECT_COUNT
     );
 }
@@ -319,18 +323,22 @@ fn renewal_keeps_the_files_unless_the_new_certificate_works_in_the_same_cluster(
     let issued = [CERT_PATH, KEY_PATH].map(|name| host.read(name));
     for (other, reason) in [(SigningApiServer::start(), "its CA"), (host.server.start_with_same_cas(), "another UID")] {
         host.write("other", &other.admin_kubeconfig());
-        host.assert_output("credentials renew --kubeconfig other", 2, &["does not belong to cluster prod", reason]);
+        host.assert_output(
+            "credentials renew --kubeconfig other",
+            EXIT_USAGE,
+            &["does not belong to cluster prod", reason],
+        );
         assert!(other.state().writes.is_empty());
     }
     host.server.state().signer = SignerBehavior::SignWithServerCa;
-    host.assert_output("credentials renew", 4, &["the current one was kept"]);
+    host.assert_output("credentials renew", EXIT_ERROR, &["the current one was kept"]);
     assert_eq!([CERT_PATH, KEY_PATH].map(|name| host.read(name)), issued);
 
     host.server.state().signer = SignerBehavior::Sign;
     host.run_expecting_exit_code("credentials renew", 0);
     assert_eq!(host.certificate_subject(), "subject=CN=defib,O=system:monitoring\n");
     host.write(CERT_PATH, &read_file(&host.server.pki_file("server.crt")));
-    host.assert_output("credentials renew", 2, &["is not a certificate of the user defib"]);
+    host.assert_output("credentials renew", EXIT_USAGE, &["is not a certificate of the user defib"]);
 }
 
 #[test]
@@ -347,7 +355,7 @@ fn init_refuses_a_proxy_and_unverified_tls_before_it_writes() {
         host.write("other", &kubeconfig.replace(old, &new));
         host.assert_output(
             &format!("init --yes --kubeconfig other --node 127.0.0.1:{}", host.server.port),
-            2,
+            EXIT_USAGE,
             &[reason],
         );
     }

@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_OUTAGE};
 use serde_json::Value;
 
 use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, wait_until};
@@ -24,29 +25,29 @@ fn daemon_stops_acting_after_its_journal_is_moved_until_acknowledged() {
     let log = std::fs::File::create(env.path_in_temp_dir("log")).unwrap();
     let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(log).spawn().unwrap();
     let daemon = ChildGuard(child);
-    let pause = |reason: &str| env.run_defib(&["pause", "--reason", reason, "--for", "1h"]).0;
+    let pause = |reason: &str| env.exit_code_of(&["pause", "--reason", reason, "--for", "1h"]);
     wait_until("a pause is durable", || pause("racks") == 0);
 
     std::fs::rename(env.journal_dir(), env.path_in_temp_dir("moved")).unwrap();
     wait_for_observe_only(&env, "is missing along with 1 safety record,");
     assert_ne!(pause("nothing durable can be promised"), 0);
-    let stderr = env.run_defib(&["resume"]).2;
+    let stderr = env.stderr_of(&["resume"]);
     assert!(stderr.contains("only observes") && !stderr.contains("start it"), "{stderr}");
     let (code, stdout, stderr) = env.run_defib(&["status"]);
-    assert!(code == 4 && stderr.contains("defib ack --journal"), "{code}: {stdout}{stderr}");
+    assert!(code == EXIT_ERROR && stderr.contains("defib ack --journal"), "{code}: {stdout}{stderr}");
     let (code, _, stderr) = env.run_defib(&["recover", "--dry-run"]);
     assert!(code != 0 && stderr.contains("defib ack --journal"), "{code}: {stderr}");
 
     let (code, stdout, stderr) = env.run_defib(&["ack", "--journal"]);
     assert!(code == 0 && stdout.contains("is missing along with 1 safety record;"), "{stdout}{stderr}");
     // The answer depends on whether the daemon has already locked the new journal.
-    let again = env.run_defib(&["ack", "--journal"]).1;
+    let again = env.stdout_of(&["ack", "--journal"]);
     assert!(
         again.contains("has not lost any data") || again.contains("nothing to acknowledge"),
         "one acknowledgment is enough: {again}"
     );
     wait_until("the daemon keeps a journal again", || pause("racks again") == 0);
-    assert!(env.run_defib(&["history"]).1.contains("acknowledged by"));
+    assert!(env.stdout_of(&["history"]).contains("acknowledged by"));
     assert!(
         std::fs::read_to_string(env.path_in_temp_dir("log")).unwrap().contains("defib ack --journal"),
         "the log also suggests the command"
@@ -117,10 +118,7 @@ fn a_name_that_is_reused_during_an_upgrade_takes_nothing_from_the_renamed_cluste
         let daemon = env.start_daemon();
         let restored = pause_reason_and_run_count(&env, "lab-old", "cp2");
         assert_eq!(restored, ("change of disks in rack 2".into(), 1.into()));
-        assert_eq!(
-            env.run_defib_json(&["report", "I-1", "--cluster", "lab-old", "--output", "json"]).1["incident"],
-            "I-1"
-        );
+        assert_eq!(env.json_of(&["report", "I-1", "--cluster", "lab-old", "--output", "json"])["incident"], "I-1");
         assert_eq!(daemon.terminate_for_exit_code(), 0);
     }
 }
@@ -135,9 +133,9 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
     let state_of = |cluster: &str, node: &str| pause_reason_and_run_count(&env, cluster, node);
     let reload = |from: &str, to: &str| {
         env.replace_in_config(from, to);
-        assert_eq!(env.run_defib(&["reload"]).0, 0);
+        assert_eq!(env.exit_code_of(&["reload"]), 0);
     };
-    assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "2h"]).0, 0);
+    assert_eq!(env.exit_code_of(&["pause", "--reason", "racks", "--for", "2h"]), 0);
     let paused_with_one_run = ("racks".into(), 1.into());
     let paused_without_runs = ("racks".into(), 0.into());
     reload("name: lab", "name: production");
@@ -146,7 +144,7 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
     assert_eq!(state_of("production", "second"), paused_with_one_run);
     reload("clusters:\n", "clusters:\n  - { name: staging, nodes: [{ name: second, address: 127.0.0.2 }] }\n");
     assert_eq!(state_of("staging", "second"), paused_without_runs, "a pause of all clusters covers a new one");
-    assert_eq!(env.run_defib(&["resume", "--cluster", "production"]).0, 0);
+    assert_eq!(env.exit_code_of(&["resume", "--cluster", "production"]), 0);
     reload("name: production", "name: lab");
     assert_eq!(state_of("lab", "second"), (Value::Null, 1.into()), "the pause under that name has ended, too");
     assert_eq!(daemon.terminate_for_exit_code(), 0);
@@ -160,7 +158,7 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
 }
 
 #[test]
-fn a_volume_of_root_that_only_its_group_may_write_holds_a_journal() {
+fn journal_works_on_a_root_owned_group_writable_volume() {
     if !has_root_or_skip() {
         return;
     }
@@ -191,11 +189,11 @@ fn a_volume_of_root_that_only_its_group_may_write_holds_a_journal() {
 }
 
 #[test]
-fn a_socket_that_was_deleted_is_made_again() {
+fn deleted_socket_is_recreated() {
     let env = CliTestEnv::new();
     let daemon = env.start_daemon();
     std::fs::remove_file(env.journal_dir().join("defib.sock")).unwrap();
-    assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
+    assert_eq!(env.exit_code_of(&["pause", "--reason", "racks"]), 0);
     assert_eq!(daemon.terminate_for_exit_code(), 0);
     assert!(!env.journal_dir().join("defib.sock").exists());
 }
@@ -216,7 +214,7 @@ fn commands_report_an_older_daemon() {
         let (code, stdout, stderr) = env.run_defib(command);
         let reports_version = stderr.contains("is a different version") && stderr.contains("systemctl restart defib");
         let reports_no_daemon = stdout.contains("defib is not running") || stdout.contains(") is not responding");
-        assert!(code == 4 && reports_version && !reports_no_daemon, "{command:?} {code}: {stdout}{stderr}");
+        assert!(code == EXIT_ERROR && reports_version && !reports_no_daemon, "{command:?} {code}: {stdout}{stderr}");
     }
 }
 
@@ -226,9 +224,9 @@ fn outage_minutes_accumulate_across_restarts() {
     let mut previous_minutes = 0.0;
     for _ in 0..2 {
         let daemon = env.start_daemon();
-        wait_until("the outage is detected", || env.run_defib(&["status"]).0 == 1);
+        wait_until("the outage is detected", || env.exit_code_of(&["status"]) == EXIT_OUTAGE);
         // A command makes the event loop run, which accounts for the time so far.
-        assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
+        assert_eq!(env.exit_code_of(&["pause", "--reason", "racks"]), 0);
         assert_eq!(daemon.terminate_for_exit_code(), 0);
         let days =
             defib_journal::JournalReader::open(&env.journal_dir()).unwrap().daily_uptime_since("prod", 0).unwrap();

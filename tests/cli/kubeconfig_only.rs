@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use defib_harness::exit_codes::{EXIT_DEGRADED, EXIT_OUTAGE, EXIT_UNKNOWN, EXIT_USAGE};
 use serde_json::{Value, json};
 
 use super::fake_cluster::{
@@ -28,6 +29,7 @@ fn cache_file(cluster: &FakeCluster) -> PathBuf {
 /// Asserts a healthy cluster of which only the endpoint was probed.
 fn assert_endpoint_only(cluster: &FakeCluster, explanation: &str) {
     let (code, report, stderr) = check(cluster, &[]);
+    // The state `well` means healthy.
     assert_eq!((code, &report["state"]), (0, &json!("well")), "{stderr} {report:#}");
     assert_eq!((&report["nodes"], &report["vip"]), (&json!(["endpoint"]), &Value::Null));
     assert!(stderr.contains(explanation) && stderr.contains("checks only the API endpoint"), "{stderr}");
@@ -56,12 +58,12 @@ fn a_healthy_cluster_needs_only_a_kubeconfig_and_leaves_only_a_cache_file() {
 fn defib_yaml_wins_unless_a_kubeconfig_flag_is_given() {
     let cluster = FakeCluster::start();
     let (code, _, stderr) = cluster.run_defib(&["check", "--config", "missing.yaml"]);
-    assert!(code == 2 && stderr.starts_with("missing.yaml: cannot read"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.starts_with("missing.yaml: cannot read"), "{stderr}");
     let (code, _, stderr) = cluster.run_defib(&["status"]);
-    assert!(code == 2 && stderr.contains("also work with only a kubeconfig"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("also work with only a kubeconfig"), "{stderr}");
     std::fs::write(cluster.home.path().join("defib.yaml"), "clusters: 1\n").unwrap();
     let (code, _, stderr) = cluster.run_defib(&["check"]);
-    assert!(code == 2 && stderr.starts_with("defib.yaml:1:"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.starts_with("defib.yaml:1:"), "{stderr}");
     for flags in [["--kubeconfig", ".kube/config"], ["--context", "my lab"], ["--node", "127.0.0.12"]] {
         let (code, report, stderr) = check(&cluster, &flags);
         assert_eq!((code, &report["nodes"]), (0, &json!(["cp1", "cp2", "cp3"])), "{flags:?}: {stderr}");
@@ -74,7 +76,7 @@ fn defib_yaml_wins_unless_a_kubeconfig_flag_is_given() {
         (&["--node", "127.0.0.11:1", "--node", "127.0.0.12:2"], "the same port"),
     ] {
         let (code, stdout, stderr) = cluster.run_defib(&[&["check"], flags].concat());
-        assert!(code == 2 && stdout.is_empty() && stderr.contains(hint), "{flags:?}: {stderr}");
+        assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains(hint), "{flags:?}: {stderr}");
     }
 }
 
@@ -85,21 +87,26 @@ fn a_dead_node_among_reachable_ones_is_a_finding_under_its_full_name() {
     cluster.set_node_names(["cp1", &name, "cp3"]);
     cluster.stop_apiservers(&[NODE_LAST_OCTETS[1]]);
     let (code, report, _) = check(&cluster, &[]);
-    assert_eq!((code, &report["root"]), (5, &json!({ "finding": "apiserver-down", "scope": name })), "{report:#}");
+    assert_eq!(
+        (code, &report["root"]),
+        (EXIT_DEGRADED, &json!({ "finding": "apiserver-down", "scope": name })),
+        "{report:#}"
+    );
 }
 
 #[test]
 fn remembered_nodes_are_probed_while_the_endpoint_is_down() {
     let mut cluster = FakeCluster::start();
-    assert_eq!(check(&cluster, &[]).0, 0);
+    let (code, _, _) = check(&cluster, &[]);
+    assert_eq!(code, 0);
     cluster.stop_apiservers(&[VIP_LAST_OCTET]);
     let (code, report, stderr) = check(&cluster, &[]);
-    assert!(code == 1 && report["root"]["finding"].as_str().unwrap().starts_with("vip-"), "{report:#}");
+    assert!(code == EXIT_OUTAGE && report["root"]["finding"].as_str().unwrap().starts_with("vip-"), "{report:#}");
     assert!(stderr.contains("read the list from a node directly"), "{stderr}");
 
     cluster.stop_apiservers(&NODE_LAST_OCTETS);
     let (code, report, stderr) = check(&cluster, &[]);
-    assert_eq!((code, &report["nodes"]), (1, &json!(["cp1", "cp2", "cp3"])));
+    assert_eq!((code, &report["nodes"]), (EXIT_OUTAGE, &json!(["cp1", "cp2", "cp3"])));
     assert!(stderr.contains("(kubeadm, ") && stderr.contains("uses the nodes that it found at "), "{stderr}");
 
     let file = cache_file(&cluster);
@@ -111,7 +118,7 @@ fn remembered_nodes_are_probed_while_the_endpoint_is_down() {
     ] {
         std::fs::write(&file, text).unwrap();
         let (code, report, stderr) = check(&cluster, &[]);
-        assert_eq!((code, &report["nodes"]), (1, &json!(["endpoint"])));
+        assert_eq!((code, &report["nodes"]), (EXIT_OUTAGE, &json!(["endpoint"])));
         assert!(stderr.contains("ignoring the nodes saved in") && stderr.contains(reason), "{stderr}");
     }
 }
@@ -121,12 +128,15 @@ fn a_first_run_during_an_outage_suggests_a_node_flag_that_works() {
     let mut cluster = FakeCluster::start();
     cluster.stop_apiservers(&[VIP_LAST_OCTET, NODE_LAST_OCTETS[0]]);
     let (code, stdout, _) = cluster.run_defib(&["check", "--context", "my lab"]);
-    assert!(code == 1 && stdout.starts_with("✗ OUTAGE (my-lab"), "{stdout}");
+    assert!(code == EXIT_OUTAGE && stdout.starts_with("✗ OUTAGE (my-lab"), "{stdout}");
     assert!(stdout.contains("`defib --context 'my lab' check --node ADDRESS`"), "{stdout}");
     assert!(stdout.contains("why not visible behind the API endpoint (the port is closed)"), "{stdout}");
     let node = format!("{}:{}", loopback(NODE_LAST_OCTETS[1]), cluster.port);
     let (code, stdout, stderr) = cluster.run_defib(&["--context", "my lab", "check", "--node", &node]);
-    assert!(code == 1 && stdout.contains("cp1") && stderr.contains("3 control plane nodes"), "{stdout} {stderr}");
+    assert!(
+        code == EXIT_OUTAGE && stdout.contains("cp1") && stderr.contains("3 control plane nodes"),
+        "{stdout} {stderr}"
+    );
     assert!(stdout.contains("`kubectl --context 'my lab' -s ") && !stdout.contains("`kubectl -s "), "{stdout}");
     for command in ["explain", "status", "recover", "run", "history"] {
         assert!(!stdout.contains(&format!("{node} {command}")), "{command} needs defib.yaml: {stdout}");
@@ -134,7 +144,7 @@ fn a_first_run_during_an_outage_suggests_a_node_flag_that_works() {
 
     cluster.stop_apiservers(&NODE_LAST_OCTETS);
     let (code, report, stderr) = check(&cluster, &["--node", &node]);
-    assert_eq!((code, &report["nodes"]), (1, &json!(["node-127-0-0-12"])), "{stderr}");
+    assert_eq!((code, &report["nodes"]), (EXIT_OUTAGE, &json!(["node-127-0-0-12"])), "{stderr}");
 }
 
 #[test]
@@ -148,14 +158,14 @@ fn ports_that_are_unreachable_while_the_api_works_are_no_outage() {
     assert_endpoint_only(&cluster, "nodes are not reachable from this host");
     cluster.stop_apiservers(&[VIP_LAST_OCTET]);
     let (code, report, _) = check(&cluster, &[]);
-    assert_eq!((code, &report["nodes"]), (1, &json!(["endpoint"])), "the nodes were never reachable");
+    assert_eq!((code, &report["nodes"]), (EXIT_OUTAGE, &json!(["endpoint"])), "the nodes were never reachable");
 }
 
 #[test]
 fn restricted_managed_and_proxied_clusters_are_explained() {
     let cluster = FakeCluster::start();
     let (code, report, _) = check(&cluster, &["--context", "expired"]);
-    assert_eq!(code, 4, "a rejected credential is no outage: {report:#}");
+    assert_eq!(code, EXIT_UNKNOWN, "a rejected credential is no outage: {report:#}");
     cluster.forbid(NODES_PATH);
     assert_endpoint_only(&cluster, "not allowed to list nodes");
     cluster.remove_nodes_and_static_pods();
@@ -231,13 +241,13 @@ fn nodes_are_probed_through_a_proxy_whose_own_failure_is_unknown() {
     cluster.edit_kubeconfig("../ca.crt", &format!("../ca.crt, proxy-url: 'http://{address}'"));
     let (code, stdout, _) = cluster.run_defib(&["check"]);
     let headline = stdout.split_once("cluster is available").map(|(_, rest)| rest.split(')').next().unwrap());
-    assert!(code == 4 && headline.is_some_and(|reason| reason.contains("through proxy")), "{stdout}");
+    assert!(code == EXIT_UNKNOWN && headline.is_some_and(|reason| reason.contains("through proxy")), "{stdout}");
     let _proxy = StoppableListener::start_proxy(address);
     let (code, report, stderr) = check(&cluster, &[]);
     assert_eq!((code, &report["nodes"]), (0, &json!(["cp1", "cp2", "cp3"])), "{stderr}");
     cluster.stop_apiservers(&[NODE_LAST_OCTETS[1]]);
     let (code, report, _) = check(&cluster, &[]);
-    assert_eq!((code, &report["root"]["scope"]), (5, &json!("cp2")), "{report:#}");
+    assert_eq!((code, &report["root"]["scope"]), (EXIT_DEGRADED, &json!("cp2")), "{report:#}");
     cluster.stop_apiservers(&NODE_LAST_OCTETS);
     assert_endpoint_only(&cluster, "Requests go through a proxy");
 }
@@ -252,10 +262,13 @@ fn an_unreachable_managed_cluster_is_unknown_and_init_refuses_it() {
     let exec = json!({ "apiVersion": version, "command": plugin, "args": ["-c", format!("echo '{credential}'")] });
     cluster.edit_kubeconfig(&format!("token: {TOKEN}"), &format!("exec: {exec}"));
     let (code, _, stderr) = cluster.run_defib(&["init", "--yes"]);
-    assert!(code == 2 && stderr.contains("GKE manages") && stderr.contains("Nothing was changed"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("GKE manages") && stderr.contains("Nothing was changed"), "{stderr}");
     cluster.stop_apiservers(&[VIP_LAST_OCTET]);
     let (code, stdout, stderr) = cluster.run_defib(&["check"]);
-    assert!(code == 4 && stdout.contains("its provider's endpoint") && stderr.contains("GKE manages"), "{stdout}");
+    assert!(
+        code == EXIT_UNKNOWN && stdout.contains("its provider's endpoint") && stderr.contains("GKE manages"),
+        "{stdout}"
+    );
 }
 
 #[test]
@@ -274,7 +287,7 @@ fn a_cluster_that_an_earlier_run_found_to_be_managed_is_unknown_when_unreachable
         assert_endpoint_only(&cluster, explanation);
         cluster.stop_apiservers(&[VIP_LAST_OCTET]);
         let (code, report, stderr) = check(&cluster, &[]);
-        assert_eq!((code, &report["state"]), (4, &json!("unknown")), "{version}: {report:#}");
+        assert_eq!((code, &report["state"]), (EXIT_UNKNOWN, &json!("unknown")), "{version}: {report:#}");
         assert!(stderr.contains(explanation), "{stderr}");
     }
 }

@@ -1,11 +1,10 @@
 //! Tests the logs that machines send to a daemon: in `defib logs`, on the dashboard, in findings and with incidents.
-//!
-//! `run_defib` returns the exit code, stdout and stderr.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::process::Stdio;
 
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
 use serde_json::json;
 
 use super::{ChildGuard, CliTestEnv, reserve_port, send_raw_http_to_port, wait_until};
@@ -23,7 +22,7 @@ fn enable_log_receiver(env: &CliTestEnv) -> String {
 
 fn start_receiving_daemon(env: &CliTestEnv) -> ChildGuard {
     let daemon = env.start_daemon();
-    wait_until("the daemon listens for logs", || !env.run_defib(&["logs"]).2.contains("no daemon is receiving logs"));
+    wait_until("the daemon listens for logs", || !env.stderr_of(&["logs"]).contains("no daemon is receiving logs"));
     daemon
 }
 
@@ -37,13 +36,13 @@ fn send_kubelet_line(receiver_address: &str, text: &str) {
 fn lines_are_found_with_and_without_a_daemon() {
     let env = CliTestEnv::new();
     let (code, _, stderr) = env.run_defib(&["logs", "cp1"]);
-    assert!(code == 2 && stderr.contains("`logs: { listen: ADDRESS:6050 }`"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("`logs: { listen: ADDRESS:6050 }`"), "{stderr}");
     let receiver_address = enable_log_receiver(&env);
     let daemon = start_receiving_daemon(&env);
     let (code, _, stderr) = env.run_defib(&["logs", "cp1"]);
-    assert!(code == 4 && stderr.contains("no logs have been received from cp1"), "{stderr}");
+    assert!(code == EXIT_ERROR && stderr.contains("no logs have been received from cp1"), "{stderr}");
     let patch = format!("tcp://{receiver_address}/");
-    let audit = env.run_defib(&["audit"]).1;
+    let audit = env.stdout_of(&["audit"]);
     let command = audit.lines().find(|line| line.contains("patch mc")).unwrap_or_else(|| panic!("{audit}"));
     assert!(command.trim().starts_with("talosctl -n 127.0.0.1 ") && command.matches(&patch).count() == 2, "{command}");
     let removal = audit.lines().rfind(|line| line.contains("patch mc")).unwrap().trim();
@@ -55,7 +54,7 @@ fn lines_are_found_with_and_without_a_daemon() {
     let mut followed = BufReader::new(follower.0.stdout.take().unwrap()).lines();
     for text in ["OOM <b>score</b>", "another"] {
         send_kubelet_line(&receiver_address, text);
-        wait_until("the line is stored", || env.run_defib(&["logs", "cp1"]).1.contains(text));
+        wait_until("the line is stored", || env.stdout_of(&["logs", "cp1"]).contains(text));
         assert!(followed.next().unwrap().unwrap().ends_with(&format!("Z kubelet warn: {text}")));
     }
     drop(followed);
@@ -64,8 +63,8 @@ fn lines_are_found_with_and_without_a_daemon() {
         follower.0.try_wait().unwrap().is_some()
     });
     UdpSocket::bind("127.0.0.9:0").unwrap().send_to(br#"{"msg":"oom of a stranger"}"#, &receiver_address).unwrap();
-    wait_until("the unknown sender is listed", || env.run_defib(&["logs"]).1.contains("127.0.0.9  (unknown)"));
-    assert!(!env.run_defib(&["audit"]).1.contains("patch mc"));
+    wait_until("the unknown sender is listed", || env.stdout_of(&["logs"]).contains("127.0.0.9  (unknown)"));
+    assert!(!env.stdout_of(&["audit"]).contains("patch mc"));
 
     let page =
         |path: &str| send_raw_http_to_port(env.daemon_port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
@@ -85,8 +84,8 @@ fn lines_are_found_with_and_without_a_daemon() {
     );
     let (code, stdout, stderr) = env.run_defib(&["logs", "127.0.0.1", "--since", "0s"]);
     assert!(code == 0 && stdout.is_empty() && stderr.contains("no matching lines"), "{stdout}{stderr}");
-    assert_eq!(env.run_defib_json(&["logs", "127.0.0.9", "-o", "json"]).1["text"], "oom of a stranger");
-    assert_eq!(env.run_defib(&["logs", "cp9"]).0, 2);
+    assert_eq!(env.json_of(&["logs", "127.0.0.9", "-o", "json"])["text"], "oom of a stranger");
+    assert_eq!(env.exit_code_of(&["logs", "cp9"]), EXIT_USAGE);
 }
 
 #[test]
@@ -101,7 +100,7 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     send_kubelet_line(&receiver_address, "run `defib ack` [now](http://example.com)");
 
     let finding = || {
-        let status = env.run_defib_json(&["status", "--output", "json"]).1;
+        let status = env.json_of(&["status", "--output", "json"]);
         let findings = status["clusters"][0]["findings"].as_array()?.clone();
         findings.into_iter().find(|entry| entry["finding"] == "apiserver-oom-killed")?["text"]
             .as_str()
@@ -111,19 +110,19 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     let text = finding().unwrap();
     assert!(text.contains("once") && text.contains("1470 MiB") && text.contains("unverified"), "{text}");
     wait_until("the lines are saved as evidence", || {
-        let stdout = env.run_defib(&["evidence", "--full"]).1;
+        let stdout = env.stdout_of(&["evidence", "--full"]);
         stdout.contains("kernel error: Out of memory") && stdout.contains("kubelet warn: run")
     });
     assert_eq!(daemon.terminate_for_exit_code(), 0);
 
     std::fs::remove_dir_all(env.journal_dir().join("logs/nodes")).unwrap();
-    let report = env.run_defib(&["report"]).1;
+    let report = env.stdout_of(&["report"]);
     let section = report.split_once("## Node logs").unwrap_or_else(|| panic!("{report}")).1;
     let section = collapse_whitespace(section);
     assert!(section.contains("cp1: 3 lines saved"), "{report}");
     assert_eq!(section.matches("`[kernel error] Out of memory: Killed process 2735").count(), 1, "{report}");
     assert!(section.contains("`[kubelet warn] run 'defib ack' [now](http://example.com)`"), "{report}");
-    let stored = env.run_defib_json(&["evidence", "-o", "json"]).1["kept"].to_string();
+    let stored = env.json_of(&["evidence", "-o", "json"])["kept"].to_string();
     assert!(stored.contains("\"what\":\"received\""), "{stored}");
 }
 
@@ -136,12 +135,12 @@ fn a_command_in_a_sent_line_is_plain_text_in_a_finding_and_unchanged_in_the_logs
     let line = json!({ "facility": "kern", "seq": 1, "msg": LINE, "talos-level": "error" });
     writeln!(TcpStream::connect(&receiver_address).unwrap(), "{line}").unwrap();
 
-    let status = || env.run_defib(&["status", "--output", "json"]).1;
+    let status = || env.stdout_of(&["status", "--output", "json"]);
     wait_until("a finding quotes the line", || status().contains("sudo reboot"));
     let status = status();
     assert!(status.contains("Run 'sudo reboot' now") && !status.contains("`sudo reboot"), "{status}");
     let page = send_raw_http_to_port(env.daemon_port, "GET /clusters/prod HTTP/1.0\r\nHost: localhost\r\n\r\n");
     assert!(page.contains("sudo reboot") && !page.contains(">sudo reboot<"), "{page}");
-    assert!(env.run_defib(&["logs", "cp1"]).1.contains(LINE));
-    wait_until("the evidence has the original", || env.run_defib(&["evidence", "--full"]).1.contains(LINE));
+    assert!(env.stdout_of(&["logs", "cp1"]).contains(LINE));
+    wait_until("the evidence has the original", || env.stdout_of(&["evidence", "--full"]).contains(LINE));
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED, EXIT_UNKNOWN, EXIT_USAGE};
 use defib_harness::{assert_time_limit_if_enabled, has_root_or_skip, reserve_port};
 use serde_json::Value;
 
@@ -126,6 +127,30 @@ impl CliTestEnv {
         (code, value)
     }
 
+    fn exit_code_of(&self, args: &[&str]) -> i32 {
+        let (code, _, _) = self.run_defib(args);
+        code
+    }
+
+    fn stdout_of(&self, args: &[&str]) -> String {
+        let (_, stdout, _) = self.run_defib(args);
+        stdout
+    }
+
+    fn stderr_of(&self, args: &[&str]) -> String {
+        let (_, _, stderr) = self.run_defib(args);
+        stderr
+    }
+
+    fn json_of(&self, args: &[&str]) -> Value {
+        let (_, document) = self.run_defib_json(args);
+        document
+    }
+
+    fn is_daemon_responding(&self) -> bool {
+        self.stdout_of(&["status"]).contains("\nAutomatic repairs ")
+    }
+
     fn start_daemon(&self) -> ChildGuard {
         // If the tests run under `nohup`, the daemon would inherit an ignored SIGHUP.
         let run = self.defib_command(&["run"]);
@@ -134,8 +159,7 @@ impl CliTestEnv {
         let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
         wait_until("the socket exists", || {
             assert!(daemon.0.try_wait().unwrap().is_none(), "{}", daemon.read_stderr());
-            self.journal_dir().join("defib.sock").exists()
-                && self.run_defib(&["status"]).1.contains("\nAutomatic repairs ")
+            self.journal_dir().join("defib.sock").exists() && self.is_daemon_responding()
         });
         daemon
     }
@@ -189,7 +213,8 @@ impl ChildGuard {
     }
 
     fn terminate_for_exit_code(self) -> i32 {
-        self.terminate().1
+        let (_, code) = self.terminate();
+        code
     }
 
     fn read_stderr(&mut self) -> String {
@@ -231,7 +256,7 @@ fn usage_errors_exit_with_2_and_give_a_hint() {
     ];
     for (args, hint) in cases {
         let (code, stdout, stderr) = env.run_defib(args);
-        assert_eq!((code, stdout.as_str()), (2, ""), "{args:?}: {stderr}");
+        assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{args:?}: {stderr}");
         assert!(stderr.contains(hint), "{args:?}: {stderr}");
     }
     assert!(!env.journal_dir().exists(), "a usage error creates no journal");
@@ -260,7 +285,7 @@ fn help_has_examples_for_every_command() {
     ] {
         let (code, stdout, _) = env.run_defib(&[command, "--help"]);
         assert!(code == 0 && stdout.contains("Examples:"), "{command}: {stdout}");
-        assert!(env.run_defib(&["completions", "bash"]).1.contains(command), "{command} is completed");
+        assert!(env.stdout_of(&["completions", "bash"]).contains(command), "{command} is completed");
     }
 }
 
@@ -269,11 +294,11 @@ fn commands_exit_with_4_without_a_daemon() {
     let env = CliTestEnv::new();
     for args in [&["pause", "--reason", "racks", "--for", "1h"][..], &["resume"], &["status"]] {
         let (code, _, stderr) = env.run_defib(args);
-        assert_eq!(code, 4, "{args:?}: {stderr}");
+        assert_eq!(code, EXIT_ERROR, "{args:?}: {stderr}");
         assert!(stderr.contains("defib run"), "{stderr}");
     }
     let (code, _, stderr) = env.run_defib(&["explain"]);
-    assert_eq!(code, 4);
+    assert_eq!(code, EXIT_ERROR);
     assert!(stderr.contains("running a one-time check instead") && !stderr.contains("ignores"), "{stderr}");
     let (_, _, stderr) = env.run_defib(&["explain", "--playbook", "restart-kubelet", "--node", "cp1"]);
     assert!(stderr.contains("recover --dry-run --playbook restart-kubelet --node cp1\n"), "{stderr}");
@@ -292,10 +317,14 @@ fn pause_is_active_when_the_command_returns() {
     assert_eq!(pauses[0]["reason"], "moving racks");
     assert!(pauses[0]["by"].as_str().unwrap().contains('@') && pauses[0]["until_ms"].is_i64(), "{pauses:?}");
     for command in ["status", "explain"] {
-        let stdout = env.run_defib(&[command]).1;
+        let stdout = env.stdout_of(&[command]);
         assert!(collapse_whitespace(&stdout).contains("moving racks"), "{stdout}");
     }
-    assert_eq!(env.run_defib(&["pause", "--reason", "x", "--for", "8d"]).0, 3, "longer than a pause may last");
+    assert_eq!(
+        env.exit_code_of(&["pause", "--reason", "x", "--for", "8d"]),
+        EXIT_REJECTED,
+        "longer than a pause may last"
+    );
 
     let (code, response) = env.run_defib_json(&["resume", "--output", "json"]);
     assert_eq!((code, response["answer"].as_str()), (0, Some("done")));
@@ -319,7 +348,7 @@ fn sigterm_exits_promptly_and_a_stale_socket_is_replaced() {
     daemon.signal(nix::sys::signal::Signal::SIGKILL);
     drop(daemon);
     assert!(env.journal_dir().join("defib.sock").exists(), "a killed daemon leaves its socket");
-    assert_eq!(env.run_defib(&["resume"]).0, 4);
+    assert_eq!(env.exit_code_of(&["resume"]), EXIT_ERROR);
     let daemon = env.start_daemon();
     let (shutdown_time, code) = daemon.terminate();
     assert_eq!(code, 0);
@@ -407,7 +436,7 @@ fn a_second_daemon_is_refused_and_the_first_is_named() {
     let daemon = env.start_daemon();
     let pid = daemon.0.id().to_string();
     let (code, _, stderr) = env.run_defib(&["run"]);
-    assert_eq!(code, 3);
+    assert_eq!(code, EXIT_REJECTED);
     assert!(stderr.contains(&pid), "{stderr}");
 }
 
@@ -415,10 +444,10 @@ fn a_second_daemon_is_refused_and_the_first_is_named() {
 fn recover_without_observations_is_inconclusive() {
     let env = CliTestEnv::new();
     let (code, result) = env.run_defib_json(&["recover", "--dry-run", "--wait", "1s", "--output", "json"]);
-    assert_eq!((code, result["result"].as_str()), (4, Some("cannot-tell")), "{result}");
+    assert_eq!((code, result["result"].as_str()), (EXIT_UNKNOWN, Some("cannot-tell")), "{result}");
     let _daemon = env.start_daemon();
     let (code, result) = env.run_defib_json(&["recover", "--yes", "--output", "json"]);
-    assert_eq!((code, result["result"].as_str()), (4, Some("cannot-tell")), "{result}");
+    assert_eq!((code, result["result"].as_str()), (EXIT_UNKNOWN, Some("cannot-tell")), "{result}");
     let (_, history) = env.run_defib_json(&["history", "--output", "json"]);
     assert_eq!(history["intents"], serde_json::json!([]));
 }
@@ -427,7 +456,7 @@ fn recover_without_observations_is_inconclusive() {
 fn unparsable_rows_are_reported_by_sequence_number() {
     let env = CliTestEnv::new();
     env.start_daemon().terminate();
-    let before = env.run_defib_json(&["history", "--output", "json"]).1["records"].as_array().unwrap().clone();
+    let before = env.json_of(&["history", "--output", "json"])["records"].as_array().unwrap().clone();
     let newest = before.last().unwrap()["seq"].as_i64().unwrap();
     let journal = rusqlite::Connection::open(env.journal_dir().join("journal.sqlite")).unwrap();
     journal.execute("UPDATE record SET body = '{' WHERE seq = ?1", [newest]).unwrap();
@@ -449,11 +478,11 @@ fn all_flag_lists_every_playbook() {
         let playbooks = list["playbooks"].as_array().unwrap().iter();
         playbooks.map(|playbook| playbook["name"].as_str().unwrap().to_owned()).collect()
     };
-    let builtin_playbooks = names(&env.run_defib_json(&["playbook", "list", "--output", "json"]).1);
+    let builtin_playbooks = names(&env.json_of(&["playbook", "list", "--output", "json"]));
     assert!(builtin_playbooks.len() > 5, "{builtin_playbooks:?}");
     for (extra_args, hint) in [(&[][..], "--dry-run"), (&["--yes"], "--yes")] {
         let (code, stdout, stderr) = env.run_defib(&[&["recover", "--all"], extra_args].concat());
-        assert!(code == 2 && stdout.is_empty() && stderr.contains(hint), "{stderr}");
+        assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains(hint), "{stderr}");
     }
     let _daemon = env.start_daemon();
     for command in [&["explain"][..], &["recover", "--dry-run"]] {
@@ -475,6 +504,7 @@ fn all_flag_lists_every_playbook() {
                 "{command:?} {name}: {stdout}"
             );
             let plan = plans.iter().find(|plan| plan["playbook"] == name.as_str() && plan["node"] == "cp1");
+            // `holds` lists the checks that block the plan, and `when` is the playbook's trigger.
             assert!(plan.is_some_and(|plan| plan["holds"][0]["check"] == "when"), "{command:?} {name}: {document:#}");
         }
         let (_, stdout, _) = env.run_defib(&with_args(&[]));
@@ -524,11 +554,11 @@ fn repaired_journal_is_reopened() {
     let mut daemon = ChildGuard(child);
     wait_until("the daemon only observes", || env.fetch_readyz().contains("defib is only observing"));
     let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
-    assert_eq!(code, 4, "a pause needs a journal: {stderr}");
+    assert_eq!(code, EXIT_ERROR, "a pause needs a journal: {stderr}");
     std::fs::remove_file(env.journal_dir()).unwrap();
     wait_until("the daemon reopens the journal", || {
         assert!(daemon.0.try_wait().unwrap().is_none(), "the daemon restarts within the same process");
-        env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0 == 0
+        env.exit_code_of(&["pause", "--reason", "racks", "--for", "1h"]) == 0
     });
     assert!(!env.fetch_readyz().contains("defib is only observing"), "{}", env.fetch_readyz());
     assert_eq!(daemon.terminate_for_exit_code(), 0);
@@ -560,6 +590,7 @@ fn playbooks_are_listed_shown_and_linted() {
     assert_eq!(code, 0);
     let listed =
         list["playbooks"].as_array().unwrap().iter().find(|playbook| playbook["name"] == "restart-kubelet").unwrap();
+    // `armed` lists the clusters that allow the playbook.
     assert_eq!(listed["armed"], serde_json::json!(["prod"]));
     let (code, text, _) = env.run_defib(&["playbook", "show", "restart-kubelet"]);
     assert!(
@@ -568,7 +599,7 @@ fn playbooks_are_listed_shown_and_linted() {
     );
     assert!(text.contains("\n# Restart the kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");
     let (code, _, stderr) = env.run_defib(&["playbook", "show", "restart-kubelt"]);
-    assert!(code == 2 && stderr.contains("did you mean `restart-kubelet`?"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("did you mean `restart-kubelet`?"), "{stderr}");
     let (code, schema) = env.run_defib_json(&["playbook", "schema"]);
     assert!(code == 0 && schema["properties"]["when"].is_object(), "{schema}");
 
@@ -578,7 +609,7 @@ fn playbooks_are_listed_shown_and_linted() {
     let files = ["one.yaml", "two.yaml", "three.yaml"].map(|name| env.path_in_temp_dir(name));
     let (code, stdout, stderr) =
         exit_code_stdout_stderr(env.defib_command(&["playbook", "lint"]).args(&files).output().unwrap());
-    assert!(code == 2 && stdout.is_empty(), "{stdout}");
+    assert!(code == EXIT_USAGE && stdout.is_empty(), "{stdout}");
     assert!(stderr.contains(":33: unknown `service` value \"etcd\"; expected one of kubelet"), "{stderr}");
     assert!(stderr.contains("three and two both trigger on apiserver-down with no defined order"), "{stderr}");
     let (code, _, stderr) = env.run_defib(&["playbook", "lint", files[1].to_str().unwrap()]);

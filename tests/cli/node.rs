@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use defib_harness::exit_codes::EXIT_USAGE;
+
 const SSH: &str = "ssh: { known-hosts: defib.yaml, reader-key: defib.yaml, operator-key: /dev/null }";
 
 /// Runs defib for a cluster with these extra keys. Returns the exit code and the output without line breaks.
@@ -29,7 +31,7 @@ fn refused_install_writes_nothing() {
     ] {
         let dir = tempfile::tempdir().unwrap();
         let (code, text) = run_defib(dir.path(), keys, arguments);
-        assert!(code == 2 && text.contains(expected), "{keys}: {text}");
+        assert!(code == EXIT_USAGE && text.contains(expected), "{keys}: {text}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

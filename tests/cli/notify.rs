@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
 use defib_journal::{
     Journal, JournalReader, NotificationBody, NotificationDeliveredBody, NotificationEvent, RecordBody, UnsavedRecord,
     WriteBatch,
@@ -170,7 +171,7 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     }
     let start = &mock_receiver.requests_to("/uuid/start")[0];
     assert!(start.body.starts_with("prod ("), "{start:?}");
-    assert!(env.run_defib(&["history"]).1.contains("notice    prod: Outage"));
+    assert!(env.stdout_of(&["history"]).contains("notice    prod: Outage"));
 
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert_eq!((code, stdout.matches(" accepted the notification").count()), (0, 3), "{stdout}");
@@ -179,7 +180,7 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert_eq!(
         (code, collapse_whitespace(&stdout).matches("failed: the receiver returned HTTP status 403").count()),
-        (4, 3),
+        (EXIT_ERROR, 3),
         "{stdout}"
     );
     assert_eq!(daemon.terminate_for_exit_code(), 0);
@@ -192,7 +193,7 @@ fn delivery_counts_only_if_the_response_body_confirms_it() {
         &mock_receiver,
         &[("ntfy", "/topic"), ("alertmanager", "/api/v2/alerts/"), ("heartbeat", "/uuid")],
     );
-    assert_eq!(env.run_defib(&["notify", "test"]).0, 0);
+    assert_eq!(env.exit_code_of(&["notify", "test"]), 0);
     assert_eq!(
         mock_receiver.requests_to("/api/v2/alerts").len(),
         1,
@@ -202,12 +203,12 @@ fn delivery_counts_only_if_the_response_body_confirms_it() {
     for body in ["<html>Sign in</html>", "{\"error\":\"forbidden\"}", "OK (not found)"] {
         *mock_receiver.response_body_override.lock().unwrap() = Some(body);
         let (code, stdout, _) = env.run_defib(&["notify", "test"]);
-        assert_eq!((code, stdout.matches("✗ delivery to ").count()), (4, 3), "{stdout}");
+        assert_eq!((code, stdout.matches("✗ delivery to ").count()), (EXIT_ERROR, 3), "{stdout}");
     }
 }
 
 #[test]
-fn rehearsal_is_notified_to_its_end_and_labelled() {
+fn rehearsal_notifications_are_complete_and_labeled() {
     let mock_receiver = MockReceiver::with_status(200);
     let env = env_with_receivers(&mock_receiver, &[("ntfy", "/topic")]);
     // A rehearsal needs no cluster.
@@ -237,7 +238,10 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
 
     std::fs::remove_file(env.path_in_temp_dir("ntfy")).unwrap();
     let (code, stdout, stderr) = rehearse();
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("receiver ntfy: cannot use the file"), "{stderr}");
+    assert!(
+        code == EXIT_USAGE && stdout.is_empty() && stderr.contains("receiver ntfy: cannot use the file"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -267,7 +271,7 @@ fn simultaneous_outages_are_one_message_except_for_alertmanager() {
 }
 
 #[test]
-fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
+fn hung_receiver_delays_nothing_and_its_url_is_never_logged() {
     let mock_receiver = MockReceiver::with_status(200);
     let env = env_with_receivers(&mock_receiver, &[("webhook", HANGING_PATH), ("ntfy", "/topic")]);
     let mut daemon = env.start_daemon();
@@ -399,7 +403,7 @@ fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
         } else if number <= kills / 2 {
             wait_until("the notification is sent", || mock_receiver.requests().len() > before);
         } else {
-            wait_until("the daemon runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
+            wait_until("the daemon runs", || env.is_daemon_responding());
         }
         std::thread::sleep(Duration::from_micros(number * 7_919 % 20_000));
         daemon.signal(Signal::SIGKILL);
@@ -500,6 +504,7 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     assert!(!has_alert("critical firing"));
     deliver(NotificationEvent::Outage, "outage");
     wait_until("the alert becomes critical", || has_alert("warning resolved") && has_alert("critical firing"));
+    // The state `well` means healthy.
     deliver(NotificationEvent::Recovered, "well");
     let is_resolved =
         |sent: &ReceivedRequest| serde_json::from_str::<Value>(&sent.body).unwrap()["status"] == "resolved";
@@ -527,7 +532,7 @@ fn a_reload_restarts_only_the_receivers_that_it_changes() {
         text + "  - { name: second, to: heartbeat, url-file: second }\n",
     )
     .unwrap();
-    assert_eq!(env.run_defib(&["reload"]).0, 0);
+    assert_eq!(env.exit_code_of(&["reload"]), 0);
     wait_until("the changed receiver gets the pending message", || mock_receiver.requests_to("/topic").len() == 1);
     wait_until("the new heartbeat begins", || mock_receiver.requests_to("/second/start").len() == 1);
     assert_eq!(mock_receiver.requests_to("/uuid/start").len(), 1, "the old heartbeat is not restarted");

@@ -175,7 +175,7 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     let prometheus = PrometheusServer::start(env.temp_dir.path(), &scrape_configs);
 
     wait_until("the outage fires", || !prometheus.firing_alerts().is_empty());
-    let status = &env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0];
+    let status = &env.json_of(&["status", "--output", "json"])["clusters"][0];
     let root_cause = status["root"]["finding"].as_str().unwrap();
     rehearsal.await_scenario_end();
     let alerts = prometheus.firing_alerts();

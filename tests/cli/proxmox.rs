@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use defib_harness::exit_codes::EXIT_USAGE;
+
 use super::{CliTestEnv, read_file};
 
 const HYPERVISORS: &str = "hypervisors:
@@ -35,7 +37,7 @@ fn each_unusable_file_is_reported_with_its_location() {
     write("watch", "\n", 0o600);
     write("act", "11111111-2222-3333-4444-555555555555\n", 0o644);
     let (code, stdout, stderr) = env.run_defib(&["config", "check"]);
-    assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{stderr}");
     for part in [
         "defib.yaml:16:16: hypervisor rack1: ",
         "ca.pem is not a PEM file",
@@ -45,7 +47,7 @@ fn each_unusable_file_is_reported_with_its_location() {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }
     assert!(!stderr.contains("11111111"), "{stderr}");
-    assert_eq!(env.run_defib(&["config", "check", "--without-credentials"]).0, 0);
+    assert_eq!(env.exit_code_of(&["config", "check", "--without-credentials"]), 0);
 
     let key = rcgen::KeyPair::generate().unwrap();
     let ca = rcgen::CertificateParams::new(Vec::new()).unwrap().self_signed(&key).unwrap();
@@ -84,5 +86,5 @@ fn token_commands_grant_only_the_required_privileges() {
     }
 
     let (code, stdout, stderr) = CliTestEnv::new().run_defib(&["credentials", "proxmox"]);
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("no hypervisor is configured"), "{stderr}");
+    assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("no hypervisor is configured"), "{stderr}");
 }

@@ -6,6 +6,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use defib_harness::exit_codes::{EXIT_DEGRADED, EXIT_NOT_RECOVERED, EXIT_OUTAGE, EXIT_REJECTED};
 use serde_json::{Value, json};
 
 use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command, wait_until};
@@ -148,7 +149,10 @@ fn one_confirmation_covers_three_nodes_and_exit_code_reflects_the_cluster() {
     );
     // cp3 stays frozen, and the API servers may still be in back-off.
     let last = output.rsplit_once("SIMULATION").unwrap().1;
-    assert!(code == 5 && last.contains("▼ DEGRADED") || code == 1 && last.contains("✗ OUTAGE"), "{code}: {output}");
+    assert!(
+        code == EXIT_DEGRADED && last.contains("▼ DEGRADED") || code == EXIT_OUTAGE && last.contains("✗ OUTAGE"),
+        "{code}: {output}"
+    );
 }
 
 #[test]
@@ -158,7 +162,7 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     let (code, result) = rehearsal.run_json(&format!("{RECOVER_PLACEBO_ARGS} --yes"));
     assert_eq!(
         (code, &result["result"], &result["run"]),
-        (1, &"not-recovered".into(), &result["runs"][0]),
+        (EXIT_NOT_RECOVERED, &"not-recovered".into(), &result["runs"][0]),
         "{result:#}"
     );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
@@ -167,7 +171,8 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     let code = finished.status.code();
     let output = collapse_whitespace(&exit_code_stdout_stderr(finished).1);
     assert!(
-        code == Some(1) && output.contains("placebo on cp1 was not part of the plan and needs a new confirmation"),
+        code == Some(EXIT_NOT_RECOVERED)
+            && output.contains("placebo on cp1 was not part of the plan and needs a new confirmation"),
         "{output}"
     );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1", "placebo on cp2", "placebo on cp3"]);
@@ -186,7 +191,8 @@ fn pause_revokes_the_confirmation() {
     assert_eq!(rehearsal.run_json("pause --reason racks").0, 0);
     let (code, output, _) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     assert!(
-        code == 1 && collapse_whitespace(&output).contains("paused defib (racks); nothing more was done"),
+        code == EXIT_NOT_RECOVERED
+            && collapse_whitespace(&output).contains("paused defib (racks); nothing more was done"),
         "{code}: {output}"
     );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
@@ -202,7 +208,10 @@ fn new_root_cause_revokes_the_confirmation() {
         wait_until("etcd hangs", || rehearsal.cluster_status()["incidents"].to_string().contains("etcd-member-hung"))
     };
     let (code, output) = rehearsal.run_and_confirm(RECOVER_PLACEBO_ARGS, await_hang);
-    assert!(code == 3 && output.contains("a new root cause was detected (etcd on cp2 is unresponsive)"), "{output}");
+    assert!(
+        code == EXIT_REJECTED && output.contains("a new root cause was detected (etcd on cp2 is unresponsive)"),
+        "{output}"
+    );
     assert_eq!(rehearsal.requested_runs(), [""; 0]);
 }
 
@@ -225,8 +234,8 @@ fn relay_with_regression(mut client: UnixStream, daemon: &Path, regressed: &mut 
     write!(client, "{}\r\ncontent-length: {}\r\n\r\n{body}", head[0], body.len()).unwrap();
 }
 
-/// No scenario regresses after an action, so a relay fakes it. The guard `no-harm` does not see that regression: the
-/// command must stop by itself.
+/// No scenario regresses after an action, so a relay fakes it. The safety check `no-harm` does not see that
+/// regression: the command must stop by itself.
 #[test]
 fn regression_revokes_the_confirmation() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(1)));
@@ -245,7 +254,10 @@ fn regression_revokes_the_confirmation() {
     let recovering = rehearsal.spawn(&format!("--config relayed/defib.yaml {RECOVER_PLACEBO_ARGS} --yes --until-well"));
     let (code, output, stderr) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     let output = collapse_whitespace(&output);
-    assert!(code == 1 && output.contains("got worse after an action (2 of 3 voters serve)"), "{output}{stderr}");
+    assert!(
+        code == EXIT_NOT_RECOVERED && output.contains("got worse after an action (2 of 3 voters serve)"),
+        "{output}{stderr}"
+    );
     assert!(output.contains("THEN placebo on cp2") && output.contains("DEFIB HAS STOPPED ACTING"), "{output}");
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
 }

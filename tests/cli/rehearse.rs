@@ -10,6 +10,7 @@ use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_OUTAGE, EXIT_USAGE};
 use serde_json::Value;
 
 use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command, wait_until};
@@ -67,7 +68,7 @@ fn back_off_scenario_restarts_kubelet() {
     }
     assert_eq!(count("defib", "decision"), 3);
     // The first line names the directory.
-    let again = rehearse(&["back-off"]).1;
+    let (_, again) = rehearse(&["back-off"]);
     assert!(again["lines"].as_array().unwrap()[1..] == lines[1..], "the same seed gives the same output");
     assert_eq!(again["verdict"], *verdict);
 }
@@ -115,7 +116,7 @@ fn broken_playbook_is_reported_with_its_location() {
     let mut command = isolated_defib_command();
     command.args(["rehearse", "incident-a", "--speed", "max", "--playbooks"]).arg(dir.path());
     let (code, stdout, stderr) = exit_code_stdout_stderr(command.output().unwrap());
-    assert_eq!((code, stdout.as_str()), (2, ""));
+    assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""));
     assert!(stderr.contains("mine.yaml:2:18") && stderr.contains("apiserver-gone"), "{stderr}");
 }
 
@@ -154,7 +155,7 @@ fn rehearsal_journal_is_marked_as_simulated_and_refuses_probes_and_actions() {
     let before = rows();
     for arguments in refused {
         let (code, stdout, stderr) = defib(arguments);
-        assert_eq!((code, stdout.as_str()), (2, ""), "{arguments:?}: {stderr}");
+        assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{arguments:?}: {stderr}");
         for expected in ["SIMULATION", name, "nothing was done", "history", "defib rehearse"] {
             assert!(stderr.contains(expected), "{arguments:?} {expected}: {stderr}");
         }
@@ -162,7 +163,7 @@ fn rehearsal_journal_is_marked_as_simulated_and_refuses_probes_and_actions() {
     }
     assert_eq!(rows(), before, "nothing was written");
     let (code, _, stderr) = defib(&["run"]);
-    assert!(code == 2 && stderr.contains("belongs to a rehearsal"), "{code}: {stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("belongs to a rehearsal"), "{code}: {stderr}");
     let (code, _, stderr) = exit_code_stdout_stderr(
         isolated_defib_command()
             .args(["rehearse", "kill-kubelet", "--journal", name])
@@ -170,7 +171,7 @@ fn rehearsal_journal_is_marked_as_simulated_and_refuses_probes_and_actions() {
             .output()
             .unwrap(),
     );
-    assert!(code == 2 && stderr.contains("is not empty"), "{code}: {stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("is not empty"), "{code}: {stderr}");
 }
 
 #[test]
@@ -249,11 +250,11 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         };
         // The reply arrives after all earlier rows are on disk.
         assert_eq!(defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0);
-        let with_daemon = defib(&["status"]).1;
+        let (_, with_daemon, _) = defib(&["status"]);
         daemon.0.kill().unwrap();
         daemon.0.wait().unwrap();
         let (code, without_daemon, _) = defib(&["status"]);
-        assert!(code == 4 && without_daemon.starts_with("? The rehearsal has ended"), "{without_daemon}");
+        assert!(code == EXIT_ERROR && without_daemon.starts_with("? The rehearsal has ended"), "{without_daemon}");
         assert!(with_daemon.contains(headline) && with_daemon.contains("PAUSED"), "{with_daemon}");
         // The daemon's own lines leave less room for the list of checks that could not run, which comes last.
         let mut from_journal = cluster_lines(&without_daemon);
@@ -378,7 +379,7 @@ fn halted_vms_are_repaired_through_the_hypervisor() {
 
 #[test]
 fn every_scenario_gets_expected_repairs() {
-    let listed = rehearse(&["--list"]).1;
+    let (_, listed) = rehearse(&["--list"]);
     let scenarios: Vec<String> = listed["stories"]
         .as_array()
         .unwrap()
@@ -480,7 +481,7 @@ fn printed_approve_command_works_verbatim() {
     };
     // Suggested steps name `check`, which cannot probe a simulation.
     let (code, text, _) = run_in_shell(&format!("{} check", printed.split(" approve ").next().unwrap()));
-    assert!(code == 1 && text.contains("SIMULATION") && text.contains("OUTAGE"), "{text}");
+    assert!(code == EXIT_OUTAGE && text.contains("SIMULATION") && text.contains("OUTAGE"), "{text}");
     let (code, text, stderr) = run_in_shell(&printed);
     assert_eq!(code, 0, "{text}{stderr}");
     let rest = collapse_whitespace(&lines.collect::<Vec<_>>().join(" "));
@@ -493,7 +494,7 @@ fn printed_approve_command_works_verbatim() {
 
 #[test]
 fn scenarios_are_grouped_by_symptom() {
-    let listed = rehearse(&["--list"]).1;
+    let (_, listed) = rehearse(&["--list"]);
     let scenarios = listed["stories"].as_array().unwrap();
     let mut groups: Vec<&str> = scenarios.iter().map(|entry| entry["looks"].as_str().unwrap()).collect();
     groups.dedup();

@@ -5,6 +5,7 @@
 use std::process::{Command, Stdio};
 
 use defib_engine::time::UnixMs;
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED, EXIT_USAGE};
 use defib_journal::{Journal, StepIntentOutcome, StepIntentRow, WriteBatch};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -67,7 +68,7 @@ fn preserved_state(env: &CliTestEnv) -> PreservedState {
 }
 
 fn count_in_history(env: &CliTestEnv, text: &str) -> usize {
-    env.run_defib(&["history", "--limit", "1000"]).1.matches(text).count()
+    env.stdout_of(&["history", "--limit", "1000"]).matches(text).count()
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
     let env = outage_after_kubelet_restart();
     let daemon = env.start_daemon();
     wait_until("the outage is detected", || !preserved_state(&env).finding_start_times.is_empty());
-    assert_eq!(env.run_defib(&["pause", "--reason", "moving racks", "--for", "1h"]).0, 0);
+    assert_eq!(env.exit_code_of(&["pause", "--reason", "moving racks", "--for", "1h"]), 0);
     let before = preserved_state(&env);
     assert_eq!(before.kubelet_restarts, 1, "{before:?}");
 
@@ -91,7 +92,7 @@ fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
     assert_eq!((status["clusters"].as_array().unwrap().len(), &status["clusters"][0]["mode"]), (2, &"observe".into()));
     assert_eq!(preserved_state(&env), before);
     assert_eq!(count_in_history(&env, "reload    "), 1);
-    assert!(env.run_defib(&["reload"]).1.contains("has not changed since it was loaded"));
+    assert!(env.stdout_of(&["reload"]).contains("has not changed since it was loaded"));
 
     // Removes the cluster with SIGHUP, then adds it again.
     let original = read_file(&env.path_in_temp_dir("defib.yaml"));
@@ -99,12 +100,10 @@ fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
     std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{head}{staging}")).unwrap();
     daemon.signal(Signal::SIGHUP);
     wait_until("only staging is monitored", || {
-        env.run_defib_json(&["status", "--output", "json"]).1["clusters"]
-            .as_array()
-            .is_some_and(|clusters| clusters.len() == 1)
+        env.json_of(&["status", "--output", "json"])["clusters"].as_array().is_some_and(|clusters| clusters.len() == 1)
     });
     std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
-    assert_eq!(env.run_defib(&["reload"]).0, 0);
+    assert_eq!(env.exit_code_of(&["reload"]), 0);
     wait_until("the outage is detected again", || !preserved_state(&env).finding_start_times.is_empty());
     let after = preserved_state(&env);
     assert_eq!((after.kubelet_restarts, after.pauses), (before.kubelet_restarts, before.pauses));
@@ -115,11 +114,11 @@ fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
 fn invalid_file_changes_nothing_and_every_error_has_its_line() {
     let env = CliTestEnv::new();
     let daemon = env.start_daemon();
-    let is_unchanged = || env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["mode"] == "act";
+    let is_unchanged = || env.json_of(&["status", "--output", "json"])["clusters"][0]["mode"] == "act";
     let valid = read_file(&env.path_in_temp_dir("defib.yaml"));
     edit_config(&env, "mode: act", "mode: observ\ncanaries: [nonsense]");
     let (code, stdout, stderr) = env.run_defib(&["reload"]);
-    assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{stderr}");
     for part in [
         "defib.yaml:1:7: unknown `mode` value \"observ\"",
         "defib.yaml:2:12: invalid value \"nonsense\" for network check address",
@@ -135,7 +134,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
         std::fs::write(env.path_in_temp_dir("defib.yaml"), broken).unwrap();
         let (code, stdout, stderr) = env.run_defib(&["pause", "--reason", "editing", "--for", "1m"]);
         assert!(code == 0 && stderr.contains("defib.yaml is invalid. A running daemon"), "{stdout}{stderr}");
-        assert!(env.run_defib(&["status"]).1.contains("PAUSED") && env.run_defib(&["resume"]).0 == 0);
+        assert!(env.stdout_of(&["status"]).contains("PAUSED") && env.exit_code_of(&["resume"]) == 0);
     }
     std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
     assert!(is_unchanged());
@@ -156,7 +155,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
         std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
         edit_config(&env, from, to);
         let (code, _, stderr) = env.run_defib(&["reload"]);
-        assert!(code == 3 && stderr.contains(part), "{code}: {stderr}");
+        assert!(code == EXIT_REJECTED && stderr.contains(part), "{code}: {stderr}");
         assert!(stderr.contains("the configuration was not reloaded") && is_unchanged(), "{stderr}");
     }
     assert_eq!(daemon.terminate_for_exit_code(), 0);
@@ -166,7 +165,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
 fn without_a_daemon_nothing_is_reloaded() {
     let env = CliTestEnv::new();
     let (code, _, stderr) = env.run_defib(&["reload"]);
-    assert!(code == 4 && stderr.contains("defib run"), "{code}: {stderr}");
+    assert!(code == EXIT_ERROR && stderr.contains("defib run"), "{code}: {stderr}");
 }
 
 #[test]
@@ -183,7 +182,7 @@ fn daemon_exits_with_its_terminal() {
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
     let terminal = ChildGuard(terminal.spawn().unwrap());
-    wait_until("the daemon runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
+    wait_until("the daemon runs", || env.is_daemon_responding());
     terminal.signal(Signal::SIGKILL);
     wait_until("the daemon exits", || defib_journal::writer_pid(&env.journal_dir()).is_none());
     assert_eq!(count_in_history(&env, "shut down (SIGHUP)"), 1);

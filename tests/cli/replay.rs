@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use defib_harness::exit_codes::{EXIT_DIFFERS, EXIT_USAGE};
 use serde_json::Value;
 
 use super::{exit_code_stdout_stderr, isolated_defib_command};
@@ -61,7 +62,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     let (code, report) = replay(file, &["--set", "restart-kubelet.for=10m"]);
     assert_eq!(
         (code, &report["differs"]["then"]["act"]["playbook"]),
-        (1, &Value::from("restart-kubelet")),
+        (EXIT_DIFFERS, &Value::from("restart-kubelet")),
         "{report:#}"
     );
     let blocker = &report["differs"]["now"]["held"][0];
@@ -69,7 +70,11 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     assert!(blocker["text"].as_str().unwrap().contains("must persist for 10m"), "{blocker}");
 
     let (code, report) = replay(file, &["--mode", "observe"]);
-    assert_eq!((code, &report["differs"]["now"]["held"][0]["check"]), (1, &Value::from("authority")), "{report:#}");
+    assert_eq!(
+        (code, &report["differs"]["now"]["held"][0]["check"]),
+        (EXIT_DIFFERS, &Value::from("authority")),
+        "{report:#}"
+    );
 
     // Every line is intact, but out of order.
     let text = std::fs::read_to_string(file).unwrap();
@@ -79,7 +84,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
         let file = dir.path().join("changed.recording");
         std::fs::write(&file, changed).unwrap();
         let (code, _, stderr) = run_defib(&["replay", &file.display().to_string()]);
-        assert!(code == 2 && stderr.contains("missing, duplicated or out of order"), "{order:?}: {stderr}");
+        assert!(code == EXIT_USAGE && stderr.contains("missing, duplicated or out of order"), "{order:?}: {stderr}");
     }
 
     // Another playbook of the same name, from a directory.
@@ -101,7 +106,11 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     let short_wait_args = ["--set", "restart-apiserver.for=1s"];
     let (code, report) = replay(&file, &short_wait_args);
     let Value::Object(differs) = &report["differs"] else { panic!("{report:#}") };
-    assert_eq!((code, &differs["now"]["act"]["playbook"]), (1, &Value::from("restart-apiserver")), "{report:#}");
+    assert_eq!(
+        (code, &differs["now"]["act"]["playbook"]),
+        (EXIT_DIFFERS, &Value::from("restart-apiserver")),
+        "{report:#}"
+    );
     assert!(differs["now"]["passed"].as_array().is_some_and(|passed| passed.len() > 5), "{report:#}");
     // How long the finding had been open depends on the simulation's randomness.
     let blocker = differs["then"]["held"]
@@ -120,7 +129,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(
         (code, &blocker["text"]),
-        (1, &Value::from("R-1 is in progress and starts soon unless repairs are paused")),
+        (EXIT_DIFFERS, &Value::from("R-1 is in progress and starts soon unless repairs are paused")),
         "{report:#}"
     );
 
@@ -134,7 +143,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     std::fs::write(custom_dir.join("restart-apiserver.yaml"), with_other_trigger).unwrap();
     let (code, report) = replay(&file, &["--playbooks", &custom_dir.display().to_string(), "--arm", "mine"]);
     let differs = &report["differs"];
-    assert_eq!((code, &differs["now"]["act"]["playbook"]), (1, &Value::from("mine")), "{report:#}");
+    assert_eq!((code, &differs["now"]["act"]["playbook"]), (EXIT_DIFFERS, &Value::from("mine")), "{report:#}");
     assert_eq!((&differs["then"]["no_playbook"], &differs["then"]["held"][0]), (&"mine".into(), &Value::Null));
 }
 
@@ -163,7 +172,7 @@ fn disruption_limits_can_be_overridden() {
     let file = file.display().to_string();
     let (code, stdout, stderr) =
         run_defib(&["replay", &file, "--set", "disruptive.per-host=1 per 1h", "--set", "disruptive.per-node=1"]);
-    assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{stderr}");
     assert!(stderr.contains("unknown setting `per-host`; expected one of per-node, per-fleet"), "{stderr}");
     assert!(stderr.contains("invalid value \"1\" for `per-node`; expected a rate limit"), "{stderr}");
 }
@@ -179,7 +188,7 @@ fn overrides_that_fail_the_lint_are_rejected() {
     ];
     for (setting, expected) in refused {
         let (code, stdout, stderr) = run_defib(&["replay", &file, "--set", setting]);
-        assert_eq!((code, stdout.as_str()), (2, ""), "{setting}: {stderr}");
+        assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{setting}: {stderr}");
         assert!(stderr.contains("defib: --set restart-kubelet: ") && stderr.contains(expected), "{setting}: {stderr}");
     }
     let both = ["--set", "restart-kubelet.per-cluster=1 per 6h", "--set", "restart-kubelet.per-node=1 per 6h"];
@@ -202,7 +211,7 @@ fn invalid_recordings_and_overrides_are_reported() {
         "--arm",
         "reboot-runtim",
     ]);
-    assert_eq!(code, 2);
+    assert_eq!(code, EXIT_USAGE);
     for expected in [
         "unknown setting `far`; expected one of for, per-node",
         "nobody is neither a playbook",
@@ -215,8 +224,8 @@ fn invalid_recordings_and_overrides_are_reported() {
     bytes[middle] ^= 1;
     std::fs::write(&file, &bytes).unwrap();
     let (code, stdout, stderr) = run_defib(&["replay", &name]);
-    assert_eq!((code, stdout.as_str()), (2, ""));
+    assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""));
     assert!(stderr.contains(".recording:") && stderr.contains("checksum mismatch"), "{stderr}");
     let (code, _, stderr) = run_defib(&["replay", "Cargo.toml"]);
-    assert!(code == 2 && stderr.contains("is not a defib recording"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("is not a defib recording"), "{stderr}");
 }

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::sync::mpsc;
 
 use defib_engine::time::UnixMs;
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
 use defib_journal::{Journal, RecordBody, UnsavedRecord, WriteBatch};
 use serde_json::{Value, json};
 
@@ -67,7 +68,7 @@ fn report_summarizes_the_outage() {
 }
 
 #[test]
-fn a_slow_disk_is_the_cause_and_its_failed_requests_are_not_denied() {
+fn slow_disk_is_the_cause_and_failed_requests_are_not_ruled_out() {
     let dir = tempfile::tempdir().unwrap();
     let journal = journal_of_simulated_outage(dir.path(), &["slow-disk"]);
     let stdout = collapse_whitespace(&defib(&journal, &["report"]).1);
@@ -110,14 +111,14 @@ fn every_statement_cites_existing_rows() {
         code == 0 && stdout.contains(&format!("#{row}  2026-02-17T")) && stdout.contains("vip-lost detected"),
         "{stdout}"
     );
-    let stdout = defib(&journal, &["history", "--limit", "5"]).1;
+    let (_, stdout, _) = defib(&journal, &["history", "--limit", "5"]);
     assert_eq!(
         stdout.lines().filter(|line| line.starts_with("  ")).count(),
         5,
         "rows without a line do not count: {stdout}"
     );
     let (code, _, stderr) = defib(&journal, &["history", "--row", "4000"]);
-    assert!(code == 2 && stderr.contains("entry 4000 not found"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("entry 4000 not found"), "{stderr}");
 }
 
 /// Writes a journal with an incident `I-1` in each of these clusters.
@@ -152,7 +153,7 @@ fn missing_incident_error_lists_the_available_ones() {
     write_journal(dir.path(), &[]);
     for command in ["report", "evidence"] {
         let (code, stdout, stderr) = defib(dir.path(), &[command]);
-        assert_eq!((code, stdout.as_str()), (4, ""), "{stderr}");
+        assert_eq!((code, stdout.as_str()), (EXIT_ERROR, ""), "{stderr}");
         assert!(stderr.contains("no incidents found") && stderr.contains("; run `defib history`"), "{stderr}");
     }
 
@@ -160,11 +161,11 @@ fn missing_incident_error_lists_the_available_ones() {
     write_journal(dir.path(), &["prod", "lab"]);
     let (code, _, stderr) = defib(dir.path(), &["report", "I-7"]);
     assert!(
-        code == 2 && stderr.contains("incident I-7 not found") && stderr.contains("; the most recent are I-1"),
+        code == EXIT_USAGE && stderr.contains("incident I-7 not found") && stderr.contains("; the most recent are I-1"),
         "{stderr}"
     );
     let (code, _, stderr) = defib(dir.path(), &["report", "I-1"]);
-    assert!(code == 2 && stderr.contains("(lab, prod); select a cluster with --cluster"), "{stderr}");
+    assert!(code == EXIT_USAGE && stderr.contains("(lab, prod); select a cluster with --cluster"), "{stderr}");
     let (code, stdout, _) = defib(dir.path(), &["report", "i-1", "--cluster", "prod"]);
     assert!(code == 0 && stdout.starts_with("# Incident I-1 in cluster prod on 1970-01-01"), "{stdout}");
     let (code, stdout, stderr) = defib(dir.path(), &["report"]);
@@ -180,11 +181,15 @@ fn missing_incident_error_lists_the_available_ones() {
     drop(journal);
     let (code, _, stderr) = defib(dir.path(), &["report", "--cluster", "lab"]);
     assert!(
-        code == 4 && stderr.contains("corrupt entries may hide an incident; found 1 in table `record` (seq 3)"),
+        code == EXIT_ERROR
+            && stderr.contains("corrupt entries may hide an incident; found 1 in table `record` (seq 3)"),
         "{stderr}"
     );
     let (code, _, stderr) = defib(dir.path(), &["history", "--row", "3"]);
-    assert!(code == 2 && stderr.contains("entry 3 of the journal") && stderr.contains("is corrupt"), "{stderr}");
+    assert!(
+        code == EXIT_USAGE && stderr.contains("entry 3 of the journal") && stderr.contains("is corrupt"),
+        "{stderr}"
+    );
 }
 
 #[test]

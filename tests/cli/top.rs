@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
+use defib_harness::exit_codes::EXIT_USAGE;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -163,5 +164,5 @@ fn top_with_only_a_kubeconfig_monitors_the_cluster_itself() {
 #[test]
 fn top_without_a_terminal_suggests_status_watch() {
     let (code, stdout, stderr) = CliTestEnv::new().run_defib(&["top"]);
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("status --watch"), "{stderr}");
+    assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("status --watch"), "{stderr}");
 }

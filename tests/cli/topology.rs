@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 
+use defib_harness::exit_codes::EXIT_USAGE;
 use defib_harness::reserve_port;
 use serde_json::{Value, json};
 
@@ -66,7 +67,7 @@ fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, version: &s
 }
 
 fn check_json(env: &CliTestEnv) -> Value {
-    env.run_defib_json(&["check", "--output", "json"]).1[0].clone()
+    env.json_of(&["check", "--output", "json"])[0].clone()
 }
 
 /// Returns the open findings, except advice, as `NAME SCOPE`.
@@ -110,7 +111,7 @@ fn sql_cluster_has_no_etcd_probe_row_or_hint() {
         assert!(!check[key].to_string().contains("etcd"), "{}", check[key]);
     }
     let (code, _, error) = env.run_defib(&["snapshot"]);
-    assert!(code == 2 && error.contains("has no etcd"), "{error}");
+    assert!(code == EXIT_USAGE && error.contains("has no etcd"), "{error}");
     assert!(!has_pending_connection(&etcd));
 }
 

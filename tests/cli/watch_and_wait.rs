@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use defib_harness::exit_codes::{EXIT_OUTAGE, EXIT_USAGE};
 use serde_json::Value;
 
 use super::fake_apiserver::FakeApiServer;
@@ -17,7 +18,7 @@ fn watch_prints_a_line_per_change_until_the_pipe_closes() {
     let lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
     let mut changes = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
     assert!(changes.any(|status| status["clusters"][0]["state"] == "outage"));
-    assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
+    assert_eq!(env.exit_code_of(&["pause", "--reason", "racks"]), 0);
     assert!(changes.any(|status| status["clusters"][0]["pauses"][0]["reason"] == "racks"));
     daemon.terminate();
     assert!(changes.any(|status| status["clusters"].is_null()));
@@ -30,9 +31,9 @@ fn watch_prints_a_line_per_change_until_the_pipe_closes() {
 fn timed_out_wait_exits_with_the_code_of_its_last_check() {
     let env = CliTestEnv::with_outage();
     let (code, stdout, stderr) = env.run_defib(&["check", "--wait", "healthy", "--timeout", "1s"]);
-    assert_eq!((code, stdout.matches("✗ OUTAGE (prod").count()), (1, 1), "{stdout}");
+    assert_eq!((code, stdout.matches("✗ OUTAGE (prod").count()), (EXIT_OUTAGE, 1), "{stdout}");
     assert!(stderr.contains("prod did not reach the requested state within 1s"), "{stderr}");
-    assert_eq!(env.run_defib(&["check", "--timeout", "1s"]).0, 2);
+    assert_eq!(env.exit_code_of(&["check", "--timeout", "1s"]), EXIT_USAGE);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use defib_harness::exit_codes::{EXIT_DEGRADED, EXIT_OUTAGE, EXIT_UNKNOWN};
 use defib_lab::{LabFault, LabNode, fault};
 
 use crate::support::{E2eContext, wait_until};
@@ -26,7 +27,7 @@ pub(crate) fn reports_healthy_cluster(e2e: &E2eContext) {
 pub(crate) fn unknown_without_credentials(e2e: &E2eContext) {
     let config = e2e.write_config("blind", &[("pki/defib-kubernetes.key", "pki/no-such.key")]);
     let (code, report) = e2e.run_check_json(&config);
-    assert_eq!((code, &report["verdict"]), (4, &"unknown".into()), "{report:#}");
+    assert_eq!((code, &report["verdict"]), (EXIT_UNKNOWN, &"unknown".into()), "{report:#}");
     let reasons = report["unknown"].to_string();
     assert!(reasons.contains("no-such.key"), "the missing file is named: {reasons}");
 }
@@ -36,7 +37,7 @@ pub(crate) fn finds_hung_etcd_member(e2e: &E2eContext) {
     let hung = LabFault::Hang(LabNode::Cp2, Some(defib_lab::LabComponent::Etcd));
     e2e.lab.inject_fault(hung).unwrap();
     // An outage if the VIP is on that node at this moment; unknown while the others elect a leader.
-    let expected_results = [(5, "degraded".into()), (1, "outage".into())];
+    let expected_results = [(EXIT_DEGRADED, "degraded".into()), (EXIT_OUTAGE, "outage".into())];
     let root_cause = serde_json::json!({"finding": "etcd-member-hung", "scope": "cp2"});
     wait_until("the hung member is the root cause", Duration::from_secs(60), || {
         let (code, report) = e2e.run_check_json(&config);
@@ -56,7 +57,8 @@ pub(crate) fn finds_frozen_machine(e2e: &E2eContext) {
         let count_degraded = |findings: &Vec<serde_json::Value>| {
             findings.iter().filter(|finding| finding["class"] == "degraded").count()
         };
-        code == 5 && last_report["findings"].as_array().is_some_and(|findings| count_degraded(findings) == 1)
+        code == EXIT_DEGRADED
+            && last_report["findings"].as_array().is_some_and(|findings| count_degraded(findings) == 1)
     });
     e2e.lab.remove_fault(LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
     assert_eq!(
@@ -93,7 +95,7 @@ pub(crate) fn reports_apiserver_exit_reason(e2e: &E2eContext) {
     let mut last_report = serde_json::Value::Null;
     let wait_result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_until("the unknown flag is quoted", Duration::from_secs(120), || {
-            last_report = e2e.run_check_json(&config).1;
+            (_, last_report) = e2e.run_check_json(&config);
             let findings = last_report["findings"].as_array().into_iter().flatten();
             findings
                 .into_iter()

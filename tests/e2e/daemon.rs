@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use defib_harness::exit_codes::EXIT_REJECTED;
+
 use crate::support::{E2eContext, wait_until};
 
 pub(crate) fn serves_health_and_metrics(e2e: &E2eContext) {
@@ -55,7 +57,7 @@ pub(crate) fn rejects_second_instance(e2e: &E2eContext) {
     wait_until("the first daemon holds the journal", Duration::from_secs(30), || first.has_started());
     let output = e2e.run_defib(&config, &["run"]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(3), "{stderr}");
+    assert_eq!(output.status.code(), Some(EXIT_REJECTED), "{stderr}");
     assert!(stderr.contains(&first.child.id().to_string()), "the holder's pid {} is named: {stderr}", first.child.id());
     assert!(first.terminate().success());
 }

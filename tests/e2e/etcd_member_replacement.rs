@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use defib_harness::exit_codes::{EXIT_NOT_RECOVERED, EXIT_USAGE};
 use defib_lab::fault::LabFault;
 use defib_lab::{LabComponent, LabNode};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, GetOptions};
@@ -126,9 +127,9 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
     raise_corrupt_alarm(e2e, *id);
     let first_config = config("replace-called");
     let (code, result, details) = recover(&first_config, " --yes");
-    assert_eq!((code, result.as_str()), (Some(2), "declined"), "--confirm is required: {details}");
+    assert_eq!((code, result.as_str()), (Some(EXIT_USAGE), "declined"), "--confirm is required: {details}");
     let (code, result, details) = recover(&first_config, " --yes --confirm cp3");
-    assert_eq!((code, result.as_str()), (Some(1), "not-recovered"), "{details}");
+    assert_eq!((code, result.as_str()), (Some(EXIT_NOT_RECOVERED), "not-recovered"), "{details}");
     assert!(
         details.contains("matches its peers, so it is not corrupt") && details.contains("Completed so far: no changes"),
         "{details}"

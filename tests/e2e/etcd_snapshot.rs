@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use defib_harness::exit_codes::EXIT_USAGE;
 use ring::digest::{SHA256, digest};
 
 use crate::daemon::http_get;
@@ -26,7 +27,7 @@ pub(crate) fn contains_cluster_data(e2e: &E2eContext) {
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "it contains Secrets");
 
     let again = e2e.run_defib(&config, &["snapshot", name]);
-    assert_eq!(again.status.code(), Some(2), "an existing file is not overwritten");
+    assert_eq!(again.status.code(), Some(EXIT_USAGE), "an existing file is not overwritten");
     assert_eq!(std::fs::read(&file).unwrap(), bytes);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no partial file is left");
     assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before);

@@ -19,7 +19,8 @@ struct FaultGuard<'a>(&'a Lab, LabFault);
 
 impl Drop for FaultGuard<'_> {
     fn drop(&mut self) {
-        let _ = self.0.remove_fault(self.1);
+        let FaultGuard(lab, fault) = self;
+        let _ = lab.remove_fault(*fault);
     }
 }
 

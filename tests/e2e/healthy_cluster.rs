@@ -2,6 +2,7 @@
 //! machines.
 //!
 //! `write_config` copies the lab's defib.yaml under a new name, with the given text replacements.
+//! The cluster state `well` means healthy.
 
 use std::time::{Duration, Instant};
 

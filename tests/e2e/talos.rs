@@ -1,5 +1,8 @@
 //! Runs defib against three real Talos control plane nodes, with their own machined, apid, containerd, etcd, kubelet
 //! and VIP.
+//!
+//! The cluster state `well` means healthy. In the journal, a `decision` starts a repair, the run state `helped` means
+//! partially recovered, and `harm` is a regression after a repair.
 
 use std::path::Path;
 use std::time::Duration;
@@ -217,7 +220,7 @@ fn drill_two_nodes_shut_down(e2e: &E2eContext, config: &TestConfig, daemon: &Dae
     wait_until("both are off", TIMEOUT, || {
         !others().any(|node| e2e.lab.is_component_running(node, LabComponent::Machined))
     });
-    let report = e2e.run_check_json(config).1;
+    let (_, report) = e2e.run_check_json(config);
     assert!(report["findings"].to_string().contains("\"finding\":\"etcd-quorum-lost\""), "{report:#}");
     others().for_each(|node| e2e.lab.start_talos_node(node).unwrap());
     await_all_ready(e2e);

@@ -109,11 +109,13 @@ pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
     assert!(daemon.terminate().success());
 
     // A one-shot check cannot see leases being renewed. It needs permission to list nodes.
-    assert_eq!(e2e.run_check_json(&config).1["workers"], Value::Null);
+    let (_, report) = e2e.run_check_json(&config);
+    assert_eq!(report["workers"], Value::Null);
     workers.run_kubectl("create clusterrole defib --verb=list --resource=nodes");
     workers.run_kubectl("create clusterrolebinding defib --clusterrole=defib --user=defib");
     wait_until("a one-time check lists the workers", TIMEOUT, || {
-        e2e.run_check_json(&config).1["workers"]["reporting"] == WORKER_COUNT
+        let (_, report) = e2e.run_check_json(&config);
+        report["workers"]["reporting"] == WORKER_COUNT
     });
 }
 

@@ -248,8 +248,8 @@ pub(crate) fn cli_does_not_use_web(sources: &[SourceFile]) -> Vec<String> {
     commands.flat_map(|source| source.find_module_uses("defib_presentation", &["web"])).collect()
 }
 
-/// Only tests and replay may disable a guard (a mandatory safety check); code that can run repairs may not.
-pub(crate) fn guards_are_never_disabled(sources: &[SourceFile]) -> Vec<String> {
+/// Only tests and replay may disable a safety check; code that can run repairs may not.
+pub(crate) fn safety_checks_are_never_disabled(sources: &[SourceFile]) -> Vec<String> {
     let production =
         sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_under(&["src/engine/safety_check"]));
     let can_act = production.clone().filter(|source| !source.is_under(&["src/defib/daemon/replay"]));

@@ -67,7 +67,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/defib/cli/daemon_client.rs", "use defib_presentation::api::state;"),
     ),
     (
-        architecture::guards_are_never_disabled,
+        architecture::safety_checks_are_never_disabled,
         ("src/defib/engine_settings_from_config.rs", "guards: EnabledSafetyChecks::all_except(\"quorum\"),"),
         ("tests/simulation/tests/simulation/main.rs", "EnabledSafetyChecks::all_except(name)"),
     ),

@@ -77,7 +77,6 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
     Ok(())
 }
 
-/// A drill is a lab test that injects an outage into real components.
 #[test]
 fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
     let e2e_source = read_file(&repo_root().join("tests/e2e/main.rs"))?;

@@ -4,6 +4,7 @@ use std::io::{BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
+use defib_harness::exit_codes::EXIT_ERROR;
 use serde_json::{Value, json};
 
 use super::fake_services::{FakeNotificationServices, SERVICE_NAMES};
@@ -68,7 +69,7 @@ fn post(port: u16, path: &str, host: &str, body: &str) -> String {
 }
 
 fn acknowledged_by(env: &CliTestEnv) -> Value {
-    env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
+    env.json_of(&["status", "--output", "json"])["clusters"][0]["seen"]["by"].clone()
 }
 
 #[test]
@@ -102,7 +103,7 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     });
     let last = notifications().pop().unwrap();
     assert!(last.headers["title"] == title && !last.headers.contains_key("actions"), "{last:#?}");
-    assert!(env.run_defib(&["status"]).1.contains("acked   by Zoë at "));
+    assert!(env.stdout_of(&["status"]).contains("acked   by Zoë at "));
     assert!(env.pauses_from_status().is_empty());
 
     assert_eq!(daemon.terminate_for_exit_code(), 0);
@@ -115,7 +116,7 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     // The token is not sent to another server's name.
     std::fs::write(env.path_in_temp_dir("seen"), format!("http://localhost:{port}/seen")).unwrap();
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
-    assert!(code == 4 && stdout.contains("cannot read the topic") && stdout.contains("403"), "{stdout}");
+    assert!(code == EXIT_ERROR && stdout.contains("cannot read the topic") && stdout.contains("403"), "{stdout}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Notifications to chat services, PagerDuty and external commands.
 
+use defib_harness::exit_codes::EXIT_ERROR;
 use defib_journal::{NotificationAck, NotificationBody, NotificationEvent};
 use serde_json::{Value, json};
 
@@ -36,7 +37,7 @@ fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
         .unwrap();
     }
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
-    assert_eq!((code, stdout.matches("✗ delivery to ").count()), (4, 5), "{stdout}");
+    assert_eq!((code, stdout.matches("✗ delivery to ").count()), (EXIT_ERROR, 5), "{stdout}");
     assert!(!stdout.contains("withdrawn"), "{stdout}");
 }
 
@@ -172,7 +173,9 @@ fn command_receiver_gets_its_input_format_without_a_shell() {
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     let stdout = collapse_whitespace(&stdout);
     assert!(
-        code == 4 && stdout.contains("the command failed (exit code 1)") && stdout.contains("cannot start the command"),
+        code == EXIT_ERROR
+            && stdout.contains("the command failed (exit code 1)")
+            && stdout.contains("cannot start the command"),
         "{stdout}"
     );
     let (_, stdout, stderr) = env.run_defib(&["config", "check"]);

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use defib_harness::exit_codes::EXIT_USAGE;
 use serde_json::{Value, json};
 
 use super::fake_services::FakeNotificationServices;
@@ -52,7 +53,7 @@ fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_remov
     wait_until("the incident is recorded", || incident_names(&env) == ["prod I-1"]);
     let assert_continues = || {
         let open_incident_id =
-            || env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["incidents"][0]["incident"].clone();
+            || env.json_of(&["status", "--output", "json"])["clusters"][0]["incidents"][0]["incident"].clone();
         wait_until("the outage is detected again", || !open_incident_id().is_null());
         assert_eq!(open_incident_id(), "I-1");
     };
@@ -89,21 +90,21 @@ fn incidents_and_received_logs_open_under_the_new_name_and_the_old_name() {
         let line = json!({ "msg": text, "talos-level": "warn", "talos-service": "kubelet" });
         wait_until(text, || {
             let _ = TcpStream::connect(&listen).and_then(|mut stream| writeln!(stream, "{line}"));
-            env.run_defib(&["logs", node]).1.contains(text)
+            env.stdout_of(&["logs", node]).contains(text)
         });
     };
     let daemon = env.start_daemon();
     receive("cp1", "before the rename");
-    wait_until("the incident has the line", || env.run_defib(&["evidence", "--full"]).1.contains("before the rename"));
+    wait_until("the incident has the line", || env.stdout_of(&["evidence", "--full"]).contains("before the rename"));
     let (_, before) = env.run_defib_json(&["report", "I-1", "--output", "json"]);
     let renamed_ms = wall_clock_now().0;
 
     let assert_readable = |cluster: &str, node: &str| {
-        wait_until("the logs have moved", || env.run_defib(&["logs", node]).1.contains("before the rename"));
+        wait_until("the logs have moved", || env.stdout_of(&["logs", node]).contains("before the rename"));
         for selection in [&[][..], &["--cluster", cluster], &["--cluster", "prod"]] {
             let (_, report) = env.run_defib_json(&[&["report", "I-1", "--output", "json"], selection].concat());
             assert_eq!((&report["cluster"], &report["began_ms"]), (&json!(cluster), &before["began_ms"]));
-            let evidence = env.run_defib(&[&["evidence", "I-1"], selection].concat()).1;
+            let evidence = env.stdout_of(&[&["evidence", "I-1"], selection].concat());
             assert!(evidence.contains("/prod-I-1-") && evidence.contains("received logs, cp1"), "{evidence}");
             let (_, history) =
                 env.run_defib_json(&[&["history", "--limit", "1000", "--output", "json"], selection].concat());
@@ -122,7 +123,7 @@ fn incidents_and_received_logs_open_under_the_new_name_and_the_old_name() {
     edit_config(&env, "name: cp1", "name: first");
     let _daemon = env.start_daemon();
     assert_readable("main", "first");
-    assert_eq!(env.run_defib(&["history", "--cluster", "never"]).0, 2);
+    assert_eq!(env.exit_code_of(&["history", "--cluster", "never"]), EXIT_USAGE);
 }
 
 #[test]

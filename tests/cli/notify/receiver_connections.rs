@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
+use defib_harness::exit_codes::EXIT_ERROR;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -64,7 +65,7 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
     assert!(!message.headers.contains_key("proxy-authorization"));
 
     let (code, output) = exit_code_and_output(notify_test.env("SSL_CERT_FILE", env.path_in_temp_dir("missing.pem")));
-    assert!(code == 4 && output.contains("SSL_CERT_FILE"), "{output}");
+    assert!(code == EXIT_ERROR && output.contains("SSL_CERT_FILE"), "{output}");
     let mut check = env.defib_command(&["config", "check"]);
     let (_, output) =
         exit_code_and_output(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
@@ -150,6 +151,6 @@ fn unexpected_response_ends_retries_and_receiver_stays_reported() {
     let sent = mock_receiver.requests_to("/hook");
     assert_eq!(sent.iter().filter(|copy| copy.body == sent[0].body).count(), 3);
     wait_until("the receiver is reported", || {
-        env.run_defib(&["status", "--output", "json"]).1.contains("unexpected response for a receiver of type slack")
+        env.stdout_of(&["status", "--output", "json"]).contains("unexpected response for a receiver of type slack")
     });
 }

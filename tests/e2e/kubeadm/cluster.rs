@@ -1,7 +1,7 @@
 //! A kubeadm lab as its operator sees it: a shell on each node, and defib in a home directory on the defib host.
 //!
 //! In defib's JSON reports, a finding's `scope` is a node name or `cluster`, `class` is its severity and `next` lists
-//! the suggested steps.
+//! the suggested steps. The cluster state `well` means healthy.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -177,13 +177,13 @@ impl KubeadmCluster {
     pub(super) fn assert_suggested_commands_show(
         &self,
         report: &Value,
-        finding: (&str, &str),
+        (finding, scope): (&str, &str),
         node: LabNode,
         cause: &str,
     ) {
-        let mut lines = suggested_commands(report, finding.0, finding.1);
+        let mut lines = suggested_commands(report, finding, scope);
         lines.retain(|line| !REPAIR_COMMAND_FRAGMENTS.iter().any(|fragment| line.contains(fragment)));
-        let steps = find_finding(report, finding.0, finding.1).unwrap()["next"].to_string();
+        let steps = find_finding(report, finding, scope).unwrap()["next"].to_string();
         let started = Instant::now();
         loop {
             let mut transcript = String::new();
@@ -203,7 +203,7 @@ impl KubeadmCluster {
             }
             assert!(
                 started.elapsed() < LOG_TIMEOUT,
-                "{finding:?} must show {cause:?}; failed: {failures:?}\n{transcript}"
+                "{finding} on {scope} must show {cause:?}; failed: {failures:?}\n{transcript}"
             );
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -222,10 +222,16 @@ impl KubeadmCluster {
     }
 
     /// Runs the command in a finding's steps that contains `fragment`.
-    pub(super) fn run_suggested_repair(&self, report: &Value, finding: (&str, &str), node: LabNode, fragment: &str) {
-        let commands = suggested_commands(report, finding.0, finding.1);
+    pub(super) fn run_suggested_repair(
+        &self,
+        report: &Value,
+        (finding, scope): (&str, &str),
+        node: LabNode,
+        fragment: &str,
+    ) {
+        let commands = suggested_commands(report, finding, scope);
         let line = commands.iter().find(|line| line.contains(fragment));
-        let line = line.unwrap_or_else(|| panic!("{finding:?} does not suggest {fragment:?}: {commands:#?}"));
+        let line = line.unwrap_or_else(|| panic!("{finding} on {scope} does not suggest {fragment:?}: {commands:#?}"));
         self.log(&format!("{node}# {line}"));
         self.run_on_node(node, line);
     }

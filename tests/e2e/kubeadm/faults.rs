@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use defib_harness::exit_codes::EXIT_ERROR;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::json;
 
@@ -76,7 +77,7 @@ pub(super) fn controller_managers_crash(cluster: &KubeadmCluster) {
     let mut renew = cluster.defib_command(&["credentials", "renew", "--timeout", "2s"]);
     let output = renew.env("KUBECONFIG", cluster.lab.layout().kubeconfig_file()).output().unwrap();
     let text = stdout_and_stderr(&output);
-    assert!(output.status.code() == Some(4) && text.contains("kube-controller-manager"), "{text}");
+    assert!(output.status.code() == Some(EXIT_ERROR) && text.contains("kube-controller-manager"), "{text}");
     for node in LabNode::CONTROL_PLANES {
         restore_manifest(cluster, node, "kube-controller-manager");
     }

@@ -97,6 +97,7 @@ pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
         let is_only_paused = |decision: &serde_json::Value| {
             decision["playbook"] == "restart-kubelet"
                 && decision["node"] == "cp1"
+                // `holds` lists the checks that block the repair.
                 && decision["holds"].as_array().unwrap().len() == 1
         };
         report["decisions"].as_array().into_iter().flatten().any(is_only_paused)

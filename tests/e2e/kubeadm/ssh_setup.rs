@@ -1,8 +1,11 @@
 //! `defib node install` and `uninstall`, and what the installed keys can and cannot do.
+//!
+//! The cluster state `well` means healthy.
 
 use std::path::Path;
 use std::process::Command;
 
+use defib_harness::exit_codes::EXIT_ERROR;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::{KubeadmCluster, find_finding, stdout_and_stderr};
@@ -84,5 +87,5 @@ pub(super) fn broken_access_is_only_a_risk(cluster: &KubeadmCluster) {
                               defib -c other/defib.yaml node install --yes --user admin --ssh-config admin-config";
     let output = shell_on_defib_host(cluster, other_installation).output().unwrap();
     let text = stdout_and_stderr(&output);
-    assert!(output.status.code() == Some(4) && text.contains("keys of another defib installation"), "{text}");
+    assert!(output.status.code() == Some(EXIT_ERROR) && text.contains("keys of another defib installation"), "{text}");
 }
