@@ -19,7 +19,7 @@ pub(crate) type CredentialSet = Vec<&'static str>;
 /// Parses credential names. `hypervisor` is allowed, but is not a certificate.
 pub(crate) fn parse_credentials(names: &[&str]) -> Result<CredentialSet, String> {
     match names.iter().find(|name| !CREDENTIAL_NAMES.contains(name) && !["hypervisor", "none"].contains(name)) {
-        Some(name) => Err(format!("there is no credential for {name}")),
+        Some(name) => Err(format!("unknown credential `{name}`")),
         None => Ok(CREDENTIAL_NAMES.into_iter().filter(|name| names.contains(name)).collect()),
     }
 }

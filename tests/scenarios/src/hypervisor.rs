@@ -78,6 +78,7 @@ impl SimHypervisors {
             ["memory", value, "of", total, "GiB"] => {
                 (host.memory_used_bytes, host.memory_total_bytes) = (gib(value)?, gib(total)?);
             }
+            // `promised` means allocated to guests.
             ["memory", "promised", value, "GiB"] => host.memory_allocated_bytes = gib(value)?,
             ["cpus", "promised", value] => host.allocated_vcpus = Some(parse_number(value)?),
             ["promises", "not", "told"] => (host.memory_allocated_bytes, host.allocated_vcpus) = (None, None),
@@ -103,6 +104,7 @@ impl SimHypervisors {
             }
             ["defib", location @ ..] => host.defib_location_on_host = parse_defib_location(location)?,
             [token @ ("no" | "has"), "quorum"] => host.proxmox_cluster_lacks_quorum = *token == "no",
+            // The `acting token` is the write token. A host that `takes orders` accepts it for every operation.
             ["acting", "token", "only", "switches"] => host.vm_permissions = VmPermissions::StartAndStopOnly,
             ["takes", "orders"] => host.vm_permissions = VmPermissions::Full,
             ["no", "acting", "token"] => host.vm_permissions = VmPermissions::NoWriteToken,
@@ -170,7 +172,7 @@ fn parse_defib_location(tokens: &[&str]) -> Result<Option<DefibLocation>, String
         ["in", "container", id, name] => {
             Some(DefibLocation::Container { id: parse_number(id)?, name: (*name).to_owned() })
         }
-        _ => return Err(format!("defib cannot run `{}`", tokens.join(" "))),
+        _ => return Err(format!("unknown defib location `{}`", tokens.join(" "))),
     })
 }
 
@@ -206,5 +208,5 @@ fn parse_percent(token: &str) -> Result<Option<f64>, String> {
 }
 
 fn parse_number<T: std::str::FromStr>(token: &str) -> Result<T, String> {
-    token.parse().map_err(|_| format!("`{token}` is no number"))
+    token.parse().map_err(|_| format!("`{token}` is not a number"))
 }

@@ -34,7 +34,7 @@ pub fn run_scenario_file(name: &str, text: &str) -> Result<String, String> {
     if let Some(last) = script.inputs.last() {
         runner
             .check_all_scripted_events_happened()
-            .map_err(|error| format!("line {}: it ends here, and {error}", last.line_number))?;
+            .map_err(|error| format!("line {}: the scenario ends, but {error}", last.line_number))?;
     }
     Ok(script.render_with_output(&output))
 }
@@ -51,6 +51,7 @@ pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     let script = script::ScenarioScript::parse(text)?;
     let mut clauses = script.inputs.iter().take(1).flat_map(|cluster| cluster.command.split("; "));
     let sets_mode = clauses.any(|clause| ["observe", "ask", "act"].contains(&clause));
+    // `armed everything` allows every playbook.
     let defaults = if sets_mode { "" } else { "; act; armed everything" };
     let (runner, output) = run_script(&script, defaults, render::VerboseFindingsAndChecks::everything())?;
     let mut lines = Vec::new();
@@ -98,7 +99,7 @@ pub fn map_in_parallel<T: Sync, R: Send>(
         let parallelism = std::thread::available_parallelism().map_or(1, usize::from);
         let threads: Vec<_> = (0..parallelism).map(|_| scope.spawn(worker)).collect();
         threads.into_iter().try_fold(Vec::new(), |mut results, thread| {
-            results.extend(thread.join().map_err(|_| "a play panics")?);
+            results.extend(thread.join().map_err(|_| "a scenario panicked")?);
             Ok::<_, String>(results)
         })
     })?;

@@ -132,7 +132,7 @@ pub(crate) fn parse_back_off(clause: &str, now: MonotonicTime) -> Result<(Durati
     match clause.split(' ').collect::<Vec<_>>().as_slice() {
         [_, length, "just", "begun"] => Ok((parse_duration(length)?, now)),
         [_, length, "begun", ago, "ago"] => Ok((parse_duration(length)?, now - parse_duration(ago)?)),
-        _ => Err(format!("a back-off is `back-off 40s just begun` or `back-off 40s begun 10s ago`, not `{clause}`")),
+        _ => Err(format!("expected `back-off 40s just begun` or `back-off 40s begun 10s ago`, not `{clause}`")),
     }
 }
 
@@ -150,6 +150,6 @@ pub(crate) fn parse_talos_service_state(name: &str) -> Result<String, String> {
     let known = ["Initialized", "Preparing", "Waiting", "Pre", "Running", "Stopping", "Finished", "Failed", "Skipped"];
     match known.into_iter().find(|state| *state == name) {
         Some(state) => Ok(state.to_owned()),
-        None => Err(format!("Talos has no state {name}")),
+        None => Err(format!("unknown Talos service state `{name}`")),
     }
 }

@@ -134,7 +134,7 @@ impl SimNodeMetrics {
             ["messages", "arrive"] => self.failed_sends.set_rate(0.0, now),
             ["hears", "nothing", "from", node] => {
                 let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
-                self.stalled_peer_id = Some(number.ok_or_else(|| format!("{node} names no node"))?);
+                self.stalled_peer_id = Some(number.ok_or_else(|| format!("invalid node `{node}`"))?);
             }
             ["hears", node] => self.active_peer_id = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
             ["metrics", "say", "no", "leader"] => self.leaderless = true,
@@ -270,5 +270,5 @@ impl SimNodeMetrics {
 }
 
 fn parse_number(token: &str) -> Result<f64, String> {
-    token.parse().map_err(|_| format!("`{token}` is no number"))
+    token.parse().map_err(|_| format!("`{token}` is not a number"))
 }

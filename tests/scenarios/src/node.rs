@@ -1,5 +1,7 @@
 //! A simulated node, and what its probes observe. A scenario (a test script) changes the node with lines of the form
 //! `NODE COMPONENT: clause, clause`, such as `cp1 etcd: no leader`.
+//!
+//! The clause `well` restores health, and `killed` is an OOM kill.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -212,7 +214,7 @@ impl SimNode {
             ("apiserver", _) => self.apply_apiserver_clause(clause, now)?,
             (kind, _) => {
                 let kind =
-                    ProbeKind::from_name(kind).ok_or_else(|| format!("no part and no probe is called {component}"))?;
+                    ProbeKind::from_name(kind).ok_or_else(|| format!("unknown component or probe `{component}`"))?;
                 self.set_response(&[kind], clause)?;
             }
         }
@@ -228,20 +230,21 @@ impl SimNode {
             "leads" => self.followed_leader_number = self.number,
             _ if clause.starts_with("follows cp") => {
                 self.followed_leader_number =
-                    clause["follows cp".len()..].parse().map_err(|_| format!("{clause} names no node"))?;
+                    clause["follows cp".len()..].parse().map_err(|_| format!("invalid node in `{clause}`"))?;
             }
             "another election" => self.raft_term += 1,
             "alarm NOSPACE" | "alarm CORRUPT" => self.alarm = Some((clause["alarm ".len()..].to_owned(), 1)),
             _ if clause.starts_with("alarm CORRUPT of cp") => {
                 let member = clause["alarm CORRUPT of cp".len()..].parse();
-                self.alarm = Some(("CORRUPT".to_owned(), member.map_err(|_| format!("{clause} names no node"))?));
+                self.alarm = Some(("CORRUPT".to_owned(), member.map_err(|_| format!("invalid node in `{clause}`"))?));
             }
             _ if clause.starts_with("lists no cp") => {
                 let member = clause["lists no cp".len()..].parse();
-                self.unlisted_member_numbers.insert(member.map_err(|_| format!("{clause} names no node"))?);
+                self.unlisted_member_numbers.insert(member.map_err(|_| format!("invalid node in `{clause}`"))?);
             }
             _ if clause.starts_with("index ") => {
-                self.raft_index = clause["index ".len()..].parse().map_err(|_| format!("{clause} is no index"))?;
+                self.raft_index =
+                    clause["index ".len()..].parse().map_err(|_| format!("invalid index in `{clause}`"))?;
             }
             "one more voter" => self.extra_voters += 1,
             _ if clause.starts_with("named ") => self.member_name = clause["named ".len()..].to_owned(),

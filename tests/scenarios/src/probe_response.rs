@@ -48,7 +48,7 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
                 return fails(failure);
             }
             let code = text.strip_prefix("status ").and_then(|code| code.parse().ok());
-            let code = code.ok_or_else(|| format!("nothing answers with the words `{text}`"))?;
+            let code = code.ok_or_else(|| format!("unknown response `{text}`"))?;
             fails(ProbeFailure::ErrorStatus { code, detail: String::new() })
         }
     }

@@ -42,6 +42,7 @@ impl RareNodeStates {
                 self.lease_renewal_stopped_since.insert(component.to_owned(), now);
             }
             _ => {
+                // The component is healthy again.
                 if matches!(clause, "runs" | "well" | "Running") {
                     self.lease_renewal_stopped_since.remove(component);
                     self.last_service_events.remove(component);

@@ -111,8 +111,8 @@ enum ScriptedStepResult {
 impl ScenarioRunner {
     /// Creates the runner from the first input line: `cluster prod: cp1 cp2 cp3; vip; act`.
     pub(crate) fn new(text: &str, verbose: render::VerboseFindingsAndChecks) -> Result<ScenarioRunner, String> {
-        let rest = text.strip_prefix("cluster ").ok_or("a scenario's first input is `cluster NAME: NODE…; …`")?;
-        let (cluster, rest) = rest.split_once(": ").ok_or("a cluster is `cluster NAME: NODE…; …`")?;
+        let rest = text.strip_prefix("cluster ").ok_or("the first input line must be `cluster NAME: NODE…; …`")?;
+        let (cluster, rest) = rest.split_once(": ").ok_or("expected `cluster NAME: NODE…; …`")?;
         let mut clauses = rest.split("; ");
         let nodes: Vec<NodeName> = clauses.next().unwrap_or_default().split(' ').map(str::to_owned).collect();
         let mut setup = ClusterSetup::new(nodes.clone(), PLAYBOOKS.clone()?);
@@ -175,8 +175,8 @@ impl ScenarioRunner {
     /// Fails if something that the scenario prepared has not happened.
     pub(crate) fn check_all_scripted_events_happened(&self) -> Result<(), String> {
         match (&self.next_step_result, &self.input_at_next_reservation) {
-            (Some(_), _) => Err("no step came after `next step`".to_owned()),
-            (_, Some(text)) => Err(format!("no reservation came for `{text}`")),
+            (Some(_), _) => Err("no step started after `next step`".to_owned()),
+            (_, Some(text)) => Err(format!("no reservation was made for `{text}`")),
             _ => Ok(()),
         }
     }
@@ -259,7 +259,7 @@ impl ScenarioRunner {
     /// Adds or replaces a playbook, given as one line of YAML. Only allowed before time passes.
     fn add_playbook(&mut self, yaml: &str) -> Result<(), String> {
         if self.now > MonotonicTime(0) {
-            return Err("a playbook is given before time passes".to_owned());
+            return Err("playbooks must be defined before time advances".to_owned());
         }
         let playbook = defib_config::playbook::parse_playbook(std::path::Path::new("scenario"), yaml)
             .map_err(|reason| reason.to_string())?;
@@ -273,14 +273,16 @@ impl ScenarioRunner {
 
     /// Applies a line of the form `SUBJECT: clause, clause`.
     fn apply_subject_line(&mut self, text: &str) -> Result<(), String> {
-        let (subject, clauses) = text.split_once(": ").ok_or_else(|| format!("unknown words `{text}`"))?;
+        let (subject, clauses) = text.split_once(": ").ok_or_else(|| format!("unknown input `{text}`"))?;
         match (subject, clauses) {
             ("at the next reservation", _) => self.input_at_next_reservation = Some(clauses.to_owned()),
+            // The `observer` is defib itself.
             ("observer", _) if clauses.starts_with("late ") => {
                 let timer_lag = parse_duration(&clauses["late ".len()..])?;
                 let health = DefibProcessHealth { timer_lag, pause_reason_from_file: None };
                 self.fleet_engine.handle_event(EngineEvent::DefibProcessHealth(health), self.clock_reading());
             }
+            // The `store` is the journal.
             ("store", "well") => self.set_journal_state(JournalStoreState::Healthy),
             ("store", "refuses") => self.set_journal_state(JournalStoreState::RejectsWrites),
             ("store", "silent") => self.set_journal_state(JournalStoreState::Unresponsive),
@@ -295,11 +297,12 @@ impl ScenarioRunner {
                 } else if let Some(time) = clauses.strip_prefix("takes ") {
                     ScriptedStepResult::Takes(parse_duration(time)?)
                 } else {
-                    return Err(format!("no step can `{clauses}`"));
+                    return Err(format!("unknown step result `{clauses}`"));
                 });
             }
             (node, "a held connection ends") => {
-                let (name, kind) = node.split_once(' ').ok_or_else(|| format!("of which probe of `{node}`?"))?;
+                let (name, kind) =
+                    node.split_once(' ').ok_or_else(|| format!("expected a probe name after `{node}`"))?;
                 let target = ProbeTarget::Node(self.cluster.clone(), name.to_owned());
                 let kind = ProbeKind::from_name(kind).ok_or_else(|| format!("there is no probe `{kind}`"))?;
                 self.fleet_engine
@@ -314,7 +317,7 @@ impl ScenarioRunner {
     fn advance(&mut self, time: Duration) -> Result<(), String> {
         let end = self.now + time;
         if end.duration_since(MonotonicTime(0)) > MAX_DURATION {
-            return Err(format!("a scenario lasts {} at most", HumanDuration(MAX_DURATION)));
+            return Err(format!("a scenario may last at most {}", HumanDuration(MAX_DURATION)));
         }
         loop {
             let planned = self.schedule.keys().next().map(|(tick, _)| *tick);
@@ -350,7 +353,7 @@ impl ScenarioRunner {
             };
             self.apply_output(output);
         }
-        Err(format!("the engine does not come to rest: {MAX_POLLS} polls at one instant"))
+        Err(format!("the engine does not become idle: {MAX_POLLS} polls at one instant"))
     }
 
     /// Executes the prepared line before the new reservation is durable, and sends all probes at once.

@@ -45,10 +45,10 @@ impl ScenarioScript {
             }
         }
         if !script.opening_comment.starts_with("# ") {
-            return Err("line 1: a scenario opens with a sentence of purpose, as a `# ` comment".to_owned());
+            return Err("line 1: a scenario must start with a `# ` comment that states its purpose".to_owned());
         }
         if script.inputs.is_empty() {
-            return Err(format!("line {}: it ends without an input line: one begins with `> `", text.lines().count()));
+            return Err(format!("line {}: the scenario has no input line (starting with `> `)", text.lines().count()));
         }
         Ok(script)
     }

@@ -37,7 +37,7 @@ impl SimWorkers {
     /// Applies the scenario line `worker NAME: clause`. Returns `false` if it is not recognized.
     pub(super) fn apply_worker_clause(&mut self, name: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let state = self.workers.entry(name.to_owned()).or_default();
-        let number = |token: &str| token.parse::<u64>().map_err(|_| format!("`{token}` is no number"));
+        let number = |token: &str| token.parse::<u64>().map_err(|_| format!("`{token}` is not a number"));
         let WorkerNode { is_lost, readiness_change_count, kubelet_version, talos_report, vm, .. } = &mut state.worker;
         let default_report = WorkerTalosReport {
             memory_total_bytes: 2_048 * MIB,

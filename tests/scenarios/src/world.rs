@@ -1,7 +1,7 @@
 //! The simulated cluster of a scenario (a test script): a table of probe responses, which the script sets with lines
 //! of the form `SUBJECT: clause, clause`.
 //!
-//! Nothing is derived: a scenario states everything that an observer would see. Only latency is modelled (2 ms, or the
+//! Nothing is derived: a scenario states everything that an observer would see. Only latency is modeled (2 ms, or the
 //! deadline for a timeout), not the consequences of a response.
 
 use std::collections::BTreeMap;
@@ -113,6 +113,7 @@ impl ScenarioWorld {
         for clause in plain.split(',').chain([quoted]).map(str::trim).filter(|clause| !clause.is_empty()) {
             let is_recognized = match subject.split_once(' ') {
                 None | Some(("node", "leases")) => self.set_cluster_wide(subject, clause, now)?,
+                // `our` means defib's own. Its `safety nets` are subsystems such as alerting.
                 Some(("our", "snapshots")) => self.set_snapshots(clause, now)?,
                 Some(("our", "safety nets")) => self.set_defib_subsystem_health(clause),
                 Some(("our", target_service)) => self.set_credential(target_service, clause, now)?,
@@ -129,7 +130,7 @@ impl ScenarioWorld {
                 }
             };
             if !is_recognized {
-                return Err(format!("{subject} does not know the words `{clause}`"));
+                return Err(format!("unknown clause `{clause}` for {subject}"));
             }
         }
         self.api_objects.update_leases(&self.nodes, !self.is_quorum_lost, now);
@@ -144,17 +145,19 @@ impl ScenarioWorld {
             ("vip", "load balancer") => self.load_balancer_port = Some(8_443),
             ("vip", "not ready" | "ready") => self.is_vip_holder_ready = clause == "ready",
             ("vip", _) => self.vip = parse_response(clause)?,
+            // `canaries` are the network check addresses, `well` means healthy, and `observer` is defib itself.
             ("canaries", _) => self.network_checks = parse_response(clause)?,
             ("quorum", "lost" | "well") => self.is_quorum_lost = clause == "lost",
+            // Leases that `move` are being renewed.
             ("node leases", "move") => self.node_leases.stopped_count = 0,
             ("node leases", _) => {
                 let stopped = clause.strip_suffix(" of 6 stop").and_then(|count| count.parse().ok());
-                self.node_leases.stopped_count = stopped.ok_or("node leases `move`, or `4 of 6 stop`")?;
+                self.node_leases.stopped_count = stopped.ok_or("expected `renewed` or `N of 6 stale`")?;
                 self.node_leases.stopped_at = now;
             }
             ("observer", "cut off" | "connected") => self.is_defib_isolated = clause == "cut off",
             ("quorum" | "observer", _) => return Ok(false),
-            _ => return Err(format!("nothing is called {subject}")),
+            _ => return Err(format!("unknown subject `{subject}`")),
         }
         Ok(true)
     }
@@ -201,7 +204,7 @@ impl ScenarioWorld {
 
     fn set_credential(&mut self, target_service: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         if !CREDENTIAL_NAMES.contains(&target_service) {
-            return Err(format!("we have no credential for {target_service}"));
+            return Err(format!("unknown credential `{target_service}`"));
         }
         // Ignore clauses about a credential that this run does not have.
         let Some(credential) = self.credentials.iter_mut().find(|candidate| candidate.target_service == target_service)
@@ -353,5 +356,5 @@ fn fresh_snapshots(now: MonotonicTime) -> SnapshotStatus {
 
 /// Parses a duration such as `30s` or `2m40s`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|error| format!("`{text}` is no duration: {error}"))
+    humantime::parse_duration(text).map_err(|error| format!("`{text}` is not a duration: {error}"))
 }

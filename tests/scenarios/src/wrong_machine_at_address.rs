@@ -21,7 +21,7 @@ impl MachineIdentityOverrides {
         } else if let Some(name) = clause.strip_prefix("certificate of ") {
             self.certificate_common_name = Some(name.to_owned());
         } else if let Some(id) = clause.strip_prefix("talos of member ") {
-            self.reported_etcd_member_id = Some(id.parse().map_err(|_| format!("{clause} names no member"))?);
+            self.reported_etcd_member_id = Some(id.parse().map_err(|_| format!("invalid member ID in `{clause}`"))?);
         } else if ["has the vip", "lacks the vip"].contains(&clause) {
             self.holds_vip = Some(clause.starts_with("has"));
         } else {

@@ -17,7 +17,7 @@ fn every_scenario_matches_its_recorded_output() -> Result<(), String> {
     let update = std::env::var_os("UPDATE_SCENARIOS").is_some_and(|value| value == "1");
     assert!(!(update && std::env::var_os("CI").is_some()), "scenarios are not rewritten in CI");
     let files = scenario_files()?;
-    assert!(!files.is_empty(), "there is no scenario");
+    assert!(!files.is_empty(), "no scenarios found");
     // One difference is enough for `make mutants`, which plays all of them hundreds of times.
     let fail_fast = std::env::var_os("FAIL_FAST").is_some();
     let has_failed = AtomicBool::new(false);
@@ -50,20 +50,23 @@ fn compare(file: &Path, update: bool) -> Result<Option<String>, String> {
 #[test]
 fn unknown_clause_is_an_error_with_its_line() {
     let text = "# A mistake.\n\n> cluster prod: cp1\n> cp1 etcd: asleep\n";
-    assert_eq!(run_scenario_file("", text), Err("line 4: nothing answers with the words `asleep`".to_owned()));
+    assert_eq!(run_scenario_file("", text), Err("line 4: unknown response `asleep`".to_owned()));
 }
 
 #[test]
 fn scenario_must_state_its_purpose() {
-    assert!(run_scenario_file("", "> cluster prod: cp1\n").is_err_and(|error| error.contains("sentence of purpose")));
+    assert!(run_scenario_file("", "> cluster prod: cp1\n").is_err_and(|error| error.contains("states its purpose")));
 }
 
 #[test]
 fn missing_input_is_reported_at_the_last_line() {
-    let expected = "line 3: it ends without an input line: one begins with `> `";
+    let expected = "line 3: the scenario has no input line (starting with `> `)";
     assert_eq!(run_scenario_file("", "# A purpose.\n\n# And no more.\n"), Err(expected.to_owned()));
     let text = "# A mistake.\n\n> cluster prod: cp1\n> next step: never reports\n> run 1s\n";
-    assert_eq!(run_scenario_file("", text), Err("line 5: it ends here, and no step came after `next step`".to_owned()));
+    assert_eq!(
+        run_scenario_file("", text),
+        Err("line 5: the scenario ends, but no step started after `next step`".to_owned())
+    );
 }
 
 fn read(file: &Path) -> Result<String, String> {

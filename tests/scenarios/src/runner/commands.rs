@@ -21,7 +21,7 @@ impl ScenarioRunner {
             }
             "resume" => OperatorCommandPayload::Resume { cluster: Some(cluster) },
             "ack" => {
-                let (playbook, node) = rest.split_once(' ').ok_or("ack PLAYBOOK NODE")?;
+                let (playbook, node) = rest.split_once(' ').ok_or("expected `ack PLAYBOOK NODE`")?;
                 OperatorCommandPayload::AckPlaybookFailures {
                     cluster,
                     playbook: playbook.to_owned(),
@@ -31,7 +31,7 @@ impl ScenarioRunner {
             "approve" => OperatorCommandPayload::Approve { cluster, run_id: rest.to_owned() },
             "preview" => OperatorCommandPayload::Preview(self.parse_recover(rest)?),
             "recover" => OperatorCommandPayload::Recover(self.parse_recover(rest)?),
-            _ => return Err(format!("nobody can ask `{verb}`")),
+            _ => return Err(format!("unknown operator command `{verb}`")),
         };
         self.last_event_id += 1;
         let command = OperatorCommand { request_id: self.last_event_id, requested_by: "kim@ops".to_owned(), action };
@@ -54,7 +54,7 @@ impl ScenarioRunner {
                 }
                 "waive-for" => recover.skip_trigger_wait = true,
                 "pass-limits" => recover.ignore_limits = true,
-                _ => return Err(format!("a recovery knows no `{token}`")),
+                _ => return Err(format!("unknown recover option `{token}`")),
             }
         }
         Ok(recover)

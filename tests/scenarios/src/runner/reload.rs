@@ -27,7 +27,7 @@ impl ScenarioRunner {
                 }
                 ["other", "addresses"] => drop(clusters_with_new_addresses.insert(cluster_id.clone())),
                 ["without", "the", "cluster"] => is_cluster_removed = true,
-                _ => return Err(format!("a reload knows no `{clause}`")),
+                _ => return Err(format!("unknown reload clause `{clause}`")),
             }
         }
         let mut settings = self.settings.clone();

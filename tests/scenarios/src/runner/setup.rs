@@ -75,7 +75,7 @@ impl ClusterSetup {
             }
             // Addresses outside the cluster, with which defib tests its own network.
             ["canaries", count] => {
-                let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
+                let count: usize = count.parse().map_err(|_| format!("`{count}` is not a number"))?;
                 settings.network_check_addresses = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
             }
             ["api", "permissions"] => self.can_read_api_objects = true,
@@ -97,16 +97,18 @@ impl ClusterSetup {
                 cluster_settings.maintenance_windows.push(parse_window(day, from, to, scope)?)
             }
             ["threshold", finding, key, value] => {
-                let rule = diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
+                let rule = diagnosis::find_rule(finding).ok_or_else(|| format!("unknown finding `{finding}`"))?;
                 defib_config::override_threshold(&mut cluster_settings.threshold_overrides, rule, key, value)?;
             }
             ["without", kinds @ ..] => {
                 for name in kinds {
-                    let kind = ProbeKind::from_name(name).ok_or_else(|| format!("no probe is called {name}"))?;
+                    let kind = ProbeKind::from_name(name).ok_or_else(|| format!("unknown probe `{name}`"))?;
                     cluster_settings.enabled_probes.remove(&kind);
                 }
             }
-            words => apply_topology_clause(cluster_settings, words).ok_or(format!("a cluster knows no `{clause}`"))?,
+            words => {
+                apply_topology_clause(cluster_settings, words).ok_or(format!("unknown cluster clause `{clause}`"))?
+            }
         }
         Ok(())
     }
@@ -163,7 +165,7 @@ fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<Maintena
         let (hours, minutes) = text.split_once(':')?;
         Some(hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?)
     };
-    let invalid = || format!("`{day} {from} to {to} {scope}` is no maintenance window");
+    let invalid = || format!("`{day} {from} to {to} {scope}` is not a maintenance window");
     let start_min = minutes(from).ok_or_else(invalid)?;
     let end_min = minutes(to).ok_or_else(invalid)?;
     if start_min >= end_min {

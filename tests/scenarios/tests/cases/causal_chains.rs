@@ -65,7 +65,7 @@ pub(super) fn generate_causal_chains(delay_between_faults: &str, cause_first: bo
             lines(second)
         );
         let name = format!("chain {}, {delay_between_faults} later {}", root.name, later.name);
-        Some(GeneratedOutageScenario { name, text, root_cause_and_node: (root.name.to_owned(), "cp2".to_owned()) })
+        Some(GeneratedOutageScenario { name, text, root_cause: (root.name.to_owned(), "cp2".to_owned()) })
     };
     injections().flat_map(|cause| injections().filter_map(move |effect| chain(cause, effect))).collect()
 }

@@ -20,18 +20,16 @@ pub(super) fn miscalibrated_confidence_levels(
     for (case, case_results) in cases.iter().zip(results_per_case) {
         for (confidence, actual) in case_results.iter().filter_map(|(_, actual)| Some((actual.confidence?, actual))) {
             let (correct, total) = counts.entry(confidence).or_default();
-            (*correct, *total) = (
-                *correct + usize::from(actual.diagnosis.root_cause() == case.expected_diagnosis.root_cause()),
-                *total + 1,
-            );
+            *correct += usize::from(actual.diagnosis.root_cause() == case.expected_diagnosis.root_cause());
+            *total += 1;
         }
     }
     let (unsure_correct, unsure_total) = counts.get(&CauseConfidence::Unsure).copied().unwrap_or_default();
     let describe_if_miscalibrated = |(confidence, (correct, total)): (CauseConfidence, (usize, usize))| {
-        let text = format!("{}: the right root in {correct} of {total} plays", confidence.name());
+        let text = format!("{}: correct root cause in {correct} of {total} runs", confidence.name());
         println!("{text}");
         let worse = total.min(unsure_total) >= MIN_CASE_RUNS && correct * unsure_total < unsure_correct * total;
-        worse.then(|| format!("{text}, less often than after unsure"))
+        worse.then(|| format!("{text}, less often than for unsure"))
     };
     counts.into_iter().filter_map(describe_if_miscalibrated).collect()
 }

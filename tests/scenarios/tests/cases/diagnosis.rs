@@ -116,31 +116,33 @@ impl CaseResult {
 
     /// Whether each of the worst findings in `with_all_credentials` needs a credential that this result lacks.
     fn lacks_credentials_for_worst_findings(&self, with_all_credentials: &CaseResult) -> bool {
-        let level = |key: &FindingName| HealthLevel::from_rule_name(&key.0);
+        let level = |(rule_name, _): &FindingName| HealthLevel::from_rule_name(rule_name);
         let worst =
             with_all_credentials.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
         let is_unseen = |key: &FindingName| {
+            let (rule_name, _) = key;
             self.findings_lacking_credential.contains(key)
-                || self.rules_with_unconfigured_probe.contains(key.0.as_str())
+                || self.rules_with_unconfigured_probe.contains(rule_name.as_str())
         };
         worst.is_some() && with_all_credentials.open.keys().filter(|key| level(key) == worst).all(is_unseen)
     }
 
     fn is_unknown(&self, key: &FindingName) -> bool {
+        let (rule_name, _) = key;
         let is_evaluated =
-            self.has_hypervisor || diagnosis::find_rule(&key.0).is_none_or(|rule| rule.layer() != StackLayer::Host);
+            self.has_hypervisor || diagnosis::find_rule(rule_name).is_none_or(|rule| rule.layer() != StackLayer::Host);
         self.unknown.contains(key) || !is_evaluated
     }
 }
 
-/// Plays a case with these credentials, in mode `act` with every playbook allowed.
+/// Plays a case with these credentials, in mode `act` with every playbook allowed (`armed`).
 pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, String> {
     let runner = defib_scenarios::run_scenario_with_extra_cluster_options(
         text,
         &format!("; act; armed everything; credentials {credentials}"),
     )?;
-    let status = runner.status().ok_or("the cluster was never judged")?;
-    let state = HealthLevel::from_status(status);
+    let status = runner.status().ok_or("the cluster was never evaluated")?;
+    let health = HealthLevel::from_status(status);
     let (root, node) = root_cause(status).map(finding_name).unzip();
     let actions =
         runner.started_mutating_steps().iter().map(|action| format!("{} {}", action.playbook, action.node)).collect();
@@ -150,7 +152,7 @@ pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, Str
     let lacks_source =
         |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !runner.is_probe_configured(*kind));
     Ok(CaseResult {
-        diagnosis: CaseDiagnosis { health: state, root, node, actions },
+        diagnosis: CaseDiagnosis { health, root, node, actions },
         confidence: CauseConfidence::from_status(status),
         open: status.findings.iter().map(open).collect(),
         unknown: status.unevaluated_findings.iter().map(|finding| finding_name(&finding.key)).collect(),

@@ -5,8 +5,8 @@
 //! turn a diagnosis into *unknown*, never into another root cause or another action. `tests/cases/README.md` describes
 //! the file format. [`causal_chains`] and [`unrelated_fault_cases`] generate more cases.
 //!
-//! *Noise* is an unrelated fault that is added to a case and must not change its root cause. A *causal chain* is a
-//! generated case with two faults, of which one causes the other.
+//! A *causal chain* is a generated case with two faults, of which one causes the other. An *unrelated fault* is added
+//! to a case and must not change its root cause.
 
 #![expect(clippy::print_stdout, reason = "the score")]
 
@@ -94,11 +94,11 @@ fn available_credentials(text: &str) -> Vec<&'static str> {
 
 /// A generated outage and its expected root cause.
 struct GeneratedOutageScenario {
-    /// The generator and its inputs, such as `noise etcd/no-space beside low memory`.
+    /// The generator and its inputs, as `open.txt` would list them.
     name: String,
     text: String,
     /// The finding and its node.
-    root_cause_and_node: (String, String),
+    root_cause: (String, String),
 }
 
 /// The known failures listed in `open.txt`, and the failures of this run.
@@ -122,7 +122,7 @@ impl KnownFailures {
     }
 
     fn record_failure(&mut self, name: &str, expected: &str, actual: &str) {
-        let text = format!("{name}\n  right {expected}\n  told  {actual}");
+        let text = format!("{name}\n  expected {expected}\n  actual   {actual}");
         if self.not_yet_failed.remove(name) { println!("open: {text}") } else { self.unexpected_failures.push(text) }
     }
 
@@ -134,8 +134,7 @@ impl KnownFailures {
             let listed = std::fs::write(cases_dir().join("open.txt"), remaining.collect::<String>());
             listed.map_err(|error| format!("open.txt: {error}"))?;
         } else {
-            let fixed_message =
-                |name| format!("{name}\n  is answered well now: UPDATE_SCENARIOS=1 takes it out of open.txt");
+            let fixed_message = |name| format!("{name}\n  passes now: UPDATE_SCENARIOS=1 removes it from open.txt");
             self.unexpected_failures.extend(self.not_yet_failed.iter().map(fixed_message));
         }
         Ok(self.unexpected_failures)
@@ -210,14 +209,11 @@ fn grade_generated(generated: &[GeneratedOutageScenario], known_failures: &mut K
     };
     let mut correct = 0;
     for (case, actual) in generated.iter().zip(map_in_parallel(generated, play)?) {
-        if actual.diagnosis.root_cause().as_ref() == Some(&case.root_cause_and_node) {
+        if actual.diagnosis.root_cause().as_ref() == Some(&case.root_cause) {
             correct += 1;
         } else {
-            known_failures.record_failure(
-                &case.name,
-                &format!("{} {}", case.root_cause_and_node.0, case.root_cause_and_node.1),
-                &to_json(&actual.diagnosis),
-            );
+            let (finding, node) = &case.root_cause;
+            known_failures.record_failure(&case.name, &format!("{finding} {node}"), &to_json(&actual.diagnosis));
         }
     }
     Ok(correct)
@@ -237,14 +233,10 @@ fn diagnose() -> Result<(), String> {
             (generator, causal_chains::generate_causal_chains(time_between_faults, cause_first))
         });
         for (generator, generated) in chains.into_iter().chain([(
-            unrelated_fault_cases::NOISE_GENERATOR_NAME,
-            unrelated_fault_cases::generate_noise_cases(&cases, &known_failures.listed),
+            unrelated_fault_cases::GENERATOR_NAME,
+            unrelated_fault_cases::generate_cases(&cases, &known_failures.listed),
         )]) {
-            score.record_case_generator_results(
-                generator,
-                generated.len(),
-                grade_generated(&generated, &mut known_failures)?,
-            );
+            score.record_generator(generator, generated.len(), grade_generated(&generated, &mut known_failures)?);
         }
         println!("\n{score}");
         known_failures.finish()?
@@ -252,10 +244,10 @@ fn diagnose() -> Result<(), String> {
         known_failures.unexpected_failures
     };
     let docs_check = if is_full_run { score.check_or_update_docs(should_update_files()) } else { Ok(()) };
-    assert!(wrong.is_empty(), "{} answers\n\n{}", wrong.len(), wrong.join("\n"));
+    assert!(wrong.is_empty(), "{} unexpected results\n\n{}", wrong.len(), wrong.join("\n"));
     docs_check
 }
 
-fn to_json(answer: &CaseDiagnosis) -> String {
-    serde_json::to_string(answer).unwrap_or_else(|error| error.to_string())
+fn to_json(diagnosis: &CaseDiagnosis) -> String {
+    serde_json::to_string(diagnosis).unwrap_or_else(|error| error.to_string())
 }

@@ -15,7 +15,8 @@ const TABLE_HEADER: &str = "| kind | cases | correct | wrong | unknown | new to 
 pub(crate) struct DiagnosisScore {
     /// The columns of [`TABLE_HEADER`] after the kind.
     counts_by_case_kind: BTreeMap<String, [usize; 6]>,
-    generator_runs_and_correct_counts: Vec<(&'static str, usize, usize)>,
+    /// Each generator's name, number of runs and number of correct runs.
+    generator_rows: Vec<(&'static str, usize, usize)>,
 }
 
 impl DiagnosisScore {
@@ -31,8 +32,8 @@ impl DiagnosisScore {
         row.iter_mut().zip(counts).for_each(|(sum, counts)| *sum += usize::from(counts));
     }
 
-    pub(crate) fn record_case_generator_results(&mut self, generator: &'static str, run_count: usize, correct: usize) {
-        self.generator_runs_and_correct_counts.push((generator, run_count, correct));
+    pub(crate) fn record_generator(&mut self, generator: &'static str, run_count: usize, correct: usize) {
+        self.generator_rows.push((generator, run_count, correct));
     }
 
     /// Checks that the docs page shows this score, or updates it. Other rows of the second table are kept.
@@ -52,7 +53,7 @@ impl DiagnosisScore {
             return Ok(());
         }
         if !update {
-            return Err("docs/diagnosis.md shows other figures: UPDATE_SCENARIOS=1 writes these".to_owned());
+            return Err("docs/diagnosis.md is out of date: UPDATE_SCENARIOS=1 updates it".to_owned());
         }
         std::fs::write(&page, expected).map_err(|error| format!("{}: {error}", page.display()))
     }
@@ -70,7 +71,7 @@ impl DiagnosisScore {
 
     fn generator_table(&self) -> String {
         let rows = self
-            .generator_runs_and_correct_counts
+            .generator_rows
             .iter()
             .map(|(generator, run_count, correct)| format!("| {generator} | {run_count} | {correct} |\n"));
         format!("| generator | runs | correct |\n|---|---|---|\n{}", String::from_iter(rows))
