@@ -1,7 +1,7 @@
 //! The simulation's test cases.
 //!
 //! Every commit runs the same seeds. With `SEEDS=n`, the clock chooses n seeds instead, defib is killed at every write,
-//! and no guard (mandatory safety check) is disabled.
+//! and no safety check is disabled.
 //!
 //! A *write* is a write to the journal, defib's database. A *recording* stores the engine's inputs for replay.
 
@@ -20,8 +20,8 @@ use crate::{
     run_seed, run_seeds,
 };
 
-/// Seeds that find a violation when a guard is disabled, and some that once found one with all guards. Changing the
-/// random draws changes these runs, and requires new seeds. Each comment names the guard and the violation.
+/// Seeds that find a violation when a safety check is disabled, and some that once found one with all checks. Changing
+/// the random draws changes these runs, and requires new seeds. Each comment names the check and the violation.
 const REGRESSION_SEEDS: [u64; 20] = [
     // authority: an automatic run in observe mode.
     1,
@@ -57,13 +57,13 @@ const REGRESSION_SEEDS: [u64; 20] = [
     1_796_113_342_000_210,
     // An operator stops a hung kubelet after defib's restart was interrupted: the model reported it as exited at once.
     220_604_502_925_217,
-    // Defib is cut off for a second, and forgets that no kubelet can write.
+    // defib is cut off for a second, and forgets that no kubelet can write.
     1_797_789_534_000_557,
     // A reboot starts a kubelet that defib's restart had left stopped: the model forgot that, and never started it.
     1_797_830_450_000_031,
     // The only etcd member exits at the moment a kubelet is restarted.
     1_797_791_792_000_492,
-    // An operator stops another machine after a repair, which is no harm. Then a third member fails, which is.
+    // An operator stops another machine after a repair, which is no regression. Then a third member fails, which is.
     1_798_171_345_000_458,
 ];
 /// Seeds that recover (by a reboot and by a kubelet restart), used for crashing at writes.
@@ -78,8 +78,8 @@ const DETERMINISM_SEEDS: [u64; 3] = [1, 7, 49];
 /// A test run plays [`SEED_COUNT`] seeds starting here. No other case uses them.
 const FIRST_SEED: u64 = 1_000_000;
 const SEED_COUNT: u64 = 20;
-/// Per guard, the seed from which to search for a violation without it, to keep the test short. Unlisted guards start
-/// at the first seed.
+/// Per safety check, the seed from which to search for a violation without it, to keep the test short. Unlisted checks
+/// start at the first seed.
 const VIOLATION_SEARCH_START_SEEDS: [(&str, u64); 11] = [
     ("fresh", 388),
     ("not-isolated", 59),
@@ -117,8 +117,8 @@ pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
     );
     cases.push(Trial::test("replay::first_chosen_seed_is_deterministic", move || check_determinism(first_seed)));
     if random_seed_count.is_none() {
-        let guards = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name);
-        cases.extend(guards.map(|name| Trial::test(format!("without::{name}"), move || check_guard_is_needed(name))));
+        let names = MANDATORY_SAFETY_CHECKS.iter().map(|check| check.name);
+        cases.extend(names.map(|name| Trial::test(format!("without::{name}"), move || check_fails_without(name))));
     }
     cases
 }
@@ -131,12 +131,7 @@ fn seed_from_clock() -> u64 {
 /// Checks that no invariant is violated and that everything is repaired in the end.
 fn check_seeds(regressions: &[u64], seeds: Range<u64>) -> Result<(), Failed> {
     let started = Instant::now();
-    println!(
-        "{} seeds from {}, and {} that once found something",
-        seeds.end - seeds.start,
-        seeds.start,
-        regressions.len()
-    );
+    println!("{} seeds from {}, and {} regression seeds", seeds.end - seeds.start, seeds.start, regressions.len());
     let stats = run_seeds(regressions, seeds, EnabledSafetyChecks::default());
     stats.print_report(started.elapsed(), &[]);
     let text = "an invariant was violated, or something was left unrepaired: see above; `SEED=n make simulate` \
@@ -144,11 +139,11 @@ fn check_seeds(regressions: &[u64], seeds: Range<u64>) -> Result<(), Failed> {
     if stats.has_passed() { Ok(()) } else { Err(text.into()) }
 }
 
-/// Without this guard, some seed violates an invariant that it does not violate with every guard.
-fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
+/// Without this safety check, some seed violates an invariant that it does not violate with all checks.
+fn check_fails_without(name: &str) -> Result<(), Failed> {
     let from = VIOLATION_SEARCH_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
     let first_violation = EnabledSafetyChecks::all_except(name)
-        .and_then(|guards| find_first_violation(guards, from, MAX_VIOLATION_SEARCH_SEEDS).0);
+        .and_then(|checks| find_first_violation(checks, from, MAX_VIOLATION_SEARCH_SEEDS).0);
     report_disabled_guard_result(name, first_violation.as_ref())
         .map(|_| ())
         .ok_or_else(|| format!("nothing shows that {name} is needed").into())

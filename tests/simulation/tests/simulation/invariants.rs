@@ -248,6 +248,7 @@ impl InvariantChecker {
             violations.push(("once", format!("{} was started twice", step.id)));
         }
         let (intent_written_at, playbook) = self.intents.get(&step.id.0).cloned().unwrap_or((now, String::new()));
+        // defib completes an interrupted run under the playbook name `repair of RUN`.
         let interrupted_run_id = playbook.strip_prefix("repair of ");
         violations.extend(self.check_step_authorized(step, settings, run_id, &playbook, now));
         violations.extend(self.check_one_at_a_time(run_id, interrupted_run_id, now));

@@ -39,7 +39,9 @@ pub(crate) fn check_k3s_restarts() -> Result<(), Failed> {
     ] {
         let summary = hang_kubelet(platform, has_failed_member)?;
         if summary != expected {
-            return Err(format!("guards for {platform:?}, failed member: {has_failed_member}: {summary:?}").into());
+            return Err(
+                format!("safety checks for {platform:?}, failed member: {has_failed_member}: {summary:?}").into()
+            );
         }
     }
     Ok(())

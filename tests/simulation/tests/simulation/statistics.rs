@@ -106,8 +106,7 @@ impl SimulationStats {
         }
     }
 
-    /// Records a single fault, given how long it took to resolve permanently. Returns whether that was within the
-    /// bound.
+    /// Records a single fault, given how long it took to resolve permanently. Returns whether that was in time.
     pub(crate) fn record_recovery(&mut self, fault: &SingleFault, recovery_s: Option<u64>) -> bool {
         let recovery = self.recovery_stats_by_fault.entry(fault.name).or_default();
         recovery.runs += 1;
