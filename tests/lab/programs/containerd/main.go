@@ -1,9 +1,10 @@
-// Command lab-runc is the runc of Talos's containerd in a container of the lab. It changes a bundle where a container
-// differs from a machine, and becomes the real runc:
+// Command lab-runc wraps runc for Talos's containerd on a lab node, which is a container rather than a machine. It
+// adjusts the OCI bundle and then executes the real runc:
 //
-//   - nobody lowers an OOM score without CAP_SYS_RESOURCE
-//   - runc grants no capability that the node itself lacks
-//   - the mounts of a container do not show up in its node, because each restart of a kubelet would copy all of them
+//   - It removes oomScoreAdj, because lowering an OOM score requires CAP_SYS_RESOURCE.
+//   - It removes the capabilities that the node lacks, because runc cannot grant them.
+//   - It makes the rootfs mount private. Otherwise the container's mounts would propagate to the node, and each kubelet
+//     restart would duplicate them.
 package main
 
 import (
@@ -16,44 +17,45 @@ import (
 	"syscall"
 )
 
-const runc = "/usr/bin/runc.real"
+const realRunc = "/usr/bin/runc.real"
 
-// lacking is what a node of the lab may not do.
-var lacking = []string{"CAP_SYS_BOOT", "CAP_SYS_MODULE", "CAP_SYS_RESOURCE", "CAP_SYS_TIME"}
+// unavailableCaps lists the capabilities that a lab node does not have.
+var unavailableCaps = []string{"CAP_SYS_BOOT", "CAP_SYS_MODULE", "CAP_SYS_RESOURCE", "CAP_SYS_TIME"}
 
 func main() {
-	if bundle := bundle(os.Args); bundle != "" {
-		if err := adapt(filepath.Join(bundle, "config.json")); err != nil {
+	if bundle := bundleDir(os.Args); bundle != "" {
+		if err := patchConfig(filepath.Join(bundle, "config.json")); err != nil {
 			fmt.Fprintln(os.Stderr, "lab-runc:", err)
 			os.Exit(1)
 		}
 
-		// Where it is no mount there is nothing to keep apart.
+		// The error is ignored: if rootfs is not a mount point, there is nothing to make private.
 		_ = syscall.Mount("", filepath.Join(bundle, "rootfs"), "", syscall.MS_PRIVATE|syscall.MS_REC, "")
 	}
 
-	err := syscall.Exec(runc, append([]string{"runc"}, os.Args[1:]...), os.Environ())
-	fmt.Fprintln(os.Stderr, "lab-runc:", runc, err)
+	err := syscall.Exec(realRunc, append([]string{"runc"}, os.Args[1:]...), os.Environ())
+	fmt.Fprintln(os.Stderr, "lab-runc:", realRunc, err)
 	os.Exit(1)
 }
 
-// bundle is the folder behind --bundle; none where the call has no container.
-func bundle(arguments []string) string {
-	for at, argument := range arguments {
-		if value, ok := strings.CutPrefix(argument, "--bundle="); ok {
+// bundleDir returns the value of the --bundle flag, or "" if it is absent.
+func bundleDir(args []string) string {
+	for i, arg := range args {
+		if value, ok := strings.CutPrefix(arg, "--bundle="); ok {
 			return value
 		}
 
-		if argument == "--bundle" && at+1 < len(arguments) {
-			return arguments[at+1]
+		if arg == "--bundle" && i+1 < len(args) {
+			return args[i+1]
 		}
 	}
 
 	return ""
 }
 
-func adapt(path string) error {
-	text, err := os.ReadFile(path)
+// patchConfig removes oomScoreAdj and unavailableCaps from the OCI runtime config at path, if the file exists.
+func patchConfig(path string) error {
+	data, err := os.ReadFile(path)
 	if os.IsNotExist(err) {
 		return nil
 	}
@@ -62,40 +64,40 @@ func adapt(path string) error {
 		return err
 	}
 
-	var all map[string]json.RawMessage
-	if err := json.Unmarshal(text, &all); err != nil {
+	var config map[string]json.RawMessage
+	if err := json.Unmarshal(data, &config); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 
 	var process map[string]json.RawMessage
-	if err := json.Unmarshal(all["process"], &process); err != nil {
+	if err := json.Unmarshal(config["process"], &process); err != nil {
 		return fmt.Errorf("%s: process: %w", path, err)
 	}
 
 	delete(process, "oomScoreAdj")
 
-	var sets map[string][]string
-	if granted := process["capabilities"]; granted != nil {
-		if err := json.Unmarshal(granted, &sets); err != nil {
+	var capSets map[string][]string
+	if rawCaps := process["capabilities"]; rawCaps != nil {
+		if err := json.Unmarshal(rawCaps, &capSets); err != nil {
 			return fmt.Errorf("%s: capabilities: %w", path, err)
 		}
 	}
 
-	for kind, set := range sets {
-		sets[kind] = slices.DeleteFunc(set, func(one string) bool { return slices.Contains(lacking, one) })
+	for kind, set := range capSets {
+		capSets[kind] = slices.DeleteFunc(set, func(name string) bool { return slices.Contains(unavailableCaps, name) })
 	}
 
-	if process["capabilities"], err = json.Marshal(sets); err != nil {
+	if process["capabilities"], err = json.Marshal(capSets); err != nil {
 		return err
 	}
 
-	if all["process"], err = json.Marshal(process); err != nil {
+	if config["process"], err = json.Marshal(process); err != nil {
 		return err
 	}
 
-	if text, err = json.Marshal(all); err != nil {
+	if data, err = json.Marshal(config); err != nil {
 		return err
 	}
 
-	return os.WriteFile(path, text, 0o600)
+	return os.WriteFile(path, data, 0o600)
 }

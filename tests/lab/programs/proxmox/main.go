@@ -1,5 +1,5 @@
-// Lab-proxmox asks a Proxmox VE with go-proxmox, a client that others wrote, and prints what that client makes of the
-// answers. Whoever runs it judges them.
+// Command lab-proxmox calls a Proxmox VE API with the third-party client go-proxmox. It reads a JSON request from stdin
+// and prints the decoded responses as a JSON object, for the calling test to check.
 package main
 
 import (
@@ -12,11 +12,11 @@ import (
 	"github.com/luthermonson/go-proxmox"
 )
 
-// For everything that is asked.
-const within = time.Minute
+// timeout limits the total duration of all calls.
+const timeout = time.Minute
 
-// question says whom to ask, and which machine to change.
-type question struct {
+// request identifies the API endpoint, its credentials and the virtual machine to modify.
+type request struct {
 	// URL ends in /api2/json.
 	URL    string `json:"url"`
 	CA     string `json:"ca"`
@@ -34,153 +34,154 @@ func main() {
 }
 
 func run() error {
-	var asked question
-	if err := json.NewDecoder(os.Stdin).Decode(&asked); err != nil {
+	var req request
+	if err := json.NewDecoder(os.Stdin).Decode(&req); err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
-	client := proxmox.NewClient(asked.URL,
-		proxmox.WithRootCAFile(asked.CA),
-		proxmox.WithAPIToken(asked.Token, asked.Secret),
+	client := proxmox.NewClient(req.URL,
+		proxmox.WithRootCAFile(req.CA),
+		proxmox.WithAPIToken(req.Token, req.Secret),
 	)
 
-	given := map[string]any{}
-	for _, part := range []func(context.Context, *proxmox.Client, question, map[string]any) error{cluster, host, machine} {
-		if err := part(ctx, client, asked, given); err != nil {
+	results := map[string]any{}
+	for _, step := range []func(context.Context, *proxmox.Client, request, map[string]any) error{queryCluster, queryHost, exerciseVM} {
+		if err := step(ctx, client, req, results); err != nil {
 			return err
 		}
 	}
 
-	return json.NewEncoder(os.Stdout).Encode(given)
+	return json.NewEncoder(os.Stdout).Encode(results)
 }
 
-// keep notes what a call gave under a name, or says which one failed.
-func keep[T any](given map[string]any, name string, value T, err error) error {
+// record stores value in results under name. If err is not nil, it returns err prefixed with name instead.
+func record[T any](results map[string]any, name string, value T, err error) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 
-	given[name] = value
+	results[name] = value
 
 	return nil
 }
 
-func cluster(ctx context.Context, client *proxmox.Client, _ question, given map[string]any) error {
+func queryCluster(ctx context.Context, client *proxmox.Client, _ request, results map[string]any) error {
 	version, err := client.Version(ctx)
-	if err := keep(given, "version", version, err); err != nil {
+	if err := record(results, "version", version, err); err != nil {
 		return err
 	}
 
 	permissions, err := client.Permissions(ctx, nil)
-	if err := keep(given, "permissions", permissions, err); err != nil {
+	if err := record(results, "permissions", permissions, err); err != nil {
 		return err
 	}
 
 	nodes, err := client.Nodes(ctx)
-	if err := keep(given, "nodes", nodes, err); err != nil {
+	if err := record(results, "nodes", nodes, err); err != nil {
 		return err
 	}
 
 	cluster, err := client.Cluster(ctx)
-	if err := keep(given, "cluster", cluster, err); err != nil {
+	if err := record(results, "cluster", cluster, err); err != nil {
 		return err
 	}
 
 	resources, err := cluster.Resources(ctx)
-	if err := keep(given, "resources", resources, err); err != nil {
+	if err := record(results, "resources", resources, err); err != nil {
 		return err
 	}
 
-	managed, err := cluster.HAResources(ctx, "")
-	if err := keep(given, "ha resources", managed, err); err != nil {
+	haResources, err := cluster.HAResources(ctx, "")
+	if err := record(results, "ha resources", haResources, err); err != nil {
 		return err
 	}
 
-	manager, err := cluster.HAStatus(ctx)
-	if err := keep(given, "ha status", manager, err); err != nil {
+	haStatus, err := cluster.HAStatus(ctx)
+	if err := record(results, "ha status", haStatus, err); err != nil {
 		return err
 	}
 
-	device, err := cluster.QDevice(ctx)
-	if err := keep(given, "qdevice", device, err); err != nil {
+	qdevice, err := cluster.QDevice(ctx)
+	if err := record(results, "qdevice", qdevice, err); err != nil {
 		return err
 	}
 
-	unsaved, err := cluster.GuestsNotInBackup(ctx)
+	notBackedUp, err := cluster.GuestsNotInBackup(ctx)
 
-	return keep(given, "not in backup", unsaved, err)
+	return record(results, "not in backup", notBackedUp, err)
 }
 
-func host(ctx context.Context, client *proxmox.Client, asked question, given map[string]any) error {
-	node, err := client.Node(ctx, asked.Host)
-	if err := keep(given, "node", node, err); err != nil {
+func queryHost(ctx context.Context, client *proxmox.Client, req request, results map[string]any) error {
+	node, err := client.Node(ctx, req.Host)
+	if err := record(results, "node", node, err); err != nil {
 		return err
 	}
 
 	machines, err := node.VirtualMachines(ctx)
-	if err := keep(given, "machines", machines, err); err != nil {
+	if err := record(results, "machines", machines, err); err != nil {
 		return err
 	}
 
 	containers, err := node.Containers(ctx)
-	if err := keep(given, "containers", containers, err); err != nil {
+	if err := record(results, "containers", containers, err); err != nil {
 		return err
 	}
 
 	storages, err := node.Storages(ctx)
 
-	return keep(given, "storages", storages, err)
+	return record(results, "storages", storages, err)
 }
 
-// machine reads the virtual machine, changes its share, resets it, and stops and starts it.
-func machine(ctx context.Context, client *proxmox.Client, asked question, given map[string]any) error {
-	node := new(proxmox.Node).New(client, asked.Host)
+// exerciseVM reads the virtual machine, changes its CPU weight, runs the power actions and reads it again. The exit
+// status of each action is stored under the key "ends".
+func exerciseVM(ctx context.Context, client *proxmox.Client, req request, results map[string]any) error {
+	node := new(proxmox.Node).New(client, req.Host)
 
-	before, err := node.VirtualMachine(ctx, asked.VM)
-	if err := keep(given, "machine", before, err); err != nil {
+	vm, err := node.VirtualMachine(ctx, req.VM)
+	if err := record(results, "machine", vm, err); err != nil {
 		return err
 	}
 
-	if err := before.ConfigSync(ctx, proxmox.VirtualMachineOption{Name: "cpuunits", Value: 1024}); err != nil {
+	if err := vm.ConfigSync(ctx, proxmox.VirtualMachineOption{Name: "cpuunits", Value: 1024}); err != nil {
 		return fmt.Errorf("cpuunits: %w", err)
 	}
 
-	ends := map[string]string{}
+	exitStatuses := map[string]string{}
 
-	for _, one := range []struct {
+	for _, action := range []struct {
 		name  string
-		begin func(context.Context) (*proxmox.Task, error)
+		start func(context.Context) (*proxmox.Task, error)
 	}{
-		{"start while it runs", before.Start},
-		{"reset", before.Reset},
-		{"pause", before.Pause},
-		{"resume", before.Resume},
-		{"stop", before.Stop},
-		{"start", before.Start},
+		{"start while it runs", vm.Start},
+		{"reset", vm.Reset},
+		{"pause", vm.Pause},
+		{"resume", vm.Resume},
+		{"stop", vm.Stop},
+		{"start", vm.Start},
 	} {
-		task, err := one.begin(ctx)
+		task, err := action.start(ctx)
 		if err != nil {
-			return fmt.Errorf("%s: %w", one.name, err)
+			return fmt.Errorf("%s: %w", action.name, err)
 		}
 
-		if err := task.Wait(ctx, 100*time.Millisecond, within); err != nil {
-			return fmt.Errorf("%s: %w", one.name, err)
+		if err := task.Wait(ctx, 100*time.Millisecond, timeout); err != nil {
+			return fmt.Errorf("%s: %w", action.name, err)
 		}
 
-		ends[one.name] = task.ExitStatus
+		exitStatuses[action.name] = task.ExitStatus
 	}
 
-	given["ends"] = ends
+	results["ends"] = exitStatuses
 
-	tasks, err := node.Tasks(ctx, &proxmox.NodeTasksOptions{VMID: asked.VM})
-	if err := keep(given, "tasks", tasks, err); err != nil {
+	tasks, err := node.Tasks(ctx, &proxmox.NodeTasksOptions{VMID: req.VM})
+	if err := record(results, "tasks", tasks, err); err != nil {
 		return err
 	}
 
-	after, err := node.VirtualMachine(ctx, asked.VM)
+	updatedVM, err := node.VirtualMachine(ctx, req.VM)
 
-	return keep(given, "machine afterwards", after, err)
+	return record(results, "machine afterwards", updatedVM, err)
 }

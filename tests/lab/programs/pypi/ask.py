@@ -1,7 +1,12 @@
-"""Makes calls with proxmoxer, a client of Proxmox VE that others wrote, and prints what it gave.
+"""Call a Proxmox VE API with the third-party client proxmoxer and print the results for the calling test to check.
 
-Stdin is JSON: `ca`, a file; `tokens`, secrets by name; and `calls`, each with an address, a token, a method, a path and its
-parameters. A call with `wait` began a task, which is awaited as proxmoxer does it. Whoever runs this judges.
+Stdin is a JSON object with these keys:
+    ca: The path of the CA certificate.
+    tokens: API token secrets, by token ID.
+    calls: A list of objects with `address`, `token`, `method`, `path`, and optionally `parameters` and `wait`.
+        Set `wait` on a call that starts a task to wait until the task finishes.
+
+Stdout is a JSON array with one result per call.
 """
 
 import json
@@ -11,34 +16,38 @@ import time
 from proxmoxer import ProxmoxAPI, ResourceException
 from proxmoxer.tools import Tasks
 
-asked = json.load(sys.stdin)
+request = json.load(sys.stdin)
 clients = {}
 
 
-def client(address, token):
-    """The client for an address and a token: one connection is kept for all calls of both."""
+def get_client(address, token):
+    """Return the cached client for an address and token, so that their calls share one connection."""
     if (address, token) not in clients:
         user, name = token.split("!")
-        secret = asked["tokens"].get(token, "none")
+        secret = request["tokens"].get(token, "none")
         clients[address, token] = ProxmoxAPI(
-            address, user=user, token_name=name, token_value=secret, verify_ssl=asked["ca"], timeout=60
+            address, user=user, token_name=name, token_value=secret, verify_ssl=request["ca"], timeout=60
         )
     return clients[address, token]
 
 
-def made(call):
-    """What a call gave: `data`, and the `task` that it began; or the `status`, `reason` and `errors` of its refusal."""
-    proxmox = client(call["address"], call["token"])
-    began = time.monotonic()
+def run_call(call):
+    """Send a call and return its result, with the duration in `took_ms`.
+
+    On success the result has `data`, plus the final `task` status if `wait` is set. On an API error it has `status`,
+    `reason` and `errors`.
+    """
+    proxmox = get_client(call["address"], call["token"])
+    start = time.monotonic()
     try:
         data = getattr(proxmox(call["path"]), call["method"])(**call.get("parameters", {}))
-        given = {"data": data}
+        result = {"data": data}
         if call.get("wait"):
-            given["task"] = Tasks.blocking_status(proxmox, data, polling_interval=0.1)
-    except ResourceException as refusal:
-        given = {"status": refusal.status_code, "reason": refusal.content, "errors": refusal.errors}
-    return given | {"took_ms": round((time.monotonic() - began) * 1000)}
+            result["task"] = Tasks.blocking_status(proxmox, data, polling_interval=0.1)
+    except ResourceException as error:
+        result = {"status": error.status_code, "reason": error.content, "errors": error.errors}
+    return result | {"took_ms": round((time.monotonic() - start) * 1000)}
 
 
-# An empty body is left as bytes.
-json.dump([made(call) for call in asked["calls"]], sys.stdout, default=str)
+# proxmoxer returns an empty response body as bytes, which JSON cannot encode without `default=str`.
+json.dump([run_call(call) for call in request["calls"]], sys.stdout, default=str)

@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	// Registered by being there: every resource that Talos's client can read.
+	// Imported for their side effect: they register the resource types that the Talos client can decode.
 	_ "github.com/siderolabs/talos/pkg/machinery/resources/block"
 	_ "github.com/siderolabs/talos/pkg/machinery/resources/cluster"
 	_ "github.com/siderolabs/talos/pkg/machinery/resources/etcd"
@@ -34,14 +34,14 @@ import (
 )
 
 const (
-	// For a call that names no time of its own.
-	within = 30 * time.Second
-	// So many messages of one stream are kept; all are judged.
-	messagesMax = 20
+	// defaultTimeout applies to calls that set no timeout.
+	defaultTimeout = 30 * time.Second
+	// maxMessages limits how many messages of a stream are printed. All of them are checked for unknown fields.
+	maxMessages = 20
 )
 
-// questions are calls to one node, made one after the other.
-type questions struct {
+// callBatch is the input of the ask subcommand: calls that are sent to one node, in order.
+type callBatch struct {
 	Talosconfig string `json:"talosconfig"`
 	Context     string `json:"context"`
 	Node        string `json:"node"`
@@ -49,110 +49,113 @@ type questions struct {
 }
 
 type call struct {
-	// Method is a full name, such as machine.MachineService/Version.
+	// Method is the full gRPC method name, such as machine.MachineService/Version.
 	Method  string          `json:"method"`
 	Request json.RawMessage `json:"request"`
-	// WithinMS is the call's deadline.
-	WithinMS int64 `json:"within_ms"`
+	// TimeoutMS is the timeout in milliseconds. Zero selects defaultTimeout.
+	TimeoutMS int64 `json:"within_ms"`
 }
 
-// answer is what came back of a call, and what Talos's own types make of it.
-type answer struct {
+// callResult is the outcome of a call, decoded with the upstream Talos types.
+type callResult struct {
 	Method string `json:"method"`
-	Code   string `json:"code"`
-	// Message is the text of a failure.
+	// Code is the name of the gRPC status code.
+	Code string `json:"code"`
+	// Message is the gRPC error message of a failed call.
 	Message string `json:"message"`
 	TookMS  int64  `json:"took_ms"`
-	// Count is how many messages came, Messages the first of them.
+	// Count is the number of messages received. Messages holds the first maxMessages of them.
 	Count    int               `json:"count"`
 	Messages []json.RawMessage `json:"messages"`
-	// Unknown names the messages that hold fields which Talos does not have there.
-	Unknown []string `json:"unknown"`
-	// Resource is the resource's specification as Talos's own type reads it.
+	// UnknownFieldsIn lists the types of the messages that had fields which Talos does not define.
+	UnknownFieldsIn []string `json:"unknown"`
+	// Resource is the spec of the returned COSI resource, if there is one.
 	Resource any `json:"resource,omitempty"`
-	// Unreadable says why Talos's client could not read the resource.
-	Unreadable string `json:"unreadable,omitempty"`
+	// DecodeError explains why the Talos client could not decode the resource.
+	DecodeError string `json:"unreadable,omitempty"`
 }
 
-func ask() error {
-	var asked questions
-	if err := orders(&asked); err != nil {
+// runCalls reads a callBatch from stdin and prints a JSON array with one callResult per call.
+func runCalls() error {
+	var batch callBatch
+	if err := decodeStdin(&batch); err != nil {
 		return err
 	}
 
 	ctx := context.Background()
 
-	talos, err := client.New(ctx,
-		client.WithConfigFromFile(asked.Talosconfig),
-		client.WithContextName(asked.Context),
-		client.WithEndpoints(asked.Node),
+	talosClient, err := client.New(ctx,
+		client.WithConfigFromFile(batch.Talosconfig),
+		client.WithContextName(batch.Context),
+		client.WithEndpoints(batch.Node),
 	)
 	if err != nil {
 		return err
 	}
 
-	defer talos.Close() //nolint:errcheck // nothing is left to be done with it
+	defer talosClient.Close() //nolint:errcheck // the process is about to exit
 
-	answers := make([]answer, 0, len(asked.Calls))
+	results := make([]callResult, 0, len(batch.Calls))
 
-	for _, call := range asked.Calls {
-		one, err := call.make(ctx, talos.Conn())
+	for _, call := range batch.Calls {
+		result, err := call.invoke(ctx, talosClient.Conn())
 		if err != nil {
 			return fmt.Errorf("%s: %w", call.Method, err)
 		}
 
-		answers = append(answers, one)
+		results = append(results, result)
 	}
 
-	return json.NewEncoder(os.Stdout).Encode(answers)
+	return json.NewEncoder(os.Stdout).Encode(results)
 }
 
-// make sends the call with Talos's own messages. An error is a mistake in the question; a failure is an answer.
-func (c call) make(ctx context.Context, conn *grpc.ClientConn) (answer, error) {
-	method, err := method(c.Method)
+// invoke sends the call. It returns an error only if the call is malformed; RPC failures are reported in the result.
+func (c call) invoke(ctx context.Context, conn *grpc.ClientConn) (callResult, error) {
+	method, err := findMethod(c.Method)
 	if err != nil {
-		return answer{}, err
+		return callResult{}, err
 	}
 
-	request, err := message(method.Input())
+	request, err := newMessage(method.Input())
 	if err != nil {
-		return answer{}, err
+		return callResult{}, err
 	}
 
 	if len(c.Request) > 0 {
 		if err := protojson.Unmarshal(c.Request, request); err != nil {
-			return answer{}, err
+			return callResult{}, err
 		}
 	}
 
-	deadline := within
-	if c.WithinMS > 0 {
-		deadline = time.Duration(c.WithinMS) * time.Millisecond
+	timeout := defaultTimeout
+	if c.TimeoutMS > 0 {
+		timeout = time.Duration(c.TimeoutMS) * time.Millisecond
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, deadline)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	got := answer{Method: c.Method, Messages: []json.RawMessage{}, Unknown: []string{}}
-	began := time.Now()
-	failure := exchange(ctx, conn, method, request, got.add)
-	got.TookMS = time.Since(began).Milliseconds()
-	got.Code = status.Code(failure).String()
+	result := callResult{Method: c.Method, Messages: []json.RawMessage{}, UnknownFieldsIn: []string{}}
+	start := time.Now()
+	rpcErr := exchange(ctx, conn, method, request, result.addReply)
+	result.TookMS = time.Since(start).Milliseconds()
+	result.Code = status.Code(rpcErr).String()
 
-	if failure != nil {
-		got.Message = status.Convert(failure).Message()
+	if rpcErr != nil {
+		result.Message = status.Convert(rpcErr).Message()
 	}
 
-	return got, nil
+	return result, nil
 }
 
+// exchange sends request to a unary or server-streaming method and passes each reply to onReply.
 func exchange(ctx context.Context, conn *grpc.ClientConn, method protoreflect.MethodDescriptor, request proto.Message,
-	add func(proto.Message) error,
+	onReply func(proto.Message) error,
 ) error {
-	description := &grpc.StreamDesc{ServerStreams: method.IsStreamingServer()}
+	streamDesc := &grpc.StreamDesc{ServerStreams: method.IsStreamingServer()}
 	path := fmt.Sprintf("/%s/%s", method.Parent().FullName(), method.Name())
 
-	stream, err := conn.NewStream(ctx, description, path)
+	stream, err := conn.NewStream(ctx, streamDesc, path)
 	if err != nil {
 		return err
 	}
@@ -166,7 +169,7 @@ func exchange(ctx context.Context, conn *grpc.ClientConn, method protoreflect.Me
 	}
 
 	for {
-		reply, err := message(method.Output())
+		reply, err := newMessage(method.Output())
 		if err != nil {
 			return err
 		}
@@ -179,7 +182,7 @@ func exchange(ctx context.Context, conn *grpc.ClientConn, method protoreflect.Me
 			return err
 		}
 
-		if err := add(reply); err != nil {
+		if err := onReply(reply); err != nil {
 			return err
 		}
 
@@ -189,15 +192,15 @@ func exchange(ctx context.Context, conn *grpc.ClientConn, method protoreflect.Me
 	}
 }
 
-func (a *answer) add(reply proto.Message) error {
+func (a *callResult) addReply(reply proto.Message) error {
 	a.Count++
-	a.Unknown = append(a.Unknown, unknown(reply.ProtoReflect())...)
+	a.UnknownFieldsIn = append(a.UnknownFieldsIn, typesWithUnknownFields(reply.ProtoReflect())...)
 
-	if one, ok := reply.(*v1alpha1.GetResponse); ok {
-		a.read(one.GetResource())
+	if response, ok := reply.(*v1alpha1.GetResponse); ok {
+		a.addResource(response.GetResource())
 	}
 
-	if len(a.Messages) >= messagesMax {
+	if len(a.Messages) >= maxMessages {
 		return nil
 	}
 
@@ -211,18 +214,18 @@ func (a *answer) add(reply proto.Message) error {
 	return nil
 }
 
-// read does with a resource what Talos's client does.
-func (a *answer) read(sent *v1alpha1.Resource) {
-	specification, err := specification(sent)
+// addResource decodes a resource as the Talos client does, and records its spec or the error.
+func (a *callResult) addResource(encoded *v1alpha1.Resource) {
+	spec, err := decodeSpec(encoded)
 	if err != nil {
-		a.Unreadable = err.Error()
+		a.DecodeError = err.Error()
 	}
 
-	a.Resource = specification
+	a.Resource = spec
 }
 
-func specification(sent *v1alpha1.Resource) (any, error) {
-	raw, err := protobuf.Unmarshal(sent)
+func decodeSpec(encoded *v1alpha1.Resource) (any, error) {
+	raw, err := protobuf.Unmarshal(encoded)
 	if err != nil {
 		return nil, err
 	}
@@ -233,25 +236,25 @@ func specification(sent *v1alpha1.Resource) (any, error) {
 	}
 
 	if _, generic := typed.(*protobuf.Resource); generic {
-		return nil, fmt.Errorf("Talos has no resource of type %s", sent.GetMetadata().GetType())
+		return nil, fmt.Errorf("Talos has no resource of type %s", encoded.GetMetadata().GetType())
 	}
 
-	return plain(typed)
+	return untypedSpec(typed)
 }
 
-// plain gives the specification in the words of `talosctl get -o yaml`.
-func plain(typed resource.Resource) (any, error) {
+// untypedSpec converts the spec to maps and slices, with the field names of `talosctl get -o yaml`.
+func untypedSpec(typed resource.Resource) (any, error) {
 	text, err := yaml.Marshal(typed.Spec())
 	if err != nil {
 		return nil, err
 	}
 
-	var specification any
+	var spec any
 
-	return specification, yaml.Unmarshal(text, &specification)
+	return spec, yaml.Unmarshal(text, &spec)
 }
 
-func method(name string) (protoreflect.MethodDescriptor, error) {
+func findMethod(name string) (protoreflect.MethodDescriptor, error) {
 	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(name, "/", ".")))
 	if err != nil {
 		return nil, err
@@ -265,17 +268,17 @@ func method(name string) (protoreflect.MethodDescriptor, error) {
 	return method, nil
 }
 
-func message(described protoreflect.MessageDescriptor) (proto.Message, error) {
-	kind, err := protoregistry.GlobalTypes.FindMessageByName(described.FullName())
+func newMessage(descriptor protoreflect.MessageDescriptor) (proto.Message, error) {
+	messageType, err := protoregistry.GlobalTypes.FindMessageByName(descriptor.FullName())
 	if err != nil {
 		return nil, err
 	}
 
-	return kind.New().Interface(), nil
+	return messageType.New().Interface(), nil
 }
 
-// unknown names each message, this one or one inside it, that came with fields which its type does not have.
-func unknown(message protoreflect.Message) []string {
+// typesWithUnknownFields returns the type name of each message, including nested ones, that has unknown fields.
+func typesWithUnknownFields(message protoreflect.Message) []string {
 	var found []string
 	if len(message.GetUnknown()) > 0 {
 		found = append(found, string(message.Descriptor().FullName()))
@@ -286,7 +289,7 @@ func unknown(message protoreflect.Message) []string {
 		case field.IsMap():
 			if field.MapValue().Message() != nil {
 				value.Map().Range(func(_ protoreflect.MapKey, value protoreflect.Value) bool {
-					found = append(found, unknown(value.Message())...)
+					found = append(found, typesWithUnknownFields(value.Message())...)
 
 					return true
 				})
@@ -294,10 +297,10 @@ func unknown(message protoreflect.Message) []string {
 		case field.Message() == nil:
 		case field.IsList():
 			for index := range value.List().Len() {
-				found = append(found, unknown(value.List().Get(index).Message())...)
+				found = append(found, typesWithUnknownFields(value.List().Get(index).Message())...)
 			}
 		default:
-			found = append(found, unknown(value.Message())...)
+			found = append(found, typesWithUnknownFields(value.Message())...)
 		}
 
 		return true

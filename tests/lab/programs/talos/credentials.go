@@ -17,32 +17,33 @@ import (
 )
 
 const (
-	// Good from this long before the making, for clocks that differ.
-	grace = time.Hour
-	// As Talos's own clients, and the servers of Kubernetes and etcd.
-	lifetime = 365 * 24 * time.Hour
-	// As Talos's API, whose certificate Talos renews every 12 hours.
-	lifetimeOfAPI = 24 * time.Hour
+	// clockSkew is how far certificates are backdated, to tolerate clock differences.
+	clockSkew = time.Hour
+	// defaultLifetime matches the certificates of Talos clients and of the Kubernetes and etcd servers.
+	defaultLifetime = 365 * 24 * time.Hour
+	// talosAPILifetime matches the Talos API server certificate, which Talos renews every 12 hours.
+	talosAPILifetime = 24 * time.Hour
 )
 
-// wanted is a cluster's worth of credentials.
-type wanted struct {
-	Holders []holder `json:"holders"`
-	// Talosconfig is the path of a file; Contexts are its contexts, the first is the current one.
+// credentialsRequest is the input of the credentials subcommand. It describes the credentials of one cluster.
+type credentialsRequest struct {
+	Certificates []certificateSpec `json:"holders"`
+	// Talosconfig is the path of the file to write. The first of Contexts becomes its current context.
 	Talosconfig string        `json:"talosconfig"`
 	Endpoints   []string      `json:"endpoints"`
-	Contexts    []talosClient `json:"contexts"`
+	Contexts    []contextSpec `json:"contexts"`
 }
 
-type talosClient struct {
+// contextSpec describes a talosconfig context and the Talos role of its client certificate.
+type contextSpec struct {
 	Name string `json:"name"`
 	Role string `json:"role"`
 }
 
-// holder is who gets a certificate NAME.crt and its key NAME.key.
-type holder struct {
+// certificateSpec describes a certificate and its key, which are written to NAME.crt and NAME.key.
+type certificateSpec struct {
 	Name string `json:"name"`
-	// Authority is talos, etcd or kubernetes.
+	// Authority is the signing CA: "talos", "etcd" or "kubernetes".
 	Authority    string   `json:"authority"`
 	CommonName   string   `json:"common_name"`
 	Organization string   `json:"organization"`
@@ -52,15 +53,15 @@ type holder struct {
 	Client       bool     `json:"client"`
 }
 
-// makeCredentials writes what a new cluster has: the secrets are those of `talosctl gen config`, the certificates are issued
-// as Talos's controllers issue them.
-func makeCredentials(folder string) error {
-	var all wanted
-	if err := orders(&all); err != nil {
+// generateCredentials writes the credentials of a new cluster to dir. It generates secrets as `talosctl gen config`
+// does, and issues certificates as the Talos controllers do.
+func generateCredentials(dir string) error {
+	var request credentialsRequest
+	if err := decodeStdin(&request); err != nil {
 		return err
 	}
 
-	bundle, err := secrets.NewBundle(secrets.NewFixedClock(time.Now().Add(-grace)), contract.TalosVersionCurrent)
+	bundle, err := secrets.NewBundle(secrets.NewFixedClock(time.Now().Add(-clockSkew)), contract.TalosVersionCurrent)
 	if err != nil {
 		return fmt.Errorf("cannot make the cluster's secrets: %w", err)
 	}
@@ -71,75 +72,77 @@ func makeCredentials(folder string) error {
 		"kubernetes": bundle.Certs.K8s,
 	}
 	for name, authority := range authorities {
-		if err := writePair(folder, name+"-ca", authority); err != nil {
+		if err := writeKeyPair(dir, name+"-ca", authority); err != nil {
 			return err
 		}
 	}
 
-	for _, holder := range all.Holders {
-		authority := authorities[holder.Authority]
+	for _, spec := range request.Certificates {
+		authority := authorities[spec.Authority]
 		if authority == nil {
-			return fmt.Errorf("%s: there is no authority %q", holder.Name, holder.Authority)
+			return fmt.Errorf("%s: there is no authority %q", spec.Name, spec.Authority)
 		}
 
-		pair, err := issue(authority, holder)
+		pair, err := issueCertificate(authority, spec)
 		if err != nil {
-			return fmt.Errorf("cannot make certificate %s: %w", holder.Name, err)
+			return fmt.Errorf("cannot make certificate %s: %w", spec.Name, err)
 		}
 
-		if err := writePair(folder, holder.Name, pair); err != nil {
+		if err := writeKeyPair(dir, spec.Name, pair); err != nil {
 			return err
 		}
 	}
 
-	if err := serviceAccount(folder, bundle.Certs.K8sServiceAccount); err != nil {
+	if err := writeServiceAccountKeys(dir, bundle.Certs.K8sServiceAccount); err != nil {
 		return err
 	}
 
-	// As `talosctl gen secrets` writes it: `gen config --with-secrets` makes more credentials of this cluster from it.
-	text, err := yaml.Marshal(bundle)
+	// Use the format of `talosctl gen secrets`, so that `talosctl gen config --with-secrets` can generate more
+	// credentials for this cluster.
+	secretsYAML, err := yaml.Marshal(bundle)
 	if err != nil {
 		return err
 	}
 
-	if err := write(folder, "secrets.yaml", text); err != nil {
+	if err := writeFile(dir, "secrets.yaml", secretsYAML); err != nil {
 		return err
 	}
 
-	return talosconfig(all.Talosconfig, bundle, all)
+	return writeTalosconfig(request.Talosconfig, bundle, request)
 }
 
-func issue(authority *x509.PEMEncodedCertificateAndKey, holder holder) (*x509.PEMEncodedCertificateAndKey, error) {
+// issueCertificate generates a key and a certificate for spec, signed by authority.
+func issueCertificate(authority *x509.PEMEncodedCertificateAndKey, spec certificateSpec) (*x509.PEMEncodedCertificateAndKey, error) {
 	signer, err := x509.NewCertificateAuthorityFromCertificateAndKey(authority)
 	if err != nil {
 		return nil, err
 	}
 
-	var uses []stdx509.ExtKeyUsage
-	if holder.Server {
-		uses = append(uses, stdx509.ExtKeyUsageServerAuth)
+	var usages []stdx509.ExtKeyUsage
+	if spec.Server {
+		usages = append(usages, stdx509.ExtKeyUsageServerAuth)
 	}
 
-	if holder.Client {
-		uses = append(uses, stdx509.ExtKeyUsageClientAuth)
+	if spec.Client {
+		usages = append(usages, stdx509.ExtKeyUsageClientAuth)
 	}
 
-	validFor := lifetime
-	if holder.Authority == "talos" && holder.Server {
-		validFor = lifetimeOfAPI
+	validFor := defaultLifetime
+	if spec.Authority == "talos" && spec.Server {
+		validFor = talosAPILifetime
 	}
 
 	options := []x509.Option{
-		x509.CommonName(holder.CommonName),
-		x509.IPAddresses(holder.Addresses),
-		x509.DNSNames(holder.Hosts),
-		x509.NotBefore(time.Now().Add(-grace)),
+		x509.CommonName(spec.CommonName),
+		x509.IPAddresses(spec.Addresses),
+		x509.DNSNames(spec.Hosts),
+		x509.NotBefore(time.Now().Add(-clockSkew)),
 		x509.NotAfter(time.Now().Add(validFor)),
 		x509.KeyUsage(stdx509.KeyUsageDigitalSignature),
-		x509.ExtKeyUsage(uses),
+		x509.ExtKeyUsage(usages),
 	}
-	if holder.Organization != "" {
-		options = append(options, x509.Organization(holder.Organization))
+	if spec.Organization != "" {
+		options = append(options, x509.Organization(spec.Organization))
 	}
 
 	pair, err := x509.NewKeyPair(signer, options...)
@@ -150,25 +153,25 @@ func issue(authority *x509.PEMEncodedCertificateAndKey, holder holder) (*x509.PE
 	return x509.NewCertificateAndKeyFromKeyPair(pair), nil
 }
 
-// serviceAccount writes the key with which Kubernetes signs tokens, and its public half.
-func serviceAccount(folder string, encoded *x509.PEMEncodedKey) error {
+// writeServiceAccountKeys writes the key pair with which Kubernetes signs and verifies service account tokens.
+func writeServiceAccountKeys(dir string, encoded *x509.PEMEncodedKey) error {
 	key, err := encoded.GetKey()
 	if err != nil {
 		return fmt.Errorf("service-account: %w", err)
 	}
 
-	if err := write(folder, "service-account.key", key.GetPrivateKeyPEM()); err != nil {
+	if err := writeFile(dir, "service-account.key", key.GetPrivateKeyPEM()); err != nil {
 		return err
 	}
 
-	return write(folder, "service-account.pub", key.GetPublicKeyPEM())
+	return writeFile(dir, "service-account.pub", key.GetPublicKeyPEM())
 }
 
-// talosconfig has a context for each role that was asked for, made as `talosctl gen config` makes its one.
-func talosconfig(path string, bundle *secrets.Bundle, all wanted) error {
-	written := &config.Config{Contexts: map[string]*config.Context{}}
+// writeTalosconfig writes a talosconfig with the requested contexts, each generated as `talosctl gen config` does.
+func writeTalosconfig(path string, bundle *secrets.Bundle, request credentialsRequest) error {
+	merged := &config.Config{Contexts: map[string]*config.Context{}}
 
-	for _, client := range all.Contexts {
+	for _, client := range request.Contexts {
 		roles, unknown := role.Parse([]string{client.Role})
 		if len(unknown) > 0 {
 			return fmt.Errorf("context %s: Talos knows no role %q", client.Name, client.Role)
@@ -179,25 +182,25 @@ func talosconfig(path string, bundle *secrets.Bundle, all wanted) error {
 			return fmt.Errorf("context %s: %w", client.Name, err)
 		}
 
-		one := config.NewConfig(client.Name, all.Endpoints, bundle.Certs.OS.Crt, pair)
-		written.Contexts[client.Name] = one.Contexts[client.Name]
+		singleContext := config.NewConfig(client.Name, request.Endpoints, bundle.Certs.OS.Crt, pair)
+		merged.Contexts[client.Name] = singleContext.Contexts[client.Name]
 
-		if written.Context == "" {
-			written.Context = client.Name
+		if merged.Context == "" {
+			merged.Context = client.Name
 		}
 	}
 
-	return written.Save(path)
+	return merged.Save(path)
 }
 
-func writePair(folder, name string, pair *x509.PEMEncodedCertificateAndKey) error {
-	if err := write(folder, name+".crt", pair.Crt); err != nil {
+func writeKeyPair(dir, name string, pair *x509.PEMEncodedCertificateAndKey) error {
+	if err := writeFile(dir, name+".crt", pair.Crt); err != nil {
 		return err
 	}
 
-	return write(folder, name+".key", pair.Key)
+	return writeFile(dir, name+".key", pair.Key)
 }
 
-func write(folder, name string, content []byte) error {
-	return os.WriteFile(filepath.Join(folder, name), content, 0o600)
+func writeFile(dir, name string, content []byte) error {
+	return os.WriteFile(filepath.Join(dir, name), content, 0o600)
 }

@@ -1,11 +1,11 @@
-// Command lab-talos is what the lab has from Talos itself: machinery is Talos's own library, which talosctl, the servers
-// and the controllers are made of.
+// Command lab-talos gives the test lab access to machinery, the upstream library on which talosctl and the Talos
+// servers and controllers are built.
 //
-//	lab-talos credentials FOLDER   makes the authorities, certificates, keys and talosconfig that stdin describes
-//	lab-talos ask                  makes the calls that stdin lists with Talos's client, and judges the answers
-//	lab-talos stand-in             is a node without parts, until stdin ends
+//	lab-talos credentials FOLDER   generates the CAs, certificates, keys and talosconfig described on stdin
+//	lab-talos ask                  sends the calls listed on stdin with the Talos client and decodes the responses
+//	lab-talos stand-in             serves the Talos API of a stub node until stdin is closed
 //
-// Orders are JSON on stdin, results JSON on stdout, trouble is one line on stderr.
+// Input is JSON on stdin and output is JSON on stdout. An error is reported as one line on stderr.
 package main
 
 import (
@@ -22,25 +22,26 @@ func main() {
 	}
 }
 
-func run(arguments []string) error {
+func run(args []string) error {
 	switch {
-	case len(arguments) == 2 && arguments[0] == "credentials":
-		return makeCredentials(arguments[1])
-	case len(arguments) == 1 && arguments[0] == "ask":
-		return ask()
-	case len(arguments) == 1 && arguments[0] == "stand-in":
-		return standIn()
+	case len(args) == 2 && args[0] == "credentials":
+		return generateCredentials(args[1])
+	case len(args) == 1 && args[0] == "ask":
+		return runCalls()
+	case len(args) == 1 && args[0] == "stand-in":
+		return serveStubNode()
 	default:
 		return errors.New("usage: lab-talos credentials FOLDER | ask | stand-in")
 	}
 }
 
-// orders reads stdin. A field that is not known here was meant for another version of this program.
-func orders(into any) error {
+// decodeStdin decodes one JSON value from stdin into target. It rejects unknown fields, because they indicate input
+// for a different version of this program.
+func decodeStdin(target any) error {
 	decoder := json.NewDecoder(os.Stdin)
 	decoder.DisallowUnknownFields()
 
-	if err := decoder.Decode(into); err != nil {
+	if err := decoder.Decode(target); err != nil {
 		return fmt.Errorf("stdin: %w", err)
 	}
 

@@ -29,40 +29,42 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// node is a machine without parts: Talos's messages and Talos's state server, over what is put into them.
-type node struct {
-	// Credentials is a folder, Name a certificate in it, Listen an address with a port.
-	Credentials string `json:"credentials"`
-	Name        string `json:"name"`
-	Listen      string `json:"listen"`
-	Hostname    string `json:"hostname"`
-	// Member is etcd's id of the node's member, in 16 hex digits.
-	Member string `json:"member"`
-	// StoppingMS is how long the kubelet takes to end.
-	StoppingMS int64 `json:"stopping_ms"`
+// nodeConfig describes a stub node, which serves fixed data through the upstream Talos message types and state server.
+type nodeConfig struct {
+	// CredentialsDir is the output directory of the credentials subcommand.
+	CredentialsDir string `json:"credentials"`
+	// CertName is the base name of the server certificate and key in CredentialsDir.
+	CertName string `json:"name"`
+	// Listen is an IP address and port.
+	Listen   string `json:"listen"`
+	Hostname string `json:"hostname"`
+	// MemberID is the ID of the node's etcd member, as 16 hex digits.
+	MemberID string `json:"member"`
+	// KubeletStopMS is how long the kubelet takes to stop, in milliseconds.
+	KubeletStopMS int64 `json:"stopping_ms"`
 }
 
-// change is an order for a node that runs.
-type change struct {
+// stageChange sets the machine stage of a running stub node.
+type stageChange struct {
 	Stage runtime.MachineStage `json:"stage"`
 }
 
-// standIn serves until stdin ends, so that it never outlives who started it. After the node's description stdin may hold
-// changes; each is answered by a line when it has been made.
-func standIn() error {
+// serveStubNode serves the Talos API until stdin is closed, so that it never outlives its parent process. Stdin carries
+// a nodeConfig followed by any number of stageChange values.
+func serveStubNode() error {
 	decoder := json.NewDecoder(os.Stdin)
 
-	var node node
+	var node nodeConfig
 	if err := decoder.Decode(&node); err != nil {
 		return err
 	}
 
 	resources := state.WrapCore(namespaced.NewState(inmem.Build))
-	if err := node.fill(resources); err != nil {
+	if err := node.createResources(resources); err != nil {
 		return err
 	}
 
-	encrypted, err := node.tls()
+	creds, err := node.serverCredentials()
 	if err != nil {
 		return err
 	}
@@ -72,34 +74,36 @@ func standIn() error {
 		return err
 	}
 
-	services := newServices(node)
-	machined := grpc.NewServer(grpc.Creds(encrypted))
-	machine.RegisterMachineServiceServer(machined, services)
-	timeapi.RegisterTimeServiceServer(machined, services)
-	v1alpha1.RegisterStateServer(machined, server.NewState(resources))
+	services := newStubServices(node)
+	grpcServer := grpc.NewServer(grpc.Creds(creds))
+	machine.RegisterMachineServiceServer(grpcServer, services)
+	timeapi.RegisterTimeServiceServer(grpcServer, services)
+	v1alpha1.RegisterStateServer(grpcServer, server.NewState(resources))
 
-	ended := make(chan error, 1)
+	serveErr := make(chan error, 1)
 
-	go func() { ended <- machined.Serve(listener) }()
+	go func() { serveErr <- grpcServer.Serve(listener) }()
 
-	if err := obey(decoder, resources); err != nil {
+	if err := applyStageChanges(decoder, resources); err != nil {
 		return err
 	}
 
-	machined.Stop()
+	grpcServer.Stop()
 
-	return <-ended
+	return <-serveErr
 }
 
-func obey(decoder *json.Decoder, resources state.State) error {
-	answer := json.NewEncoder(os.Stdout)
+// applyStageChanges applies stage changes from decoder until EOF. It prints "{}" on stdout once at the start, to signal
+// readiness, and again after each change.
+func applyStageChanges(decoder *json.Decoder, resources state.State) error {
+	encoder := json.NewEncoder(os.Stdout)
 
 	for {
-		if err := answer.Encode(struct{}{}); err != nil {
+		if err := encoder.Encode(struct{}{}); err != nil {
 			return err
 		}
 
-		var change change
+		var change stageChange
 		if err := decoder.Decode(&change); err != nil {
 			if errors.Is(err, io.EOF) {
 				return nil
@@ -120,7 +124,8 @@ func obey(decoder *json.Decoder, resources state.State) error {
 	}
 }
 
-func (n node) fill(resources state.State) error {
+// createResources adds the COSI resources of a healthy control plane node.
+func (n nodeConfig) createResources(resources state.State) error {
 	address, err := netip.ParseAddrPort(n.Listen)
 	if err != nil {
 		return err
@@ -133,7 +138,7 @@ func (n node) fill(resources state.State) error {
 	}
 
 	member := etcd.NewMember(etcd.NamespaceName, etcd.LocalMemberID)
-	member.TypedSpec().MemberID = n.Member
+	member.TypedSpec().MemberID = n.MemberID
 
 	hostname := network.NewHostnameStatus(network.NamespaceName, network.HostnameID)
 	hostname.TypedSpec().Hostname = n.Hostname
@@ -144,8 +149,8 @@ func (n node) fill(resources state.State) error {
 	pod := k8s.NewStaticPodStatus(k8s.NamespaceName, "kube-system/kube-apiserver-"+n.Hostname)
 	pod.TypedSpec().PodStatus = map[string]any{"phase": "Running"}
 
-	for _, one := range []resource.Resource{status, member, hostname, addresses, pod} {
-		if err := resources.Create(context.Background(), one); err != nil {
+	for _, item := range []resource.Resource{status, member, hostname, addresses, pod} {
+		if err := resources.Create(context.Background(), item); err != nil {
 			return err
 		}
 	}
@@ -153,29 +158,29 @@ func (n node) fill(resources state.State) error {
 	return nil
 }
 
-// tls is that of apid: who has no certificate of the cluster's is turned away.
-func (n node) tls() (credentials.TransportCredentials, error) {
-	path := func(name string) string { return filepath.Join(n.Credentials, name) }
+// serverCredentials configures mutual TLS as apid does: clients need a certificate signed by the Talos CA.
+func (n nodeConfig) serverCredentials() (credentials.TransportCredentials, error) {
+	path := func(name string) string { return filepath.Join(n.CredentialsDir, name) }
 
-	own, err := tls.LoadX509KeyPair(path(n.Name+".crt"), path(n.Name+".key"))
+	serverCert, err := tls.LoadX509KeyPair(path(n.CertName+".crt"), path(n.CertName+".key"))
 	if err != nil {
 		return nil, err
 	}
 
-	authority, err := os.ReadFile(path("talos-ca.crt"))
+	caPEM, err := os.ReadFile(path("talos-ca.crt"))
 	if err != nil {
 		return nil, err
 	}
 
-	clients := x509.NewCertPool()
-	if !clients.AppendCertsFromPEM(authority) {
+	clientCAs := x509.NewCertPool()
+	if !clientCAs.AppendCertsFromPEM(caPEM) {
 		return nil, errors.New("talos-ca.crt holds no certificate")
 	}
 
 	return credentials.NewTLS(&tls.Config{
-		Certificates: []tls.Certificate{own},
+		Certificates: []tls.Certificate{serverCert},
 		ClientAuth:   tls.RequireAndVerifyClientCert,
-		ClientCAs:    clients,
+		ClientCAs:    clientCAs,
 		MinVersion:   tls.VersionTLS13,
 	}), nil
 }

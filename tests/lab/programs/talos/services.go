@@ -17,211 +17,213 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
+// Service states, as Talos reports them.
 const (
-	running  = "Running"
-	stopping = "Stopping"
-	finished = "Finished"
+	stateRunning  = "Running"
+	stateStopping = "Stopping"
+	stateFinished = "Finished"
 )
 
-// services answers for a node whose services are words. Only the kubelet can be ordered about, by Talos's rules
-// (internal/app/machined/pkg/system/system.go): a restart is a stop, a wait for as long as the caller waits, and a start.
-type services struct {
+// stubServices implements the Talos machine and time APIs without running any real services. Only the kubelet changes
+// state. As in Talos (internal/app/machined/pkg/system/system.go), a restart stops the service, waits until it has
+// stopped and starts it again. If the request is canceled during the wait, the service stays stopped.
+type stubServices struct {
 	machine.UnimplementedMachineServiceServer
 	timeapi.UnimplementedTimeServiceServer
 
-	node   node
-	member uint64
-	booted time.Time
+	node     nodeConfig
+	memberID uint64
+	bootTime time.Time
 
-	mu      sync.Mutex
-	kubelet string
-	// ended is closed when the kubelet that was told to stop has ended.
-	ended chan struct{}
+	mu           sync.Mutex
+	kubeletState string
+	// kubeletStopped is closed when the kubelet has finished stopping.
+	kubeletStopped chan struct{}
 }
 
-func newServices(node node) *services {
-	// A member without an id is one that never started.
-	member, _ := strconv.ParseUint(node.Member, 16, 64)
+func newStubServices(node nodeConfig) *stubServices {
+	// A missing ID parses as 0, which represents a member that never started.
+	memberID, _ := strconv.ParseUint(node.MemberID, 16, 64)
 
-	return &services{node: node, member: member, booted: time.Now(), kubelet: running}
+	return &stubServices{node: node, memberID: memberID, bootTime: time.Now(), kubeletState: stateRunning}
 }
 
-func (s *services) state(id string) (string, error) {
+func (s *stubServices) serviceState(id string) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	switch {
 	case id == "kubelet":
-		return s.kubelet, nil
+		return s.kubeletState, nil
 	case slices.Contains([]string{"apid", "containerd", "cri", "etcd", "machined", "trustd"}, id):
-		return running, nil
+		return stateRunning, nil
 	default:
 		return "", fmt.Errorf("service %q not defined", id)
 	}
 }
 
-// stop returns when the kubelet has ended, or when the caller no longer waits: it ends all the same.
-func (s *services) stop(ctx context.Context) error {
+// stopKubelet blocks until the kubelet has stopped or ctx is done. The kubelet stops in either case.
+func (s *stubServices) stopKubelet(ctx context.Context) error {
 	s.mu.Lock()
-	if s.kubelet == running {
-		s.kubelet, s.ended = stopping, make(chan struct{})
-		time.AfterFunc(time.Duration(s.node.StoppingMS)*time.Millisecond, func() {
+	if s.kubeletState == stateRunning {
+		s.kubeletState, s.kubeletStopped = stateStopping, make(chan struct{})
+		time.AfterFunc(time.Duration(s.node.KubeletStopMS)*time.Millisecond, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 
-			s.kubelet = finished
-			close(s.ended)
+			s.kubeletState = stateFinished
+			close(s.kubeletStopped)
 		})
 	}
-	ended := s.ended
+	stopped := s.kubeletStopped
 	s.mu.Unlock()
 
 	select {
-	case <-ended:
+	case <-stopped:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (s *services) start() {
+func (s *stubServices) startKubelet() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.kubelet == finished {
-		s.kubelet = running
+	if s.kubeletState == stateFinished {
+		s.kubeletState = stateRunning
 	}
 }
 
-func (s *services) ServiceRestart(ctx context.Context, asked *machine.ServiceRestartRequest) (*machine.ServiceRestartResponse, error) {
-	if _, err := s.state(asked.GetId()); err != nil {
+func (s *stubServices) ServiceRestart(ctx context.Context, req *machine.ServiceRestartRequest) (*machine.ServiceRestartResponse, error) {
+	if _, err := s.serviceState(req.GetId()); err != nil {
 		return nil, err
 	}
 
-	if asked.GetId() != "kubelet" {
-		return nil, fmt.Errorf("service %q doesn't support restart operation via API", asked.GetId())
+	if req.GetId() != "kubelet" {
+		return nil, fmt.Errorf("service %q doesn't support restart operation via API", req.GetId())
 	}
 
-	if err := s.stop(ctx); err != nil {
+	if err := s.stopKubelet(ctx); err != nil {
 		return nil, err
 	}
 
-	s.start()
+	s.startKubelet()
 
-	said := &machine.ServiceRestart{Resp: fmt.Sprintf("Service %q restarted", asked.GetId())}
+	result := &machine.ServiceRestart{Resp: fmt.Sprintf("Service %q restarted", req.GetId())}
 
-	return &machine.ServiceRestartResponse{Messages: []*machine.ServiceRestart{said}}, nil
+	return &machine.ServiceRestartResponse{Messages: []*machine.ServiceRestart{result}}, nil
 }
 
-func (s *services) ServiceStart(_ context.Context, asked *machine.ServiceStartRequest) (*machine.ServiceStartResponse, error) {
-	if _, err := s.state(asked.GetId()); err != nil {
+func (s *stubServices) ServiceStart(_ context.Context, req *machine.ServiceStartRequest) (*machine.ServiceStartResponse, error) {
+	if _, err := s.serviceState(req.GetId()); err != nil {
 		return nil, err
 	}
 
-	if asked.GetId() == "kubelet" {
-		s.start()
+	if req.GetId() == "kubelet" {
+		s.startKubelet()
 	}
 
-	said := &machine.ServiceStart{Resp: fmt.Sprintf("Service %q started", asked.GetId())}
+	result := &machine.ServiceStart{Resp: fmt.Sprintf("Service %q started", req.GetId())}
 
-	return &machine.ServiceStartResponse{Messages: []*machine.ServiceStart{said}}, nil
+	return &machine.ServiceStartResponse{Messages: []*machine.ServiceStart{result}}, nil
 }
 
-func (s *services) ServiceList(context.Context, *emptypb.Empty) (*machine.ServiceListResponse, error) {
+func (s *stubServices) ServiceList(context.Context, *emptypb.Empty) (*machine.ServiceListResponse, error) {
 	list := &machine.ServiceList{}
 
 	for _, id := range []string{"apid", "containerd", "cri", "etcd", "kubelet", "machined", "trustd"} {
-		state, err := s.state(id)
+		state, err := s.serviceState(id)
 		if err != nil {
 			return nil, err
 		}
 
-		event := &machine.ServiceEvent{Msg: "Service is " + state, State: state, Ts: timestamppb.New(s.booted)}
+		event := &machine.ServiceEvent{Msg: "Service is " + state, State: state, Ts: timestamppb.New(s.bootTime)}
 		list.Services = append(list.Services, &machine.ServiceInfo{
 			Id:     id,
 			State:  state,
 			Events: &machine.ServiceEvents{Events: []*machine.ServiceEvent{event}},
-			Health: &machine.ServiceHealth{Healthy: state == running, LastChange: timestamppb.New(s.booted)},
+			Health: &machine.ServiceHealth{Healthy: state == stateRunning, LastChange: timestamppb.New(s.bootTime)},
 		})
 	}
 
 	return &machine.ServiceListResponse{Messages: []*machine.ServiceList{list}}, nil
 }
 
-func (s *services) Version(context.Context, *emptypb.Empty) (*machine.VersionResponse, error) {
+func (s *stubServices) Version(context.Context, *emptypb.Empty) (*machine.VersionResponse, error) {
 	return &machine.VersionResponse{Messages: []*machine.Version{{Version: version.NewVersion()}}}, nil
 }
 
-func (s *services) Containers(context.Context, *machine.ContainersRequest) (*machine.ContainersResponse, error) {
+func (s *stubServices) Containers(context.Context, *machine.ContainersRequest) (*machine.ContainersResponse, error) {
 	pod := "kube-system/kube-apiserver-" + s.node.Hostname
-	rows := []*machine.ContainerInfo{
+	containers := []*machine.ContainerInfo{
 		{Namespace: "k8s.io", Id: pod, Uid: "manifest", PodId: pod, Name: pod, Status: "SANDBOX_READY"},
 		{Namespace: "k8s.io", Id: pod + ":kube-apiserver:0", PodId: pod, Name: "kube-apiserver", Status: "CONTAINER_RUNNING"},
 	}
 
-	return &machine.ContainersResponse{Messages: []*machine.Container{{Containers: rows}}}, nil
+	return &machine.ContainersResponse{Messages: []*machine.Container{{Containers: containers}}}, nil
 }
 
-func (s *services) EtcdStatus(context.Context, *emptypb.Empty) (*machine.EtcdStatusResponse, error) {
+func (s *stubServices) EtcdStatus(context.Context, *emptypb.Empty) (*machine.EtcdStatusResponse, error) {
 	status := &machine.EtcdMemberStatus{
-		MemberId: s.member, Leader: s.member, RaftTerm: 2, RaftIndex: 9, RaftAppliedIndex: 9,
+		MemberId: s.memberID, Leader: s.memberID, RaftTerm: 2, RaftIndex: 9, RaftAppliedIndex: 9,
 		ProtocolVersion: "3.6.9", DbSize: 1 << 20, DbSizeInUse: 1 << 19,
 	}
 
 	return &machine.EtcdStatusResponse{Messages: []*machine.EtcdStatus{{MemberStatus: status}}}, nil
 }
 
-func (s *services) EtcdMemberList(context.Context, *machine.EtcdMemberListRequest) (*machine.EtcdMemberListResponse, error) {
+func (s *stubServices) EtcdMemberList(context.Context, *machine.EtcdMemberListRequest) (*machine.EtcdMemberListResponse, error) {
 	member := &machine.EtcdMember{
-		Id: s.member, Hostname: s.node.Hostname, PeerUrls: []string{"https://127.0.0.1:2380"},
+		Id: s.memberID, Hostname: s.node.Hostname, PeerUrls: []string{"https://127.0.0.1:2380"},
 	}
 	list := &machine.EtcdMembers{LegacyMembers: []string{s.node.Hostname}, Members: []*machine.EtcdMember{member}}
 
 	return &machine.EtcdMemberListResponse{Messages: []*machine.EtcdMembers{list}}, nil
 }
 
-func (s *services) Memory(context.Context, *emptypb.Empty) (*machine.MemoryResponse, error) {
-	figures := &machine.MemInfo{Memtotal: 4 << 20, Memfree: 1 << 20, Memavailable: 2 << 20}
+func (s *stubServices) Memory(context.Context, *emptypb.Empty) (*machine.MemoryResponse, error) {
+	memInfo := &machine.MemInfo{Memtotal: 4 << 20, Memfree: 1 << 20, Memavailable: 2 << 20}
 
-	return &machine.MemoryResponse{Messages: []*machine.Memory{{Meminfo: figures}}}, nil
+	return &machine.MemoryResponse{Messages: []*machine.Memory{{Meminfo: memInfo}}}, nil
 }
 
-func (s *services) SystemStat(context.Context, *emptypb.Empty) (*machine.SystemStatResponse, error) {
-	figures := &machine.SystemStat{
-		BootTime: uint64(s.booted.Unix()), ProcessRunning: 1,
-		CpuTotal: &machine.CPUStat{User: 10, System: 5, Idle: time.Since(s.booted).Seconds()},
+func (s *stubServices) SystemStat(context.Context, *emptypb.Empty) (*machine.SystemStatResponse, error) {
+	stat := &machine.SystemStat{
+		BootTime: uint64(s.bootTime.Unix()), ProcessRunning: 1,
+		CpuTotal: &machine.CPUStat{User: 10, System: 5, Idle: time.Since(s.bootTime).Seconds()},
 	}
 
-	return &machine.SystemStatResponse{Messages: []*machine.SystemStat{figures}}, nil
+	return &machine.SystemStatResponse{Messages: []*machine.SystemStat{stat}}, nil
 }
 
-func (s *services) LoadAvg(context.Context, *emptypb.Empty) (*machine.LoadAvgResponse, error) {
+func (s *stubServices) LoadAvg(context.Context, *emptypb.Empty) (*machine.LoadAvgResponse, error) {
 	return &machine.LoadAvgResponse{Messages: []*machine.LoadAvg{{Load1: 0.5, Load5: 0.4, Load15: 0.3}}}, nil
 }
 
-func (s *services) DiskStats(context.Context, *emptypb.Empty) (*machine.DiskStatsResponse, error) {
+func (s *stubServices) DiskStats(context.Context, *emptypb.Empty) (*machine.DiskStatsResponse, error) {
 	disk := &machine.DiskStat{Name: "sda", WriteCompleted: 100, WriteTimeMs: 100, IoTimeMs: 100}
 
 	return &machine.DiskStatsResponse{Messages: []*machine.DiskStats{{Total: disk, Devices: []*machine.DiskStat{disk}}}}, nil
 }
 
-func (s *services) Mounts(context.Context, *emptypb.Empty) (*machine.MountsResponse, error) {
+func (s *stubServices) Mounts(context.Context, *emptypb.Empty) (*machine.MountsResponse, error) {
 	mount := &machine.MountStat{Filesystem: "/dev/sda4", Size: 100 << 30, Available: 50 << 30, MountedOn: "/var"}
 
 	return &machine.MountsResponse{Messages: []*machine.Mounts{{Stats: []*machine.MountStat{mount}}}}, nil
 }
 
-// Logs ends at once: such a kubelet has nothing to tell.
-func (s *services) Logs(*machine.LogsRequest, grpc.ServerStreamingServer[common.Data]) error {
+// Logs returns an empty stream, because stub services write no logs.
+func (s *stubServices) Logs(*machine.LogsRequest, grpc.ServerStreamingServer[common.Data]) error {
 	return nil
 }
 
-// Dmesg ends at once, too.
-func (s *services) Dmesg(*machine.DmesgRequest, grpc.ServerStreamingServer[common.Data]) error {
+// Dmesg returns an empty stream.
+func (s *stubServices) Dmesg(*machine.DmesgRequest, grpc.ServerStreamingServer[common.Data]) error {
 	return nil
 }
 
-func (s *services) Time(context.Context, *emptypb.Empty) (*timeapi.TimeResponse, error) {
+func (s *stubServices) Time(context.Context, *emptypb.Empty) (*timeapi.TimeResponse, error) {
 	now := timestamppb.Now()
 
 	return &timeapi.TimeResponse{Messages: []*timeapi.Time{{Server: "127.0.0.1", Localtime: now, Remotetime: now}}}, nil
