@@ -8,6 +8,7 @@ use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
 use defib_engine::incident::etcd_restore_plan;
 use defib_engine::incident::etcd_restore_plan::EtcdCopySource;
 use defib_engine::platform::Platform;
+use defib_engine::reason::join_with_and;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -89,9 +90,9 @@ pub(crate) fn build_restore_plan(
 fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
     let nodes = match (plan.voters_short_of_quorum, plan.unresponsive_nodes.len()) {
         (missing, unresponsive) if missing > unresponsive => "the voting members not listed in defib.yaml".to_owned(),
-        (missing, unresponsive) if missing == unresponsive => plan.unresponsive_nodes.join(" and "),
-        (1, _) => format!("either {}", plan.unresponsive_nodes.join(" or ")),
-        (missing, _) => format!("any {missing} of {}", plan.unresponsive_nodes.join(", ")),
+        (missing, unresponsive) if missing == unresponsive => join_with_and(&plan.unresponsive_nodes),
+        (1, 2) => format!("either {}", plan.unresponsive_nodes.join(" or ")),
+        (missing, _) => format!("any {missing} of {}", join_with_and(&plan.unresponsive_nodes)),
     };
     format!("To regain quorum without data loss, bring {nodes} back online.")
 }

@@ -333,8 +333,7 @@ impl ClusterNotificationState {
         let cause = title_cause.as_ref().map(|cause| format!("{CAUSE_SEPARATOR}{cause}")).unwrap_or_default();
         let status = format!("{}{suffix}", text::title_status(level));
         // Replaying a rehearsal gives the same times and incidents, so the key must include the daemon's instance ID.
-        let (title_prefix, key_prefix) =
-            if state.simulated { ("REHEARSAL for cluster ", state.daemon_instance_id.as_str()) } else { ("", "") };
+        let key_prefix = if state.simulated { state.daemon_instance_id.as_str() } else { "" };
         let renamed_from = self.unresolved_notification().and_then(|open| open.renamed_from.clone());
         let original_name = renamed_from.as_ref().unwrap_or(&state.cluster);
         let new_ack_token = || acknowledge::new_ack_token(wall.0, &status);
@@ -350,7 +349,7 @@ impl ClusterNotificationState {
             health_level: level.name().to_owned(),
             root_cause: self.root_cause.clone(),
             proposed_run,
-            title: format!("{title_prefix}{}: {status}{cause}", state.cluster),
+            title: format!("{}: {status}{cause}", text::title_subject(state)),
             title_cause,
             is_critical,
             ack_token: previous_with_token.map_or_else(new_ack_token, |open| open.ack_token.clone()),

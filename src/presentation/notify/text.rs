@@ -66,6 +66,11 @@ pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     })
 }
 
+/// Returns the start of a title: the cluster's name, with a label if the cluster is simulated.
+pub(super) fn title_subject(state: &ClusterStateJson) -> String {
+    if state.simulated { format!("REHEARSAL for cluster \"{}\"", state.cluster) } else { state.cluster.clone() }
+}
+
 /// Returns the title without its root cause.
 pub(super) fn title_without_cause(notification: &NotificationBody) -> &str {
     let cause_bytes = notification.title_cause.as_ref().map_or(0, |cause| CAUSE_SEPARATOR.len() + cause.len());

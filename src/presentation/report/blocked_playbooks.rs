@@ -2,7 +2,9 @@
 
 use defib_engine::reason::join_with_and;
 
-use crate::api::{BlockerJson, UnblockCategory, distinct_blockers, group_by_key, main_blocker_per_playbook};
+use crate::api::{
+    BlockerJson, UnblockCategory, UnblockConditionJson, distinct_blockers, group_by_key, main_blocker_per_playbook,
+};
 
 /// A playbook, its node and its blockers (the checks that failed).
 type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
@@ -45,12 +47,12 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
         let checks: Vec<&str> = blockers.iter().map(|blocker| blocker.safety_check_name.as_str()).collect();
         ((playbook, checks), (node, blockers))
     });
-    // `unblock_text` says what would unblock the playbook. If that is a change of state, `text` already says so.
-    let describe = |blocker: &&BlockerJson| match blocker.unblock_category {
-        UnblockCategory::StateChanges => blocker.text.clone(),
-        UnblockCategory::TimePasses | UnblockCategory::OperatorActs => {
-            format!("{}; {}", blocker.text, blocker.unblock_text)
-        }
+    // `unblock_text` says what would unblock the playbook. If that is a change of state or an operator's
+    // intervention, it adds nothing to `text`.
+    let describe = |blocker: &&BlockerJson| {
+        let repeats_reason = blocker.unblock_category == UnblockCategory::StateChanges
+            || blocker.unblock_condition == UnblockConditionJson::OperatorIntervenes;
+        if repeats_reason { blocker.text.clone() } else { format!("{}; {}", blocker.text, blocker.unblock_text) }
     };
     let groups = group_by_key(entries).into_iter();
     groups

@@ -150,9 +150,16 @@ pub(super) fn describe_run_outcome(run: &RunEndBody) -> &str {
     }
 }
 
+/// Quotes the name in a cluster description such as `prod (3 nodes, no vip)`.
+fn quote_cluster_name(description: &str) -> String {
+    let (name, details) = description.split_at(description.find(" (").unwrap_or(description.len()));
+    format!("\"{name}\"{details}")
+}
+
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
 fn describe_start(start: &ProcessStartBody) -> String {
-    let cluster_list = match start.cluster_descriptions.as_slice() {
+    let descriptions: Vec<String> = start.cluster_descriptions.iter().map(|text| quote_cluster_name(text)).collect();
+    let cluster_list = match descriptions.as_slice() {
         [] => String::new(),
         [cluster] => format!(" cluster {cluster}"),
         clusters => format!(" clusters {}", clusters.join(", ")),
@@ -277,7 +284,7 @@ mod tests {
             "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
             "journal": "journal", "listen": "127.0.0.1:9870",
         });
-        let expected = "defib 0.1.0 is monitoring cluster prod (3 nodes, no vip) in act mode. Allowed playbooks: \
+        let expected = "defib 0.1.0 is monitoring cluster \"prod\" (3 nodes, no vip) in act mode. Allowed playbooks: \
             restart-kubelet. Journal directory: journal. Listening on 127.0.0.1:9870";
         let start = |body: &Value| render("start", body);
         assert_eq!(start(&body), expected);

@@ -61,7 +61,7 @@ pub struct PostmortemInput<'a> {
     pub daemon_running: bool,
     /// The incident happened on a simulated cluster.
     pub simulated: bool,
-    /// Network check addresses are configured, so defib can notice that its own network is broken.
+    /// Connectivity test addresses are configured, so defib can notice that its own network is broken.
     pub checks_own_connectivity: bool,
     /// The playbooks that change nothing.
     pub read_only_playbooks: &'a BTreeSet<String>,

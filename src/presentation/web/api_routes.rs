@@ -133,7 +133,7 @@ fn parse_command(
     if let Some(cluster) = &request.cluster
         && !clusters.iter().any(|known| known.name == *cluster)
     {
-        return Err(format!("unknown cluster {cluster}"));
+        return Err(format!("unknown cluster \"{cluster}\""));
     }
     let resolve_cluster = |cluster: Option<String>| match (cluster, clusters.as_slice()) {
         (Some(cluster), _) => Ok(cluster),

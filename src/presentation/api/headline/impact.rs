@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact, RuleTag};
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, OutagePeriod};
+use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
@@ -79,7 +80,7 @@ fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option
     if nodes.is_empty() || control_plane_impact(status, active_rules).is_some() {
         return None;
     }
-    Some(format!("pods on {} may be affected", Vec::from_iter(nodes).join(" or ")))
+    Some(format!("pods on {} may be affected", join_with_and(&Vec::from_iter(nodes))))
 }
 
 /// Names what the control plane's faults affect, or returns `None` if it fully works.

@@ -40,7 +40,7 @@ pub(super) fn describe_state(
         HealthLevel::Healthy => with_notes("All monitored components are healthy", monitoring_gaps(status)),
         HealthLevel::Unknown if status.is_own_network_down => with_notes(
             "defib has lost network connectivity",
-            ["Neither the cluster nor any network check address responds.".to_owned()],
+            ["It cannot reach the cluster or the addresses that it uses to test its own network.".to_owned()],
         ),
         HealthLevel::Unknown => {
             let unknown_outages =

@@ -18,7 +18,8 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
     let IncidentReport { cluster, incident, worst_level, began_at_ms, .. } = report;
     let date = wall_clock::format_utc_date_time(*began_at_ms);
     let date = date.split('T').next().unwrap_or_default();
-    let mut lines = vec![format!("# Incident {incident} in cluster {cluster} on {date}: {worst_level}"), String::new()];
+    let mut lines =
+        vec![format!("# Incident {incident} in cluster \"{cluster}\" on {date}: {worst_level}"), String::new()];
     if report.simulated {
         lines.extend([SIMULATION_NOTICE.to_owned(), String::new()]);
     }

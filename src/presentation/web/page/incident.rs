@@ -105,7 +105,7 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
                 span.state { span.word { "Incident " (incident) } }
                 " " span.sentence {
                     (components::health_level_symbol(*worst_level)) " " (worst_level.display_name())
-                    " (cluster " (cluster) ", " (components::format_date(*began_at_ms)) ") "
+                    " (cluster \"" (cluster) "\", " (components::format_date(*began_at_ms)) ") "
                     span.tag { @if ended_at_ms.is_some() { "resolved" } @else { "ongoing" } }
                 }
             }

@@ -65,7 +65,7 @@ pub(in super::super) fn render_recovery_page(
     let main = html! {
         div.narrow {
             div.intro {
-                h1.title { "Recover cluster " (cluster.name) }
+                h1.title { "Recover cluster \"" (cluster.name) "\"" }
                 p { (components::health_level_symbol(headline.health_level)) " " (headline.state_description) }
                 @if let Some(label) = options_label(options) {
                     p.warning { "This preview shows what would run " (label) "." }
@@ -201,7 +201,9 @@ impl RecoveryPage<'_> {
     fn unblock_sentence(&self, condition: &UnblockCondition) -> String {
         let text = condition.describe(self.engine_time);
         match condition {
-            UnblockCondition::ClusterStateChange | UnblockCondition::ProbeReturnsResult(_) => String::new(),
+            UnblockCondition::ClusterStateChange
+            | UnblockCondition::ProbeReturnsResult(_)
+            | UnblockCondition::OperatorIntervention => String::new(),
             _ => format!(" {}", components::to_sentence(&text)),
         }
     }
