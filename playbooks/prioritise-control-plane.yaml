@@ -1,7 +1,7 @@
 # Raise the CPU weight of a control plane VM that is starved of CPU.
 #
 # Use when: the host does not have enough CPU for all its VMs, and this VM has
-# no priority over them. In incident A, three control plane VMs with cpuunits
+# no priority over them. In a real outage, three control plane VMs with cpuunits
 # 100 were starved until etcd lost quorum. The fix was cpuunits 1024, which this
 # playbook applies immediately. Requires Proxmox VE.
 #

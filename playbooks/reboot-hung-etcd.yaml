@@ -3,9 +3,9 @@
 # Use when: the member accepts connections but has not responded for two
 # minutes, even to requests that do not need quorum. Talos does not restart a
 # hung etcd and rejects restart requests for it, so a reboot is the only option.
-# Until then the cluster works, but etcd may have no failure tolerance. A member
-# that has not responded since it started is loading its database or waiting for
-# quorum, so defib does not treat it as hung.
+# Until the reboot, the cluster works, but etcd may have no failure tolerance. A
+# member that has not responded since it started is loading its database or
+# waiting for quorum, so defib does not treat it as hung.
 #
 # Why it is safe: etcd keeps quorum without this member, and a ready API server
 # is only disrupted if another one is ready. Two independent sources must report

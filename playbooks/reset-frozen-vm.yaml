@@ -4,7 +4,7 @@
 # process has responded, including Talos and the kubelet. Its etcd member serves
 # no clients and sends nothing to its peers. Proxmox reports that QEMU is
 # responding, that the vCPUs are either idle or fully busy, and that the host
-# has spare CPU. In incident A, a node stayed frozen like this for hours. A
+# has spare CPU. In a real outage, a node stayed frozen like this for hours. A
 # watchdog would have reset it; this playbook is for nodes without one. Requires
 # Proxmox VE.
 #

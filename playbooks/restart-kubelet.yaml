@@ -16,12 +16,12 @@
 # configuration (on Talos, under `machine.kubelet.extraConfig`, or from 1.14
 # under `config` in the `KubeletConfig` document).
 #
-# Why it is safe: on k3s and RKE2, the restart counts as stopping etcd, so the
-# other members must have quorum. On Talos and kubeadm, no etcd member is
-# affected. Running containers are not affected, except that some kubelet
-# versions terminate pods that use devices (Kubernetes issues 124345, 133382 and
-# 138446). A node that holds the Talos VIP releases it briefly, which has no
-# impact because no API server is ready.
+# Why it is safe: on Talos and kubeadm, no etcd member is affected. On k3s and
+# RKE2, the restart can also stop etcd, so the playbook only runs if the other
+# members keep quorum. Containers keep running, although some kubelet versions
+# terminate pods that use devices (Kubernetes issues 124345, 133382 and 138446).
+# A node that holds the Talos VIP releases it briefly, which has no impact
+# because no API server is ready.
 name: restart-kubelet
 when: { finding: apiserver-down, for: 20s }
 require: [ talos-reachable, etcd-member-serving, no-ready-apiserver,

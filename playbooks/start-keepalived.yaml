@@ -4,8 +4,8 @@
 # VIP cannot move to this node. Requires SSH.
 #
 # Why it is safe: the playbook only starts a service that is not running. It
-# does not run if an administrator stopped the service.
-# keepalived may take over the VIP, so the node's API server must be ready.
+# does not run if an administrator stopped the service. It also requires a ready
+# API server on the node, because keepalived may take over the VIP.
 name: start-keepalived
 when: { finding: keepalived-down, for: 10s }
 require: [ apiserver-ready ]

@@ -7,14 +7,13 @@
 # or the container runtime (siderolabs/talos issues 10511 and 10980). In some
 # reports only a reboot fixed it, so this playbook escalates to reboot-wedged.
 #
-# Why it is safe: on k3s and RKE2, the restart counts as stopping etcd, so the
-# other members must have quorum. On Talos and kubeadm, no etcd member is
-# affected. Running containers are not affected, except that some kubelet
-# versions terminate pods that use devices (Kubernetes issues 124345, 133382 and
-# 138446). The API server on this node is already down. The playbook does not
-# run if the node is starved of CPU, because the kubelet is then only slow. It
-# does not run again if the API server was OOM-killed twice since the last
-# restart.
+# Why it is safe: on Talos and kubeadm, no etcd member is affected. On k3s and
+# RKE2, the restart can also stop etcd, so the playbook only runs if the other
+# members keep quorum. Containers keep running, although some kubelet versions
+# terminate pods that use devices (Kubernetes issues 124345, 133382 and 138446).
+# The API server on this node is already down. The playbook does not run if the
+# node is starved of CPU, because the kubelet is then only slow. It does not run
+# again if the API server was OOM-killed twice since the last restart.
 name: unwedge-kubelet
 when: { finding: kubelet-wedged, for: 30s }
 require: [ talos-reachable, not-starved, memory-suffices ]

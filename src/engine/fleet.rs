@@ -199,7 +199,7 @@ impl FleetEngine {
             Some(cluster) => match self.engines.find(cluster) {
                 Some(index) => index..index + 1,
                 None => {
-                    self.replies.refuse(command.request_id, format!("there is no cluster named {cluster}"));
+                    self.replies.refuse(command.request_id, format!("there is no cluster named \"{cluster}\""));
                     return;
                 }
             },

@@ -266,7 +266,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} must persist for {asked} (currently {open})",
+            "{finding} must persist for {asked} ({open} so far)",
             finding = name,
             open = open_for,
             asked = required

@@ -175,7 +175,7 @@ probes! {
     }
     /// A quorum read through this member (etcd linearizable `Range`). The timeout is shorter than etcd's own 7 s.
     EtcdReadLinearizable {
-        subject_text: "etcd quorum reads",
+        subject_text: "etcd health",
         name: "etcd.read-linearizable", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
         config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
         interval: ms(2_000), timeout: ms(2_500), empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO },
@@ -231,7 +231,7 @@ probes! {
     }
     /// A TCP connection to an address outside the clusters (`canaries`), to check defib's network connectivity.
     NetworkCheck {
-        subject_text: "the network check addresses",
+        subject_text: "the connectivity test addresses",
         name: "canary", scope: ProbeScope::DefibNetwork, access_route: ProbeAccessRoute::ExternalAddress,
         config_prerequisite: ProbeConfigPrerequisite::NoCredentialNeeded,
         interval: ms(5_000), timeout: ms(1_500), empty_probe_data: || ProbeData::NetworkCheck,

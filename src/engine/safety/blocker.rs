@@ -87,26 +87,30 @@ pub enum UnblockCondition {
 }
 
 impl UnblockCondition {
-    /// Describes the condition as of `now`, as a clause that follows the blocker's reason after a semicolon.
+    /// Describes the condition as of `now`, as a full clause that can stand alone or follow the blocker's reason.
     pub fn describe(&self, now: MonotonicTime) -> String {
         match self {
-            UnblockCondition::AtTime(time) => format!("unblocks in {}", HumanDuration(time.duration_since(now))),
-            UnblockCondition::WhenFindingResolves(finding) => format!("unblocks when {finding} is resolved"),
-            UnblockCondition::ProbeReturnsResult(_) => "waiting for a new probe result".to_owned(),
-            UnblockCondition::ProbeConfigured(kind) => match kind.enabling_config_keys() {
-                Some(keys) => format!("requires {keys} in the configuration"),
-                None => "not supported in this version".to_owned(),
-            },
-            UnblockCondition::RunEnds => "waiting for that run to finish".to_owned(),
-            UnblockCondition::JournalWritable => "unblocks when the journal is writable".to_owned(),
-            UnblockCondition::OperatorIntervention | UnblockCondition::ObserveModeDisabled => {
-                "requires operator action".to_owned()
+            UnblockCondition::AtTime(time) => {
+                format!("the playbook is blocked for another {}", HumanDuration(time.duration_since(now)))
             }
-            UnblockCondition::OperatorApproval => "waiting for `defib approve`".to_owned(),
-            UnblockCondition::OperatorAck => "waiting for `defib ack`".to_owned(),
-            UnblockCondition::ClusterStateChange => "unblocks when this changes".to_owned(),
-            UnblockCondition::NotApplicableToNode => "not applicable to this node".to_owned(),
-            UnblockCondition::PlaybookAllowed => "requires operator opt-in".to_owned(),
+            UnblockCondition::WhenFindingResolves(finding) => {
+                format!("the playbook is blocked until {finding} is resolved")
+            }
+            UnblockCondition::ProbeReturnsResult(_) => "defib will check again".to_owned(),
+            UnblockCondition::ProbeConfigured(kind) => match kind.enabling_config_keys() {
+                Some(keys) => format!("this check requires {keys} in defib.yaml"),
+                None => "this version of defib does not support this check".to_owned(),
+            },
+            UnblockCondition::RunEnds => "defib is waiting for the other repair to finish".to_owned(),
+            UnblockCondition::JournalWritable => "the playbook is blocked until the journal is writable".to_owned(),
+            UnblockCondition::OperatorIntervention | UnblockCondition::ObserveModeDisabled => {
+                "operator action is required".to_owned()
+            }
+            UnblockCondition::OperatorApproval => "the repair is waiting for `defib approve`".to_owned(),
+            UnblockCondition::OperatorAck => "the playbook is blocked until you run `defib ack`".to_owned(),
+            UnblockCondition::ClusterStateChange => "the playbook is blocked until this changes".to_owned(),
+            UnblockCondition::NotApplicableToNode => "the playbook does not apply to this node".to_owned(),
+            UnblockCondition::PlaybookAllowed => "an operator must allow the playbook".to_owned(),
         }
     }
 }

@@ -55,7 +55,11 @@ impl fmt::Display for PlaybookTestEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             PlaybookTestEvidence::LabTested { test_name, success_rate, .. } => {
-                write!(f, "fixed the outage on a real etcd, kubelet or API server; tested {success_rate} ({test_name})")
+                write!(
+                    f,
+                    "repaired an injected fault on a real etcd, kubelet or API server; tested {success_rate} \
+                     ({test_name})"
+                )
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),
             PlaybookTestEvidence::SimulatedOnly => {

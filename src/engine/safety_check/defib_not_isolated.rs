@@ -3,7 +3,7 @@
 //!
 //! The value names in `reason!` are stable JSON keys: `mute` is what does not respond.
 //!
-//! A *network check address* is an address outside the clusters that defib probes to test its own connectivity.
+//! A *connectivity test address* is an address outside the clusters that defib probes to test its own connectivity.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
@@ -13,8 +13,8 @@ use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "not-isolated",
-    description: "defib has network connectivity, because a network check address (`canaries`) or at least one \
-                  server responds",
+    description: "defib has network connectivity, because at least one server or connectivity test address \
+                  (`canaries`) responds",
     takes_duration_argument: false,
     required_probes: no_required_probes,
     evaluate,
@@ -38,7 +38,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     }
     if view.fleet.has_any_external_target_responded {
-        return Ok(reason!("a network check address or another cluster is reachable"));
+        return Ok(reason!("defib can reach an address outside this cluster"));
     }
     let responses = count_recent_probe_responses(view);
     if responses > 0 {
@@ -48,8 +48,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         0 => reason!("no probe gets a response, so defib has probably lost network connectivity"),
         canaries => {
             reason!(
-                "defib has probably lost network connectivity (no response from any node or network check address, \
-                 {canaries} configured)",
+                "defib has probably lost network connectivity (no node responds, and 0 of {canaries} connectivity \
+                 test addresses respond)",
                 canaries
             )
         }

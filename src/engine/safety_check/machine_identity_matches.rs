@@ -80,11 +80,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         Err(cause) => {
             return CHECK.fail_with_blocker(
-                reason!(
-                    "defib cannot verify that it is talking to {patient} ({why})",
-                    patient = target_node,
-                    why = cause
-                ),
+                reason!("defib cannot verify the identity of {patient} ({why})", patient = target_node, why = cause),
                 UnblockCondition::ProbeReturnsResult(PROBE),
             );
         }

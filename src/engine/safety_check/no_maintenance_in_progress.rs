@@ -127,7 +127,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         unmonitored.extend([ProbeKind::MachineMetrics, ProbeKind::EtcdMembers]);
     }
     unmonitored.retain(|kind| !view.settings.enabled_probes.contains(kind));
-    let probes = unmonitored.into_iter().map(|kind| kind.probed_subject_text()).collect::<Vec<&str>>().join(", ");
+    let subjects: Vec<&str> = unmonitored.into_iter().map(ProbeKind::probed_subject_text).collect();
+    let probes = subjects.join(" or ");
     let scope = if affects_all_nodes { "in the cluster".to_owned() } else { format!("on {target_node}") };
     if probes.is_empty() {
         return Ok(reason!("no maintenance is in progress {place}", place = scope));

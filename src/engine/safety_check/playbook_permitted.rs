@@ -107,14 +107,15 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
         let cluster = ctx.view.cluster;
         let reason = match test_evidence {
             PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly => reason!(
-                "{name} is not allowed on {cluster}. To allow it, add it to the `arm` list for {cluster} in defib.yaml",
+                "{name} is not allowed in cluster \"{cluster}\". To allow it, add it to the cluster's `arm` list in \
+                 defib.yaml",
                 name,
                 cluster
             ),
             PlaybookTestEvidence::SimulatedOnly => {
                 reason!(
-                    "{name} is not allowed on {cluster} and has been tested only in simulation. To allow it, add it \
-                     to the `arm-unproven` list for {cluster} in defib.yaml",
+                    "{name} is not allowed in cluster \"{cluster}\" and has been tested only in simulation. To allow \
+                     it, add it to the cluster's `arm-unproven` list in defib.yaml",
                     name,
                     cluster
                 )

@@ -384,7 +384,7 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
         let fleet = CrossClusterContext { has_any_external_target_responded: true, ..CrossClusterContext::default() };
         with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
     };
-    let connected = Ok("a network check address or another cluster is reachable".to_owned());
+    let connected = Ok("defib can reach an address outside this cluster".to_owned());
     assert_eq!(evaluate(&[], true), connected);
     assert_eq!(evaluate(&["cp1"], true), connected, "three voting members tolerate one failure");
     let blocker = evaluate(&["cp1", "cp2"], true).unwrap_err();

@@ -13,7 +13,7 @@ use super::{CHECK, only_speeds_up_apiserver_start, targets_apiserver_pod};
 use crate::action::Action;
 use crate::diagnosis::apiserver::{hung, slow};
 use crate::observation::{ApiserverStatus, ExitCause, NodeName, ProbeFailure, ProbeKind};
-use crate::reason::reason;
+use crate::reason::{join_with_and, reason};
 use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::safety_check::{SafetyCheckContext, kubelet_back_off_remaining};
 
@@ -39,7 +39,7 @@ pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result
         let reason = reason!(
             "the same fault started on {others} at about the same time, so the cause is not local to {node}. Check \
              shared dependencies (load balancer, webhooks, network)",
-            others = ctx.peers_with_simultaneous_finding.join(", "),
+            others = join_with_and(ctx.peers_with_simultaneous_finding),
             node = ctx.target_node
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
