@@ -135,9 +135,7 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             run_end_body(run_id, *outcome, text, unresolved_findings.as_ref())
         }
         JournalRecord::ClusterChanged(changed) => RecordBody::ClusterChange(changed.into()),
-        JournalRecord::PostRepairRegression(details) => {
-            RecordBody::PostRepairRegression(regression_body(details, cluster))
-        }
+        JournalRecord::PostRepairRegression(event) => RecordBody::PostRepairRegression(regression_body(event, cluster)),
         JournalRecord::OperatorCommand { operator, command } => {
             RecordBody::OperatorCommand(command_body(operator, command, uptime))
         }
