@@ -12,7 +12,7 @@ fail() {
 # Checks that no released part of the public surface was removed. If SURFACE_OF names a binary and SURFACE_TO a file,
 # records the surface of that binary in the file.
 check_surface() {
-  cargo test --quiet --locked -p defib --test cli what_was_released_is_still_there
+  cargo test --quiet --locked -p defib --test cli released_interfaces_are_not_removed
 }
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)

@@ -345,7 +345,7 @@ fn parse_facts(text: &str) -> SurfaceFacts {
 }
 
 #[test]
-fn what_was_released_is_still_there() {
+fn released_interfaces_are_not_removed() {
     if let Some((binary, output_file)) = std::env::var_os("SURFACE_OF").zip(std::env::var_os("SURFACE_TO")) {
         let binary = DefibBinary::new(binary.as_ref());
         // Keeps only the facts of every run, so that the test does not depend on timing.

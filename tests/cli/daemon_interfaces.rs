@@ -213,7 +213,7 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     let text = get(&format!("{address}?as=markdown"));
     assert!(page.contains(" 200 ") && page.contains(outage) && page.contains("Timeline (UTC)"), "{page}");
     assert!(
-        text.contains("text/plain") && text.contains("# Incident I-1 in cluster model") && text.contains(outage),
+        text.contains("text/plain") && text.contains("# Incident I-1 in cluster \"model\"") && text.contains(outage),
         "{text}"
     );
     for missing in ["/clusters/model/incidents/I-99", "/clusters/other/incidents/I-1"] {

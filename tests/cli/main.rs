@@ -594,7 +594,9 @@ fn playbooks_are_listed_shown_and_linted() {
     assert_eq!(listed["armed"], serde_json::json!(["prod"]));
     let (code, text, _) = env.run_defib(&["playbook", "show", "restart-kubelet"]);
     assert!(
-        code == 0 && text.starts_with("# Testing: fixed the outage on a real etcd, kubelet or API server; tested "),
+        code == 0
+            && text.starts_with("# Testing: repaired an injected fault on a real etcd, kubelet or API server;")
+            && text.replace("\n# ", " ").contains("API server; tested "),
         "{text}"
     );
     assert!(text.contains("\n# Restart the kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");

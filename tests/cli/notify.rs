@@ -226,11 +226,11 @@ fn rehearsal_notifications_are_complete_and_labeled() {
     }
     let symptom = "the Kubernetes API is unreachable through the VIP";
     let outage = &requests[0];
-    assert_eq!(outage.headers["title"], format!("REHEARSAL for cluster model: Outage - {symptom} (cause unknown)"));
+    assert_eq!(outage.headers["title"], format!("REHEARSAL for cluster \"model\": Outage - {symptom} (cause unknown)"));
     assert_eq!(outage.body.matches("Next step → ").count(), 1, "{outage:#?}");
     let recovery = requests.last().unwrap();
-    let duration =
-        recovery.headers["title"].strip_prefix("REHEARSAL for cluster model: Healthy, recovered after an outage of ");
+    let duration = recovery.headers["title"]
+        .strip_prefix("REHEARSAL for cluster \"model\": Healthy, recovered after an outage of ");
     assert!(duration.is_some_and(|duration| duration.starts_with("1m")), "{recovery:#?}");
     let cause = format!("\nRoot cause: unknown. Symptom (resolved): {symptom}.\n");
     let fix = "\nResolution: defib fixed the problem by running revive-vip on cp";

@@ -118,7 +118,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .filter(|blocker| blocker.len() == 1)
         .and_then(|blocker| blocker[0].as_object());
     let [text, unblock_condition] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
-    assert!(text.starts_with("apiserver-hung must persist for 30s (currently ") && text.ends_with("s)"), "{text}");
+    assert!(text.starts_with("apiserver-hung must persist for 30s (") && text.ends_with("s so far)"), "{text}");
     assert_eq!(blocker.unwrap()["check"], "when");
     let blocker = format!("recorded blocked when: {text}; {unblock_condition} replayed ");
     let (_, text, _) = run_defib(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());

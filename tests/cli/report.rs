@@ -39,7 +39,7 @@ fn run_json(journal: &Path, arguments: &[&str]) -> Value {
 fn report_summarizes_the_outage() {
     let dir = tempfile::tempdir().unwrap();
     let cpu_starvation_summary = [
-        "# Incident I-1 in cluster model on 2026-02-17: outage",
+        "# Incident I-1 in cluster \"model\" on 2026-02-17: outage",
         "- Outage of 11 seconds",
         "\"The Kubernetes API is down because etcd has lost quorum\"",
         "- Root cause: cp1, cp2 and cp3 are starved of CPU by the hypervisor.",
@@ -47,7 +47,7 @@ fn report_summarizes_the_outage() {
         "- The incident was resolved by 00:14:",
     ];
     let back_off_summary = [
-        "# Incident I-1 in cluster model on 2026-02-17: outage",
+        "# Incident I-1 in cluster \"model\" on 2026-02-17: outage",
         "- Outage of 5 minutes 57 seconds",
         "\"The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum\"",
         "- Root cause: cp3 is unreachable.",
@@ -167,11 +167,11 @@ fn missing_incident_error_lists_the_available_ones() {
     let (code, _, stderr) = defib(dir.path(), &["report", "I-1"]);
     assert!(code == EXIT_USAGE && stderr.contains("(lab, prod); select a cluster with --cluster"), "{stderr}");
     let (code, stdout, _) = defib(dir.path(), &["report", "i-1", "--cluster", "prod"]);
-    assert!(code == 0 && stdout.starts_with("# Incident I-1 in cluster prod on 1970-01-01"), "{stdout}");
+    assert!(code == 0 && stdout.starts_with("# Incident I-1 in cluster \"prod\" on 1970-01-01"), "{stdout}");
     let (code, stdout, stderr) = defib(dir.path(), &["report"]);
     assert!(
         code == 0
-            && stdout.starts_with("# Incident I-1 in cluster lab")
+            && stdout.starts_with("# Incident I-1 in cluster \"lab\"")
             && stderr.contains("showing I-1, the latest incident (cluster lab)"),
         "{stderr}"
     );

@@ -78,7 +78,7 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
 }
 
 #[test]
-fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
+fn lab_tested_playbooks_name_existing_tests() -> Result<(), String> {
     let e2e_source = read_file(&repo_root().join("tests/e2e/main.rs"))?;
     let builtin_playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?;

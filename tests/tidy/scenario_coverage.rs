@@ -19,17 +19,17 @@ pub(crate) struct RequiredOutput {
 
 /// The line endings with which the engine describes each unblock condition.
 const UNBLOCK_PHRASES: [(&str, &str); 11] = [
-    ("at a time", "; unblocks in "),
+    ("at a time", "; the playbook is blocked for another "),
     ("when a finding clears", " is resolved"),
-    ("when a probe responds", "; waiting for a new probe result"),
-    ("when a run ends", "; waiting for that run to finish"),
-    ("when the journal is writable", "; unblocks when the journal is writable"),
-    ("only by an operator", "; requires operator action"),
-    ("by an approval", "; waiting for `defib approve`"),
-    ("by an acknowledgement", "; waiting for `defib ack`"),
-    ("with the node", "; unblocks when this changes"),
-    ("on another node", "; not applicable to this node"),
-    ("when the playbook is allowed", "; requires operator opt-in"),
+    ("when a probe responds", "; defib will check again"),
+    ("when a run ends", "; defib is waiting for the other repair to finish"),
+    ("when the journal is writable", "; the playbook is blocked until the journal is writable"),
+    ("only by an operator", "; operator action is required"),
+    ("by an approval", "; the repair is waiting for `defib approve`"),
+    ("by an acknowledgement", "; the playbook is blocked until you run `defib ack`"),
+    ("with the node", "; the playbook is blocked until this changes"),
+    ("on another node", "; the playbook does not apply to this node"),
+    ("when the playbook is allowed", "; an operator must allow the playbook"),
 ];
 
 /// Blockers of manual-only playbooks appear only in a command's reply. These are the indents of its playbook lines and

@@ -16,7 +16,7 @@ use libtest_mimic::{Failed, Trial};
 use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, WriteCrashTiming};
 use crate::statistics::SimulationStats;
 use crate::{
-    MAX_VIOLATION_SEARCH_SEEDS, SeedOptions, find_first_violation, report_disabled_guard_result, run_parallel,
+    MAX_VIOLATION_SEARCH_SEEDS, SeedOptions, find_first_violation, report_disabled_check_result, run_parallel,
     run_seed, run_seeds,
 };
 
@@ -144,7 +144,7 @@ fn check_fails_without(name: &str) -> Result<(), Failed> {
     let from = VIOLATION_SEARCH_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
     let first_violation = EnabledSafetyChecks::all_except(name)
         .and_then(|checks| find_first_violation(checks, from, MAX_VIOLATION_SEARCH_SEEDS).0);
-    report_disabled_guard_result(name, first_violation.as_ref())
+    report_disabled_check_result(name, first_violation.as_ref())
         .map(|_| ())
         .ok_or_else(|| format!("nothing shows that {name} is needed").into())
 }

@@ -88,7 +88,7 @@ fn main() -> ExitCode {
     if let Some(name) = &disabled_check {
         let (first, stats) = find_first_violation(guards, 1, count.unwrap_or(MAX_VIOLATION_SEARCH_SEEDS));
         let wall_time = started.elapsed();
-        let caught = report_disabled_guard_result(name, first.as_ref());
+        let caught = report_disabled_check_result(name, first.as_ref());
         // Violations are expected here, so they do not fail the run.
         stats.print_report(wall_time, &[("without", json!(name)), ("caught_by", json!(caught))]);
         return exit(caught.is_some());
@@ -160,7 +160,7 @@ fn find_first_violation(
 }
 
 /// Prints the result of disabling a guard. Returns the seed if it fails only without that guard.
-fn report_disabled_guard_result(name: &str, first: Option<&(u64, InvariantViolation)>) -> Option<u64> {
+fn report_disabled_check_result(name: &str, first: Option<&(u64, InvariantViolation)>) -> Option<u64> {
     let Some((seed, (invariant, text))) = first else {
         println!("NOT CAUGHT: without {name} no seed violates anything");
         return None;
