@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::placeholders::{self, PlaceholderValues};
 use crate::observation::{APISERVER_POD_NAME, MachineMetrics, MemoryConsumer, NodeName, OomKill, OomReport, OomScope};
+use crate::reason::join_with_and;
 use crate::state::store::memory_history::{MemoryTrend, has_memory_increased};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -21,6 +22,8 @@ const GIB: u64 = 1 << 30;
 const GIB_DISPLAY_MIN: u64 = 2 * GIB;
 /// Maximum number of memory consumers to list.
 const MAX_LISTED_PROCESSES: usize = 4;
+/// The display names of processes that take "the" in a sentence.
+const NAMES_WITH_ARTICLE: [&str; 4] = ["API server", "controller manager", "scheduler", "kubelet"];
 /// This share of the memory should stay available: `machine-memory-short` clears there by default.
 const SHORTAGE_CLEAR_AVAILABLE_PERCENT: u64 = 15;
 /// This share must be left if the killed process doubles: `machine-memory-short` opens below it by default.
@@ -55,7 +58,7 @@ impl<'a> MemoryAdvice<'a> {
     }
 
     /// Returns the text that follows `Give cp1 more memory`, with a leading space:
-    /// ` (3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, other processes 0.9 GiB`.
+    /// ` (3 GiB → 5 GiB). At the last OOM kill, the API server used 1.5 GiB and other processes 0.9 GiB`.
     pub(crate) fn resize_recommendation_text(&self) -> String {
         let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
         let change =
@@ -69,23 +72,24 @@ impl<'a> MemoryAdvice<'a> {
         };
         // Omit whatever uses no more than 2.5 % of the machine's memory.
         let is_significant = |bytes: u64| bytes > self.current_bytes / 40;
-        let describe = |name: &str, bytes: u64| format!("{name} {}", format_size(bytes, in_gib));
+        // Only the first entry has the verb.
+        let describe = |name: &str, bytes: u64, is_first: bool| {
+            let article = if NAMES_WITH_ARTICLE.contains(&name) { "the " } else { "" };
+            let verb = if is_first { " used" } else { "" };
+            format!("{article}{name}{verb} {}", format_size(bytes, in_gib))
+        };
         let mut entries = Vec::new();
         let mut others = used;
         for consumer in
             consumers.iter().filter(|consumer| is_significant(consumer.resident_bytes)).take(MAX_LISTED_PROCESSES)
         {
-            entries.push(describe(&process_display_name(&consumer.name), consumer.resident_bytes));
+            entries.push(describe(&process_display_name(&consumer.name), consumer.resident_bytes, entries.is_empty()));
             others = others.saturating_sub(consumer.resident_bytes);
         }
         if is_significant(others) {
-            entries.push(describe("other processes", others));
+            entries.push(describe("other processes", others, entries.is_empty()));
         }
-        if entries.is_empty() {
-            change
-        } else {
-            format!("{change}. Memory usage at the last OOM kill: {}", entries.join(", "))
-        }
+        if entries.is_empty() { change } else { format!("{change}. At the last OOM kill, {}", join_with_and(&entries)) }
     }
 
     /// The API server's memory request: 25 % more than it used, but at least 40 % of the recommended memory or 2 GiB,
@@ -330,18 +334,18 @@ mod tests {
         );
         // The total of a kernel on a machine of 3 GiB.
         let total = 2_988_404 * 1_024;
-        let expected = "Give cp1 more memory (3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, \
-            etcd 0.4 GiB, prometheus 0.3 GiB, other processes 0.5 GiB";
+        let expected = "Give cp1 more memory (3 GiB → 5 GiB). At the last OOM kill, the API server used 1.5 GiB, \
+            etcd 0.4 GiB, prometheus 0.3 GiB and other processes 0.5 GiB";
         assert_eq!(format_memory_advice("cp1", &incident, total), expected);
         assert_eq!(format_quantity(MemoryAdvice::new(Some(&incident), total).apiserver_memory_request_bytes()), "2Gi");
         let small = oom_kill(&[(APISERVER_POD_NAME, 280), (ETCD_PROCESS_NAME, 90)], 580);
-        let expected = "Give cp1 more memory (600 MiB → 1024 MiB). Memory usage at the last OOM kill: API server 280 \
-            MiB, etcd 90 MiB, other processes 210 MiB";
+        let expected = "Give cp1 more memory (600 MiB → 1024 MiB). At the last OOM kill, the API server used 280 \
+            MiB, etcd 90 MiB and other processes 210 MiB";
         assert_eq!(format_memory_advice("cp1", &small, 600 * MIB), expected);
         let large = OomKill { kernel_report: None, ..oom_kill(&[(ETCD_PROCESS_NAME, 2_600)], 0) };
         assert_eq!(
             format_memory_advice("cp1", &large, total),
-            "Give cp1 more memory (3 GiB → 6 GiB). Memory usage at the last OOM kill: etcd 2.5 GiB"
+            "Give cp1 more memory (3 GiB → 6 GiB). At the last OOM kill, etcd used 2.5 GiB"
         );
         assert_eq!(format_memory_advice("w1", &OomKill::default(), total), "Give w1 more memory (3 GiB → 5 GiB)");
     }

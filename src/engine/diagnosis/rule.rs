@@ -65,7 +65,7 @@ pub enum RuleTag {
     RequiresStackedEtcd,
     /// The rule covers etcd as well as the API server, so it applies to a node that runs either.
     AppliesToAllNodeRoles,
-    /// The title for several nodes. Every rule whose title starts with the node, its VM or its API server has this tag.
+    /// The title for several nodes. Every rule whose title is about the node, or a part that each node has, needs it.
     PluralTitle(&'static str),
     /// The title is about the node's host. Several nodes may or may not share it, so the others follow in parentheses.
     TitleIsAboutHypervisorHost,

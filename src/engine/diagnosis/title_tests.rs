@@ -7,20 +7,24 @@ fn titles_name_all_nodes_with_the_matching_verb() {
     let nodes = ["cp1", "cp2", "cp3"];
     assert_eq!(machine::unreachable::RULE.render_title(&nodes[..1]), "cp1 is unreachable");
     assert_eq!(machine::unreachable::RULE.render_title(&nodes), "cp1, cp2 and cp3 are unreachable");
-    assert_eq!(host::vm_stopped::RULE.render_title(&nodes[..2]), "the cp1 and cp2 VMs are stopped");
+    assert_eq!(host::vm_stopped::RULE.render_title(&nodes[..2]), "the VMs of cp1 and cp2 are stopped");
+    assert_eq!(host::vm_stopped::RULE.render_title(&nodes[..1]), "cp1's VM is stopped");
+    assert_eq!(machine::clock_skewed::RULE.render_title(&nodes), "the clocks on cp1, cp2 and cp3 are out of sync");
     assert_eq!(etcd::member_down::RULE.render_title(&nodes[..2]), "etcd on cp1 and cp2 is not running");
     assert_eq!(host::unreachable::RULE.render_title(&nodes[..2]), "the Proxmox host of cp1 is unreachable (also cp2)");
 }
 
 #[test]
-fn titles_that_start_with_the_node_have_a_plural() {
+fn titles_with_a_singular_subject_have_a_plural() {
     for rule in ALL_RULES {
-        let starts_with_node = |title: &str| title.trim_start_matches("the ").starts_with("{node} ");
+        let starts_with_node = |title: &str| title.starts_with("{node} ");
         if starts_with_node(rule.title) {
             assert!(rule.plural_title().is_some_and(starts_with_node), "{} needs a `PluralTitle`", rule.name);
         }
-        if rule.title.starts_with("the API server on {node}") {
-            assert!(rule.plural_title().is_some(), "{} needs a `PluralTitle`", rule.name);
+        let has_singular_subject = ["the ", "a ", "an ", "{node}'s "].iter().any(|start| rule.title.starts_with(start));
+        if has_singular_subject && rule.title.contains("{node}") && !rule.has_tag(RuleTag::TitleIsAboutHypervisorHost) {
+            let names_nodes = rule.plural_title().is_some_and(|title| title.contains("{node}"));
+            assert!(names_nodes, "{} needs a `PluralTitle`", rule.name);
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::observation::{
     CredentialInfo, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, ServerCertificate, TlsFault, TlsServer,
     UnknownStateCause,
 };
+use crate::reason::join_with_and;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{HumanDuration, UnixMs};
 
@@ -132,14 +133,14 @@ impl TlsEndpoint {
         self.expired_at(view, node).map(|at| format!(" on {}", format_date(at))).unwrap_or_default()
     }
 
-    /// Lists the nodes whose certificate has expired, each with the date if it is known: `cp1 (2026-03-01), cp2`.
+    /// Lists the nodes whose certificate has expired, each with the date if it is known: `cp1 (2026-03-01) and cp2`.
     pub(crate) fn format_nodes_with_expired_cert(&self, view: &ClusterView<'_>) -> String {
         let describe = |node: &NodeName| match self.expired_at(view, node) {
             Some(at) => format!("{node} ({})", format_date(at)),
             None => node.clone(),
         };
-        Vec::from_iter(view.nodes().iter().filter(|node| self.has_expired_certificate(view, node)).map(describe))
-            .join(", ")
+        let expired = view.nodes().iter().filter(|node| self.has_expired_certificate(view, node));
+        join_with_and(&Vec::from_iter(expired.map(describe)))
     }
 
     /// Returns when this node's certificate expired, from the TLS error or the certificate that it last presented.

@@ -62,12 +62,14 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             length = back_off.total_duration
         ));
     }
-    CHECK.fail_with_blocker(
+    let reason = if back_off.remaining.is_zero() {
+        reason!("the restart backoff has elapsed, so the kubelet is about to retry anyway")
+    } else {
         reason!(
-            "the kubelet is about to retry anyway ({remaining} of backoff left, threshold {asked})",
+            "the kubelet will retry in {remaining} anyway (threshold {asked})",
             remaining = back_off.remaining,
             asked = ctx.check_duration_argument
-        ),
-        UnblockCondition::ClusterStateChange,
-    )
+        )
+    };
+    CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
 }

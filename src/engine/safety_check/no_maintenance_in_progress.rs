@@ -184,14 +184,14 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
     match service.state {
         ServiceState::Stopping => {
             reason!(
-                "the {service} service on {node} is still stopping (state {state})",
+                "the {service} service on {node} is still in the {state} state",
                 service = id,
                 node,
                 state = state_name
             )
         }
         _ => reason!(
-            "the {service} service on {node} is still starting (state {state})",
+            "the {service} service on {node} has not started yet (its state is {state})",
             service = id,
             node,
             state = state_name

@@ -29,7 +29,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::AppliesToAllNodeRoles],
+    tags: &[
+        RuleTag::AppliesToAllNodeRoles,
+        RuleTag::PluralTitle("certificates on {node} are about to expire or have expired"),
+    ],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.

@@ -4,7 +4,7 @@
 //! so the rule also requires a successful TLS connection to some other server in the cluster.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TlsFault};
 use crate::reason::reason;
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API server certificates on {node} are not yet valid")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),

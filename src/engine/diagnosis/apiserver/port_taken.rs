@@ -3,7 +3,7 @@
 //! Usually that is the old API server, which keeps responding with its old settings (rancher/rke2 1962), so `/readyz`
 //! may show nothing.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{
     ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, apiserver_runs_without_port_conflict,
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API server ports on {node} are in use by other processes")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     // An old API server may take a few seconds to exit.

@@ -1,7 +1,7 @@
 //! One API server whose certificate has expired, while others still serve.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API server certificates on {node} have expired")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates],
     // Allows time to detect that defib's own clock is wrong.

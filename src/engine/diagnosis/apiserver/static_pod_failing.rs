@@ -7,7 +7,7 @@
 use super::mirror_pods::{
     CRASH_LOOP_BACK_OFF, MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping,
 };
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, MirrorPod, ProbeKind, SCHEDULER_POD_NAME};
 use crate::reason::reason;
@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("control plane pods on {node} are failing")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::ControlPlaneObjects, ProbeKind::Apiserver],
     // Two probes in a row must agree.

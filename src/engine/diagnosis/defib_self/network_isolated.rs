@@ -1,7 +1,7 @@
 //! Nothing responds at all: defib is cut off, not the cluster.
 //!
-//! Any response disproves that, including an error: from a target of any cluster, or from a network check address
-//! (a configured address outside the clusters).
+//! Any response disproves that, including an error: from a target of any cluster, or from a connectivity test
+//! address (a configured address outside the clusters).
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -12,8 +12,8 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-isolated",
-    description: "neither the cluster nor the network check addresses (`canaries`) respond. The network on defib's \
-                  host is probably down, and the cluster may be healthy",
+    description: "defib cannot reach the cluster or the addresses that it uses to test its own network (`canaries`). \
+                  The network on defib's host is probably down, and the cluster may be healthy",
     title: "defib has lost network connectivity",
     troubleshooting_steps: &[
         "Check the network on defib's host: `ip route`, then `ping` the gateway. Diagnosis resumes as soon as any \
@@ -51,16 +51,14 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::Unknown(local_reason.unwrap_or_else(|| reason!("no probes have run yet")).into());
     }
     if view.fleet.network_check_address_count > view.fleet.failed_network_check_count {
-        return RuleVerdict::Unknown(reason!("some network check addresses have not been probed yet").into());
+        return RuleVerdict::Unknown(reason!("defib has not finished testing its own network").into());
     }
     RuleVerdict::raised(match view.fleet.network_check_address_count {
         0 => format!(
-            "defib got no response to any probe ({unanswered} sent), and no network check addresses (`canaries`) are \
-             configured"
+            "no probe got a response ({unanswered} sent), and defib has no addresses outside the cluster \
+             (`canaries`) to test its own network"
         ),
-        count => format!(
-            "all probes went unanswered ({unanswered} sent), and no network check address responds ({count} configured)"
-        ),
+        _ => format!("no probe got a response ({unanswered} sent), and defib's own connectivity test failed too"),
     })
 }
 

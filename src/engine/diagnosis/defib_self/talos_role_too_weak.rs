@@ -39,8 +39,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let playbook_count = view.settings.allowed_playbooks.len();
-    if playbook_count == 0 {
+    if view.settings.allowed_playbooks.is_empty() {
         return RuleVerdict::ConditionAbsent;
     }
     let Some(talos) = credentials.iter().find(|credential| credential.target_service == "talos") else {
@@ -56,7 +55,5 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::ConditionAbsent;
     }
     let roles = if talos.groups.is_empty() { "no role".to_owned() } else { talos.groups.join(", ") };
-    RuleVerdict::raised(format!(
-        "defib's Talos certificate has {roles}, but the allowed playbooks ({playbook_count}) require os:operator"
-    ))
+    RuleVerdict::raised(format!("defib's Talos certificate has {roles}, but the allowed playbooks require os:operator"))
 }

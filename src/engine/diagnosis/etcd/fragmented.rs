@@ -6,7 +6,7 @@
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::memory::MIB;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdData,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the etcd databases on {node} are fragmented")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),

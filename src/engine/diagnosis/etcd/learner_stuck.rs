@@ -7,7 +7,7 @@
 
 use super::voter_state::proof_etcd_is_not_running;
 use crate::diagnosis::kubeadm_steps::{READ_ETCD_LOG_STEP, SET_UP_ETCDCTL_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, NodeServices, ProbeKind, ServiceState};
 use crate::reason::reason;
@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdMembership,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the etcd members on {node} are stuck as learners")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(600_000).close_after_ms(1_000),

@@ -5,7 +5,7 @@
 
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMetrics, ProbeKind};
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdData,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the etcd databases on {node} are close to their space quota")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(10_000),

@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-crashed",
     description: "the node's VM crashed and was halted by QEMU (`guest-panicked`, `internal-error` or `watchdog`). \
                   The VM stays down until it is restarted",
-    title: "the {node} VM crashed",
+    title: "{node}'s VM crashed",
     troubleshooting_steps: &[
         "Check the last messages on the VM console. Then restart the VM on {own-host}: `qm stop {vm}`, then `qm \
          start {vm}`.",
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the {node} VMs crashed")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} crashed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(5_000),

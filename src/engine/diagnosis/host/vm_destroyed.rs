@@ -13,7 +13,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-destroyed",
     description: "a Proxmox task destroyed the node's VM, or Proxmox no longer lists the VM",
-    title: "the {node} VM was destroyed",
+    title: "{node}'s VM was destroyed",
     troubleshooting_steps: &[
         "Check the Proxmox task log to see who destroyed the VM. If it was a controller, stop that controller first, \
          because it may destroy more VMs.",
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the {node} VMs were destroyed")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} were destroyed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // A VM that migrates is on no host for a moment.

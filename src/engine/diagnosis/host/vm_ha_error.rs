@@ -12,7 +12,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-ha-error",
     description: "Proxmox HA reports the node's VM in the `error` state. Neither HA nor defib starts or moves the VM \
                   until an operator clears that state",
-    title: "the {node} VM is in the Proxmox HA error state",
+    title: "{node}'s VM is in the Proxmox HA error state",
     troubleshooting_steps: &[
         "On any Proxmox host, check the HA status: `ha-manager status`. Also check the VM's recent tasks.",
         "If etcd is healthy on all other nodes, clear the error state (this stops the VM if it is running): \
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ProxmoxCluster,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the {node} VMs are in the Proxmox HA error state")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} are in the Proxmox HA error state")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,

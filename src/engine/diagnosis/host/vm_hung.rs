@@ -6,7 +6,7 @@
 //! In the troubleshooting steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the QEMU processes for {node} are unresponsive")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // One response may be late while a snapshot is taken; the next probe is ten seconds later.

@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-unprioritised",
     description: "another VM on the same host has an equal or higher CPU weight (cpuunits) than the node's VM. Under \
                   CPU contention, the control plane gets no priority over that VM",
-    title: "the {node} VM has no CPU priority over other VMs",
+    title: "{node}'s VM has no CPU priority over other VMs",
     troubleshooting_steps: &[
         "On {own-host}, raise the VM's CPU weight: `qm set {vm} --cpuunits 1024`. Set the worker VMs on that host to \
          100, for example: `qm set {guest} --cpuunits 100`.",
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("the {node} VMs have no CPU priority over other VMs")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} have no CPU priority over other VMs")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),

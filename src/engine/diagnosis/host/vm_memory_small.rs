@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-memory-small",
     description: "the node's VM has less than 4 GiB of memory. When all clients reconnect after an outage, the API \
                   server needs more and may be OOM-killed",
-    title: "the {node} VM has too little memory for a control plane node",
+    title: "{node}'s VM has too little memory for a control plane node",
     troubleshooting_steps: &[
         "On {own-host}, increase the VM's memory to 5 GiB: `qm set {vm} --memory 5120`. The change takes effect at \
          the next VM start.",
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("the {node} VMs have too little memory for a control plane node")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} have too little memory for control plane nodes")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),

@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-network-down",
     description: "the node has been unreachable on all ports for 90s, although its VM is running with normal CPU \
                   usage. Networking is broken inside the VM or on the path to it",
-    title: "the {node} VM is running but has no network connectivity",
+    title: "{node}'s VM is running but has no network connectivity",
     troubleshooting_steps: &[
         "If a CNI or network configuration change is rolling out, stop the rollout.",
         "Check the IP address and link state on the VM console. On {own-host}, check the VM's bridge, VLAN and \
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::VmNetwork,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the {node} VMs are running but have no network connectivity")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} are running but have no network connectivity")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.

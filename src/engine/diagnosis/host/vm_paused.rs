@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-paused",
     description: "Proxmox reports that the node's VM is paused (by an operator or after a disk error), suspended, or \
                   waiting to be resumed after a reset (`prelaunch`)",
-    title: "the {node} VM is paused",
+    title: "{node}'s VM is paused",
     troubleshooting_steps: &[
         "Check for full or failed storage on {own-host}: `pvesm status`.",
         "If the storage is healthy, resume the VM on {own-host}: `qm resume {vm}`.",
@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the {node} VMs are paused")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} are paused")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(5_000),

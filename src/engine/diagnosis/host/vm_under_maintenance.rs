@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-busy",
     description: "the VM is locked by a backup or migration, or another Proxmox task is running on the VM or its \
                   host. The node may pause briefly, and defib takes no action on it until the task finishes",
-    title: "the {node} VM is locked by a backup, migration or other task",
+    title: "{node}'s VM is locked by a backup, migration or other task",
     troubleshooting_steps: &[
         "Wait for the task to finish. If no task is running, remove the stale lock on {own-host}: `qm unlock {vm}`.",
     ],
@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostTask,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the {node} VMs are locked by a backup, migration or other task")],
+    tags: &[RuleTag::PluralTitle("the VMs of {node} are locked by a backup, migration or other task")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
 use crate::diagnosis::kubeadm_steps::CHECK_CLOCK_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleScope, Severity};
 use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Clock,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the clock sources on {node} are unstable")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleScope, Severity};
 use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Network,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the conntrack tables on {node} are full")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,

@@ -9,7 +9,7 @@
 
 use crate::diagnosis::kubeadm_steps::READ_SERVICE_LOGS_STEP;
 use crate::diagnosis::service_evidence::{describe_service_fault, describe_service_fault_and_cause};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ContainerRuntime,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the container runtimes on {node} are unhealthy")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DEBOUNCE_TIMING,

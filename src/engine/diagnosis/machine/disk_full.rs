@@ -7,7 +7,7 @@
 
 use super::disk_space_low;
 use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{FilesystemUsage, ProbeKind};
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Disk,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("disks on {node} are full")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
@@ -89,5 +89,5 @@ pub(crate) fn is_filesystem_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -
 fn is_free_space_below_limit(view: &ClusterView<'_>, fs: &FilesystemUsage, finding_was_open: bool) -> bool {
     let limit = if finding_was_open { &FREE_MB_CLEAR_THRESHOLD } else { &FREE_MB_OPEN_THRESHOLD };
     disk_space_low::is_free_space_low(view, fs, finding_was_open)
-        && fs.available_bytes < view.threshold_as_integer(limit).saturating_mul(1_000_000)
+        && fs.available_bytes < view.threshold_as_integer(limit).saturating_mul(disk_space_low::MB)
 }

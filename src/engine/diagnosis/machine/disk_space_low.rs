@@ -6,13 +6,15 @@
 //! node can still write (see `machine-disk-full`).
 
 use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
-use crate::diagnosis::memory::MIB;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{FilesystemUsage, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
+
+/// Disk sizes are decimal, like the thresholds of `machine-disk-full`.
+pub(super) const MB: u64 = 1_000_000;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-disk-low",
@@ -24,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Disk,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("disks on {node} are almost full")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
@@ -86,7 +88,7 @@ pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, fi
 }
 
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
-    let available = fs.available_bytes / MIB;
-    let size = fs.size_bytes / MIB;
-    format!("{available} MiB of {size} MiB is free on {}", fs.mount_point)
+    let available = fs.available_bytes / MB;
+    let size = fs.size_bytes / MB;
+    format!("{available} MB of {size} MB is free on {}", fs.mount_point)
 }

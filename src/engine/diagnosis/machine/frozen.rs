@@ -17,7 +17,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-frozen",
-    description: "the node accepts TCP connections, but Talos, etcd and the API server are not responding. The node \
+    description: "the node accepts TCP connections, but its OS, etcd and the API server are not responding. The node \
                   is frozen, starved of CPU or blocked on disk I/O",
     title: "{node} accepts TCP connections but is unresponsive",
     troubleshooting_steps: &[
@@ -42,7 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-/// One probe per process: Talos, etcd and the API server.
+/// One probe per process: Talos or SSH, etcd and the API server.
 const PROCESS_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
 /// One unresponsive process is a hung process. Two at once indicate a frozen machine.
@@ -50,7 +50,7 @@ const MIN_UNRESPONSIVE: usize = 2;
 
 fn process_name(kind: ProbeKind) -> &'static str {
     match kind {
-        ProbeKind::NodeServices => "Talos",
+        ProbeKind::NodeServices => "the OS",
         ProbeKind::EtcdStatus => "etcd",
         _ => "the API server",
     }

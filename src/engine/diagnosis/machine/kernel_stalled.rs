@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::state::view::ClusterView;
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kernel,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the kernels on {node} report hung tasks or CPU lockups")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,

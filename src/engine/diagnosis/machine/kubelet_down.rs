@@ -2,7 +2,7 @@
 
 use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeKind};
 use crate::reason::reason;
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the kubelets on {node} are not running")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     // Talos restarts an exited kubelet after 5 s; a manual restart finishes sooner.

@@ -31,7 +31,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle("interrupted restarts by defib left the kubelets on {node} stopped"),
+    ],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::MachineMetrics],
     // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.

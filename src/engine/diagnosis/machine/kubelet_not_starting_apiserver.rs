@@ -28,7 +28,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::RequiresNodeAccess],
+    tags: &[
+        RuleTag::RequiresNodeAccess,
+        RuleTag::PluralTitle("the kubelets on {node} are running but not starting the API servers"),
+    ],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(180_000),

@@ -3,7 +3,7 @@
 
 use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeKind};
 use crate::reason::reason;
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the kubelets on {node} are failing their health checks")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: super::container_runtime_unhealthy::DEBOUNCE_TIMING,

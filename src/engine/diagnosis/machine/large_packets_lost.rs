@@ -56,7 +56,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         timed_out_requests.push("etcd metrics requests");
     }
     if timed_out(view.lookup_node_probe(node, ProbeKind::NodeServices)) {
-        timed_out_requests.push("Talos service list requests");
+        timed_out_requests.push("service status requests");
     }
     if holds_vip
         && timed_out(vip_lookup)

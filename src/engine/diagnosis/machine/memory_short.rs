@@ -91,7 +91,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let growth = memory::describe_memory_growth(view, node, Duration::ZERO);
     let bound = if percent < limit { format!("threshold {limit}") } else { format!("clears at {active_limit}") };
     RuleVerdict::raised(format!(
-        "{available_mib} of {total_mib} MiB of memory available ({percent}%, {bound}%){growth}"
+        "available memory is {available_mib} MiB of {total_mib} MiB ({percent}%, {bound}%){growth}"
     ))
     .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
     .mark_severe_if(percent * 2 <= limit)

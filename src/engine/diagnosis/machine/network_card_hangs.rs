@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
 use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleScope, Severity};
 use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Network,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("NICs on {node} are hanging")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,

@@ -122,7 +122,7 @@ fn assess_kubelet_report(
     }
     let Some(age) = stale_lease_age else { return RuleVerdict::raised(NOT_READY_EVIDENCE.to_owned()) };
     let detail = if has_stopped_first {
-        ", and stopped before the API server did"
+        ". The renewals stopped before the API server went down"
     } else if report.is_node_ready == Some(true) {
         ". The Node still shows Ready, because no controller manager has changed that yet"
     } else {

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::TalosApi,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("the Talos APIs on {node} are not responding")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
     // A restarting Talos API is back within about a minute, of which up to 13 s pass before defib notices.

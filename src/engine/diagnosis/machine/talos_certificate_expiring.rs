@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::TalosApi,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("the Talos API certificates on {node} are not being renewed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Certificates, ProbeKind::NodeServices],
     // Leaves time to detect that defib's own clock is wrong.

@@ -11,7 +11,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-unreachable",
-    description: "connections to Talos (port 50000), etcd (2379) and the API server (6443) time out. The node is \
+    description: "connections to Talos or SSH, etcd (port 2379) and the API server (6443) time out. The node is \
                   powered off or frozen, or a firewall is dropping the traffic",
     title: "{node} is unreachable",
     troubleshooting_steps: &[

@@ -70,12 +70,9 @@ fn real_apiserver_kill_produces_memory_advice() {
         &parse_kills(&[LAB_APISERVER_OOM_REPORT])[0],
         768 * MIB,
     );
-    let consumers =
-        "API server 487 MiB, etcd 72 MiB, kubelet 31 MiB, controller manager 20 MiB, other processes 24 MiB";
-    assert_eq!(
-        advice,
-        format!("Give cp1 more memory (768 MiB → 1280 MiB). Memory usage at the last OOM kill: {consumers}")
-    );
+    let consumers = "the API server used 487 MiB, etcd 72 MiB, the kubelet 31 MiB, the controller manager 20 MiB and \
+                     other processes 24 MiB";
+    assert_eq!(advice, format!("Give cp1 more memory (768 MiB → 1280 MiB). At the last OOM kill, {consumers}"));
 }
 
 #[test]
