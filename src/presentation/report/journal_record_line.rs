@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use defib_engine::interface::record::RunOutcome;
+use defib_engine::safety::blocker::UnblockCondition;
+use defib_engine::time::MonotonicTime;
 use defib_journal::record_body::{
     BlockerRecordBody, ConditionChange, ConfigReloadBody, FindingBody, OperatorCommandKind, OperatorCommandRecordBody,
     ProcessStartBody, RegressionBody, RunEndBody, RunStartingBody, StepOutcomeBody,
@@ -54,7 +56,7 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
             text,
             unblock_condition,
             ..
-        }) => ("blocked", format!("{playbook} on {node} [{check}]: {text}; {unblock_condition}")),
+        }) => ("blocked", format!("{playbook} on {node} [{check}]: {}", describe_blocker(text, unblock_condition))),
         RecordBody::PlaybookBlocker(record) => {
             ("unblocked", format!("{} on {} is no longer blocked by {}", record.playbook, record.node, record.check))
         }
@@ -148,6 +150,15 @@ pub(super) fn describe_run_outcome(run: &RunEndBody) -> &str {
         Some(RunOutcome::Interrupted) => "was interrupted",
         None => &run.outcome_name,
     }
+}
+
+/// Joins a blocker's reason and its unblock clause, unless the clause adds nothing. The journal stores the clause only
+/// as text.
+fn describe_blocker(reason: &str, unblock_clause: &str) -> String {
+    let repeats_reason = [UnblockCondition::ClusterStateChange, UnblockCondition::OperatorIntervention]
+        .iter()
+        .any(|condition| condition.describe(MonotonicTime(0)) == unblock_clause);
+    if repeats_reason { reason.to_owned() } else { format!("{reason}; {unblock_clause}") }
 }
 
 /// Quotes the name in a cluster description such as `prod (3 nodes, no vip)`.
