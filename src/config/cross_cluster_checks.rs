@@ -24,7 +24,7 @@ pub(super) fn check_across_clusters(
     listeners: &[SocketAddr],
 ) {
     reader.check_unique(
-        "cluster",
+        "cluster name",
         clusters.iter().filter_map(|parsed| Some((&parsed.config.name, parsed.name_position?))),
     );
     check_unique_machines(reader, clusters);
@@ -40,8 +40,8 @@ pub(super) fn check_across_clusters(
             continue;
         }
         let text = format!(
-            "network check address {address} belongs to a cluster; `canaries` must be outside all clusters to test \
-             defib's own connectivity"
+            "connectivity test address {address} belongs to a cluster; `canaries` must be outside all clusters to \
+             test defib's own connectivity"
         );
         reader.report_error(*position, text);
     }
@@ -88,8 +88,9 @@ fn check_unique_machines(reader: &YamlReader<'_>, clusters: &[ParsedCluster]) {
     for (index, parsed) in clusters.iter().enumerate() {
         for ClusterAddress { identifying_address: address, label, position, .. } in cluster_addresses(parsed) {
             let name = &parsed.config.name;
-            let (owner, first_use) =
-                owners.entry(address).or_insert_with(|| (index, format!("{name} ({label}, line {})", position.line)));
+            let (owner, first_use) = owners
+                .entry(address)
+                .or_insert_with(|| (index, format!("\"{name}\" ({label}, line {})", position.line)));
             if *owner != index {
                 let label = if label == "VIP" { "VIP" } else { "node address" };
                 reader
@@ -131,8 +132,8 @@ fn check_api_fallbacks(reader: &YamlReader<'_>, clusters: &[ParsedCluster], list
                 reader.report_error(
                     position,
                     format!(
-                        "`lifeline` address {address} is also used by cluster {name} ({label}, line {line}), which \
-                         would cause a forwarding loop; use a different port"
+                        "`lifeline` address {address} is also used by cluster \"{name}\" ({label}, line {line}), \
+                         which would cause a forwarding loop; use a different port"
                     ),
                 );
             }

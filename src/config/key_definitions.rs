@@ -108,7 +108,7 @@ pub(super) const TOP_LEVEL_KEYS: &[ConfigKeySpec] = &[
     optional(
         "canaries",
         List(&SOCKET_ADDR, parse::MAX_NETWORK_CHECK_ADDRESSES),
-        "network check addresses (with ports) outside the clusters. If these addresses and all clusters are \
+        "connectivity test addresses (with ports) outside the clusters. If these addresses and all clusters are \
          unreachable, defib assumes that it has lost network connectivity",
     ),
     optional(

@@ -80,7 +80,7 @@ pub struct Config {
     pub dashboard_host_names: Vec<String>,
     /// A directory of playbooks that extend the built-in ones or replace them by name.
     pub playbooks_dir: Option<PathBuf>,
-    /// Network check addresses: addresses outside the clusters that show whether defib's own network works.
+    /// Connectivity test addresses, which are outside the clusters and show whether defib's own network works.
     pub network_check_addresses: Vec<SocketAddr>,
     /// How often machines may be rebooted, across all playbooks.
     pub disruption_limits: DisruptiveRepairLimits,

@@ -22,7 +22,7 @@ use super::{ClusterConfig, Config, hypervisors, log_receiver, metrics, notify, t
 
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 pub(super) const MAX_CLUSTERS: usize = 500;
-/// Network check addresses (`canaries`) test defib's own connectivity. Each is probed continuously.
+/// Connectivity test addresses (`canaries`) test defib's own connectivity. Each is probed continuously.
 pub(super) const MAX_NETWORK_CHECK_ADDRESSES: usize = 16;
 pub(super) const MAX_DASHBOARD_HOST_NAMES: usize = 16;
 pub(super) const OPERATING_MODE_KEYWORDS: [(&str, OperatingMode); 3] =
@@ -303,10 +303,11 @@ fn parse_host_names(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
 
 fn parse_network_checks(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
     let items = reader.read_bounded_list(node, "canaries", MAX_NETWORK_CHECK_ADDRESSES).unwrap_or_default();
-    let parse_item =
-        |node| parse_socket_addr(reader, node, "network check address", None).map(|address| (address, node.position));
+    let parse_item = |node| {
+        parse_socket_addr(reader, node, "connectivity test address", None).map(|address| (address, node.position))
+    };
     let network_check_addresses: Vec<_> = items.iter().filter_map(parse_item).collect();
-    reader.check_unique("network check address", network_check_addresses.iter().copied());
+    reader.check_unique("connectivity test address", network_check_addresses.iter().copied());
     network_check_addresses
 }
 

@@ -1,8 +1,8 @@
 //! Valid, invalid and random configurations.
 //!
-//! The less obvious keys: `arm` lists the allowed playbooks, `lifeline` is the API fallback, `canaries` are network
-//! check addresses, `hold` selects the actions that a maintenance window blocks, and `seen-url-file` names the ntfy
-//! topic for acknowledgements.
+//! The less obvious keys: `arm` lists the allowed playbooks, `lifeline` is the API fallback, `canaries` are
+//! connectivity test addresses, `hold` selects the actions that a maintenance window blocks, and `seen-url-file` names
+//! the ntfy topic for acknowledgements.
 
 use std::path::Path;
 
@@ -204,9 +204,9 @@ clusters:
             "1:7: unknown `mode` value \"acting\"; expected one of observe, ask, act",
             "2:9: `listen` must be a loopback address; 0.0.0.0:9870 is reachable from other hosts",
             "3:1: unknown key `jurnal`; did you mean `journal`?",
-            "4:12: network check address 192.0.2.1:9 belongs to a cluster; `canaries` must be outside all clusters \
+            "4:12: connectivity test address 192.0.2.1:9 belongs to a cluster; `canaries` must be outside all clusters \
              to test defib's own connectivity",
-            "4:25: invalid value \"nonsense\" for network check address; expected an address with a port, such as \
+            "4:25: invalid value \"nonsense\" for connectivity test address; expected an address with a port, such as \
              192.0.2.1:9",
             "6:11: invalid value \"Lab\" for cluster name; expected 1 to 63 characters from a-z, 0-9, '.' and '-'",
             "7:10: invalid port in `vip` 192.0.2.100:0; expected a port from 1 to 65535",
@@ -259,11 +259,11 @@ fn reports_individual_errors() {
         ("clusters: [{ name: a, nodes: [] }]".to_owned(), "`nodes` is empty"),
         (
             config_with("  - { name: lab, nodes: [{ name: a, address: 192.0.2.9 }] }"),
-            "4:13: duplicate cluster lab (first used on line 2)",
+            "4:13: duplicate cluster name lab (first used on line 2)",
         ),
         (
             config_with("  - { name: b, nodes: [{ name: a, address: 192.0.2.1 }] }"),
-            "192.0.2.1 is already used by cluster lab (node cp1, line 3)",
+            "192.0.2.1 is already used by cluster \"lab\" (node cp1, line 3)",
         ),
         (config_with("    arm: [a, a]"), "4:14: duplicate playbook a (first used on line 4)"),
         (config_with("    arm: a"), "4:10: expected a list for `arm`"),
@@ -293,17 +293,17 @@ fn rejects_duplicate_machine_in_any_address_notation() {
         (
             &first_node,
             node("::ffff:192.0.2.1"),
-            "5:33: node address 192.0.2.1 is already used by cluster a (node n, line 3)",
+            "5:33: node address 192.0.2.1 is already used by cluster \"a\" (node n, line 3)",
         ),
         (
             &first_node,
             node("192.0.2.1") + "\n    ports: { apiserver: 7443 }",
-            "is already used by cluster a (node n, line 3)",
+            "is already used by cluster \"a\" (node n, line 3)",
         ),
         (
             &(node("192.0.2.3") + "\n    vip: 192.0.2.1"),
             node("192.0.2.2") + "\n    vip: \"[::ffff:c000:201]:6443\"",
-            "7:10: VIP 192.0.2.1 is already used by cluster a (VIP, line 4)",
+            "7:10: VIP 192.0.2.1 is already used by cluster \"a\" (VIP, line 4)",
         ),
     ] {
         let errors = two_cluster_errors(a, &b);
@@ -324,7 +324,7 @@ fn rejects_duplicate_machine_in_any_address_notation() {
     let vip = "    vip: 192.0.2.1\n".to_owned() + &nodes("::ffff:192.0.2.1", "192.0.2.2");
     assert!(one_cluster_errors(&vip)[0].contains("192.0.2.1 is the same as `vip`"));
     let network_check = config_with("canaries: [\"[::ffff:192.0.2.1]:53\"]");
-    assert!(error_lines(network_check)[0].contains("network check address 192.0.2.1:53 belongs to a cluster"));
+    assert!(error_lines(network_check)[0].contains("connectivity test address 192.0.2.1:53 belongs to a cluster"));
 }
 
 #[test]
@@ -335,21 +335,22 @@ fn api_fallback_cannot_forward_to_itself() {
     let node = "    ports: { apiserver: 16443 }\n";
     for listen in ["192.0.2.1:16443", "[::ffff:192.0.2.1]:16443"] {
         let errors = error_lines(config_with(&(fallback_yaml(listen) + node)));
-        let expected = "5:25: `lifeline` address 192.0.2.1:16443 is also used by cluster lab (node cp1, line 3), \
+        let expected = "5:25: `lifeline` address 192.0.2.1:16443 is also used by cluster \"lab\" (node cp1, line 3), \
             which would cause a forwarding loop";
         assert!(errors.len() == 1 && errors[0].starts_with(expected), "{errors:?}");
     }
     let errors = error_lines(config_with(&(fallback_yaml("127.0.0.1:6443") + "    vip: \"::ffff:127.0.0.1\"")));
     assert!(
         errors.len() == 1
-            && errors[0].contains("is also used by cluster lab (VIP, line 6), which would cause a forwarding loop"),
+            && errors[0].contains("is also used by cluster \"lab\" (VIP, line 6), which would cause a forwarding loop"),
         "{errors:?}"
     );
     let second_cluster = "  - { name: b, nodes: [{ name: n, address: 127.0.0.2 }], ports: { apiserver: 16443 } }\n";
     let errors = error_lines(config_with(&(fallback_yaml("127.0.0.2:16443") + second_cluster)));
     assert!(
         errors.len() == 1
-            && errors[0].contains("is also used by cluster b (node n, line 6), which would cause a forwarding loop"),
+            && errors[0]
+                .contains("is also used by cluster \"b\" (node n, line 6), which would cause a forwarding loop"),
         "{errors:?}"
     );
     let errors = error_lines(config_with(&(fallback_yaml("[::ffff:127.0.0.1]:9870"))));

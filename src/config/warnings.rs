@@ -45,8 +45,8 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
             let owner = *owners.entry(server).or_insert(&cluster.name);
             if owner != name && warned_pairs.insert((owner, name)) {
                 messages.push(format!(
-                    "clusters {owner} and {name} both use {server}, which can belong to only one of them. Correct \
-                     the address or `ports` in one cluster"
+                    "clusters \"{owner}\" and \"{name}\" both use {server}, which can belong to only one of them. \
+                     Correct the address or `ports` in one cluster"
                 ));
             }
         }
@@ -90,7 +90,7 @@ mod tests {
         ] {
             let messages = warnings(node, lines);
             assert!(
-                messages.len() == 1 && messages[0].starts_with(&format!("clusters a and b both use {server}")),
+                messages.len() == 1 && messages[0].starts_with(&format!("clusters \"a\" and \"b\" both use {server}")),
                 "{messages:?}"
             );
         }

@@ -438,7 +438,7 @@ fn require_configured_cluster(name: &str, config: &Config) -> Result<(), CliExit
         return Ok(());
     }
     print_error(&format!(
-        "defib: cluster {name} not found in {}; {}",
+        "defib: cluster \"{name}\" not found in {}; {}",
         config.file.display(),
         suggest_or_list_candidates(name, &names, "the configured clusters are")
     ));
@@ -509,7 +509,7 @@ fn require_configured_node(name: &str, cluster: &ClusterConfig) -> Result<(), Cl
         return Ok(());
     }
     print_error(&format!(
-        "defib: node {name} not found in cluster {}; {}",
+        "defib: node {name} not found in cluster \"{}\"; {}",
         cluster.name,
         suggest_or_list_candidates(name, &names, "its nodes are")
     ));

@@ -57,7 +57,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
     let to_problem =
         |cluster: &ClusterConfig, purpose: &str, path: &Path, error: &dyn std::error::Error| ConfigFileProblem {
             position: position_or_config_file(config, path),
-            purpose: format!("{purpose} for cluster {}", cluster.name),
+            purpose: format!("{purpose} for cluster \"{}\"", cluster.name),
             message: format_error_chain(error),
             cluster_with_repairs_disabled: None,
             is_warning: false,

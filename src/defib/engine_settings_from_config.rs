@@ -272,7 +272,7 @@ fn allowlist_correction(cluster: &ClusterConfig, playbooks: &[Playbook]) -> Opti
     let name = &cluster.name;
     let arm = arm.join(", ");
     let arm_unproven = arm_unproven.join(", ");
-    Some(format!("in cluster {name}, set `arm: [{arm}]` and `arm-unproven: [{arm_unproven}]`"))
+    Some(format!("in cluster \"{name}\", set `arm: [{arm}]` and `arm-unproven: [{arm_unproven}]`"))
 }
 
 /// Describes a configured cluster, without its playbooks.

@@ -225,7 +225,7 @@ impl KubeconfigWriter {
             }
         };
         let header = format!(
-            "{} for cluster {}. Connects {explanation}. Manual changes will be overwritten.\n",
+            "{} for cluster \"{}\". Connects {explanation}. Manual changes will be overwritten.\n",
             atomic_file::WRITTEN_BY_DEFIB_HEADER,
             self.cluster
         );

@@ -112,7 +112,7 @@ impl ClusterApiClient {
             let machines = self.get(state, &format!("{base_path}/machines?labelSelector={labels}"), deadline).await?;
             return Ok((cluster, parse_response(machines)?));
         }
-        let detail = format!("Cluster {cluster_name} not found in namespace {namespace} of the management cluster");
+        let detail = format!("Cluster \"{cluster_name}\" not found in namespace {namespace} of the management cluster");
         Err(ProbeFailure::ErrorStatus { code: 404, detail }.into())
     }
 

@@ -68,9 +68,9 @@ impl DiscoveredCluster {
         let has_etcd = matches!(self.datastore, DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd);
         if !self.omitted_nodes.is_empty() {
             let reason = if self.is_limited_to_specified_nodes {
-                "To probe all nodes, name each one with --node."
+                "To probe all nodes, specify each one with --node."
             } else {
-                "It supports 9 nodes, each with its own address and the same port."
+                "At most 9 nodes are supported, each with its own address and the same port."
             };
             let names = join_with_and(&self.omitted_nodes);
             notes.push(format!("defib skips {names} and does not probe etcd. {reason}"));
@@ -109,7 +109,7 @@ impl fmt::Display for EndpointOnlyReason {
             }
             EndpointOnlyReason::NodeListForbidden => "The kubeconfig's user is not allowed to list nodes",
             EndpointOnlyReason::NodesUnreachable => "The control plane nodes are not reachable from this host",
-            EndpointOnlyReason::ApiUnavailable => "No earlier run and no --node flag named any nodes",
+            EndpointOnlyReason::ApiUnavailable => "No nodes are cached or specified with --node",
         };
         write!(f, "{cause}, so defib checks only the API endpoint.")
     }

@@ -108,7 +108,7 @@ impl IncidentSelector {
                 let cluster = &newest.cluster;
                 let others = label_list(&others);
                 print_error(&format!(
-                    "defib: showing {id}, the latest {kind} (cluster {cluster}). Other incidents: {others}"
+                    "defib: showing {id}, the latest {kind} (cluster \"{cluster}\"). Other incidents: {others}"
                 ));
             }
             return Ok(newest);

@@ -60,8 +60,9 @@ use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print
                   With a talosconfig, defib creates nothing in the cluster and never prompts, and --node, --pki-dir, \
                   --dry-run, --yes, --days and --timeout do not apply. The VIP is taken from \
                   the server address in the cluster's kubeconfig. If that fails and defib finds exactly one secondary \
-                  IP address on the nodes, it uses that address. Proxy and tunnel addresses are ignored. Credentials \
-                  in a kubeconfig are used only with --kubeconfig.\n\nExit codes:\n  \
+                  IP address on the nodes, it uses that address. Proxy and tunnel addresses are ignored. To also \
+                  monitor the API servers of a Talos cluster, pass --kubeconfig; defib does not take credentials \
+                  from your default kubeconfig.\n\nExit codes:\n  \
                   0  configuration written, or plan shown\n  \
                   2  usage error, or insufficient RBAC permissions\n  \
                   3  canceled, or the certificate request was denied\n  \

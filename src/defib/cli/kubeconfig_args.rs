@@ -154,7 +154,7 @@ impl KubeconfigArgs {
         if let Some(first) = ports.next()
             && let Some(other) = ports.find(|port| *port != first)
         {
-            return Err(format!("--node has the ports {first} and {other}; all API servers must use the same port"));
+            return Err(format!("--node specifies ports {first} and {other}; all API servers must use the same port"));
         }
         let mut explicit_nodes = Vec::new();
         for node in &self.nodes {

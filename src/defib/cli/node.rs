@@ -55,7 +55,7 @@ struct InstallArgs {
 
 #[derive(Debug, Args)]
 struct NodeSetupArgs {
-    /// Cluster to set up (required if there are several)
+    /// Cluster name (required if there are several)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// Your SSH user on the nodes (default: from your SSH configuration)
@@ -83,7 +83,9 @@ impl NodeSetupArgs {
 
     fn confirm(&self) -> Result<(), CliExit> {
         if !self.yes && !can_ask() {
-            return Err(report_usage_error("there is no terminal to confirm this on; use --yes to apply the plan"));
+            return Err(report_usage_error(
+                "cannot ask for confirmation without a terminal; use --yes to apply the plan",
+            ));
         }
         if !self.yes && !ask_to_continue() {
             print_error("defib: canceled; nothing was changed");
@@ -112,7 +114,7 @@ fn select_supported_cluster<'a>(args: &NodeSetupArgs, config: &'a Config) -> Res
     let name = &cluster.name;
     let file = config.file.display();
     Err(report_usage_error(&format!(
-        "SSH access requires `distribution` to be kubeadm, k3s or rke2 for cluster {name} in {file}"
+        "SSH access requires `distribution` to be kubeadm, k3s or rke2 for cluster \"{name}\" in {file}"
     )))
 }
 

@@ -132,7 +132,7 @@ fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     // Printed as a YAML comment, so that the output is a valid playbook.
     let copy_note = match source.playbook.test_evidence {
         PlaybookTestEvidence::LabTested { .. } => {
-            ". A modified copy is unproven and must be allowed under `arm-unproven`"
+            ". A modified copy counts as untested, so to allow it, list it under `arm-unproven` instead of `arm`"
         }
         _ => "",
     };
@@ -191,8 +191,8 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
         print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
         let allowed = allowed_clusters(playbook);
         let allowed = match (config, allowed.is_empty()) {
-            (None, _) => "in no cluster (no configuration found)".to_owned(),
-            (Some(_), true) => "in no cluster".to_owned(),
+            (None, _) => "no (defib.yaml not found)".to_owned(),
+            (Some(_), true) => "no".to_owned(),
             (Some(_), false) => format!("in {}", allowed.join(", ")),
         };
         print_row(format!("  testing    {}", playbook.test_evidence));

@@ -56,7 +56,7 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
     }
     if !cluster.has_etcd() {
         print_error(&format!(
-            "defib: cluster {} has no etcd that defib can reach, so there is no snapshot",
+            "defib: cannot save a snapshot because cluster \"{}\" has no etcd that defib can reach",
             cluster.name
         ));
         return CliExit::UsageError;
@@ -69,7 +69,7 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
     }
     let Some(credential) = &cluster.etcd_credential else {
         print_error(&format!(
-            "defib: a snapshot requires an etcd client certificate; add the `etcd` key to cluster {}",
+            "defib: a snapshot requires an etcd client certificate; add the `etcd` key to cluster \"{}\"",
             cluster.name
         ));
         return CliExit::UsageError;

@@ -54,7 +54,7 @@ struct ProbeSupervisor {
     snapshot_status_and_lock: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
 }
 
-/// The probes of one cluster, or those of the network check addresses. They end when this is dropped.
+/// The probes of one cluster, or those of the connectivity test addresses. They end when this is dropped.
 struct ProbeTasks {
     clients: Arc<FleetClients>,
     probe_requests: mpsc::Sender<(ProbeTarget, ProbeKind)>,

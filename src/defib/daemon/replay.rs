@@ -271,7 +271,7 @@ impl<'a> ReplayEngine<'a> {
             return ReplayDecision::Blocked(vec![FailedCheck {
                 name: "run".to_owned(),
                 reason: format!("{} is in progress and {}", run.id, run.phase_description),
-                unblock_condition: "clears automatically".to_owned(),
+                unblock_condition: "no operator action is required".to_owned(),
             }]);
         }
         let is_match = |decision: &&defib_engine::interface::status::PlaybookDecision| {

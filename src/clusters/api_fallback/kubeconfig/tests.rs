@@ -101,7 +101,7 @@ fn direct_route_replaces_only_the_server() {
     let fixture = KubeconfigFixture::new();
     let text = fixture.write(&route_bypassing_vip(&["cp2", "cp1"])).unwrap();
     let expected = format!(
-        "# Written by defib for cluster prod. Connects directly to cp2 because the VIP is down. \
+        "# Written by defib for cluster \"prod\". Connects directly to cp2 because the VIP is down. \
          Manual changes will be overwritten.
 apiVersion: v1
 kind: Config

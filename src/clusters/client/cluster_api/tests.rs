@@ -197,7 +197,7 @@ async fn machine_list_cached_unless_bypassed() {
 #[tokio::test]
 async fn failed_request_is_never_an_empty_machine_status() {
     for (status, body, expected) in [
-        (404, String::new(), "Cluster prod not found in namespace default"),
+        (404, String::new(), "Cluster \"prod\" not found in namespace default"),
         (403, String::new(), "credential was rejected"),
         (500, "etcdserver: request timed out".to_owned(), "status 500 \"etcdserver"),
         (200, "<html>".to_owned(), "malformed response"),

@@ -1,4 +1,4 @@
-//! Checks defib's own connectivity with a TCP connection to a network check address outside every cluster
+//! Checks defib's own connectivity with a TCP connection to a connectivity test address outside every cluster
 //! (`canaries` in the configuration).
 //!
 //! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.

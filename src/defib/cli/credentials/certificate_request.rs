@@ -104,7 +104,7 @@ pub(in crate::cli) fn report_credential_setup_error(error: &CredentialSetupError
         ),
         CredentialSetupError::RequestRefused { .. } => (
             CliExit::Blocked,
-            "An approver or the signer in this cluster refuses the request. Ask the cluster's admin to allow it, or \
+            "An approver or the signer in this cluster rejects the request. Ask the cluster's admin to allow it, or \
              sign a certificate with the CA key (see `defib help credentials issue`)."
                 .to_owned(),
         ),
@@ -130,8 +130,8 @@ pub(in crate::cli) fn print_verification_failures(report: &VerificationReport) {
     }
     if report.is_rejected() {
         print_error(
-            "After status 401, compare the controller manager's signing CA with the API servers' --client-ca-file. \
-             After status 403, check that their --authorization-mode includes RBAC.",
+            "If the status is 401, compare the controller manager's signing CA with the API servers' \
+             --client-ca-file. If it is 403, check that their --authorization-mode includes RBAC.",
         );
     }
 }

@@ -47,8 +47,8 @@ fn load_and_renew(args: &RenewArgs, config: &Config) -> Result<(), CliExit> {
     let cluster = select_cluster(args.cluster.as_deref(), config)?;
     let Some(KubernetesCredential::Pem(files)) = &cluster.kubernetes_credential else {
         return Err(report_usage_error(&format!(
-            "cluster {} has no `kubernetes.certificate` to renew, and defib never modifies a kubeconfig. To create a \
-             certificate, see `defib help init`",
+            "cluster \"{}\" has no `kubernetes.certificate` to renew, and defib never modifies a kubeconfig. To \
+             create a certificate, see `defib help init`",
             cluster.name
         )));
     };
@@ -144,7 +144,7 @@ async fn require_same_cluster(
     } else {
         return Ok(());
     };
-    print_error(&format!("defib: context {context} does not belong to cluster {cluster}, because {reason}."));
+    print_error(&format!("defib: context {context} does not belong to cluster \"{cluster}\" because {reason}."));
     print_error("Nothing was changed. Select the cluster's own kubeconfig with --kubeconfig FILE or --context NAME.");
     Err(CliExit::UsageError)
 }

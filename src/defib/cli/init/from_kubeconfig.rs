@@ -48,8 +48,8 @@ pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), Cl
     files.check_writable().map_err(|reason| report_usage_error(&reason))?;
     if !args.yes && !args.dry_run && !can_ask() {
         return Err(report_usage_error(
-            "this command creates objects in the cluster, and there is no terminal to confirm that on. Use --dry-run \
-             to see the plan, or --yes to apply it",
+            "this command creates objects in the cluster, and cannot ask for confirmation without a terminal. Use \
+             --dry-run to see the plan, or --yes to apply it",
         ));
     }
     let runtime = build_tokio_runtime()?;
@@ -107,14 +107,16 @@ fn require_known_nodes(cluster: &DiscoveredCluster, command_prefix: &str) -> Res
         }
         EndpointOnlyReason::NodeListForbidden => "Use the kubeconfig of a cluster admin.",
         EndpointOnlyReason::NodesUnreachable => {
-            "Run this command on a host that reaches the nodes, or specify other addresses with --node ADDRESS."
+            "Run this command on a host that can reach the nodes, or specify other addresses with --node ADDRESS."
         }
         EndpointOnlyReason::ApiUnavailable => {
             &format!("Run `{command_prefix} check` to diagnose the cluster, then try again.")
         }
     };
     let name = &cluster.name;
-    print_error(&format!("defib: cannot set up cluster {name}, because the daemon must reach its control plane nodes"));
+    print_error(&format!(
+        "defib: cannot set up cluster \"{name}\" because the daemon must reach its control plane nodes"
+    ));
     cluster.notes().iter().for_each(|note| print_error(note));
     print_error(&format!("Nothing was changed. {next_step}"));
     match reason {
@@ -203,7 +205,7 @@ impl SetupPlan<'_> {
             None => print_line(config.trim_end()),
         }
         let count = format!("{} of {}", report.accepted_count, addresses.len());
-        self.print_text(&format!("Done. API servers that accepted the new certificate: {count}."));
+        self.print_text(&format!("Done. The new certificate was accepted by {count} API servers."));
         self.print_text(&self.args.certificate.describe_expiry(issued));
         self.print_next_steps();
         Ok(())

@@ -29,7 +29,7 @@ pub(super) fn save_cluster(config: &Config, updated: &ClusterConfig) -> Result<(
         print_line(&format!("Updated {file}."));
         return Ok(());
     };
-    print_error(&format!("defib: cannot update {file} ({error}). Make this change in cluster {}:", updated.name));
+    print_error(&format!("defib: cannot update {file} ({error}). Make this change in cluster \"{}\":", updated.name));
     for (key, value) in changes {
         print_error(&value.map_or_else(|| format!("    remove `{key}`"), |value| format!("    {key}: {value}")));
     }

@@ -111,9 +111,9 @@ fn print_script(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig) -> Re
     print_line(script_with_keys(ssh)?.trim_end());
     let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.address.to_string())).join(" ");
     print_error("Run this script as root on every node. It prints the node's host keys.");
-    print_error("Then save the host keys on this host, and check that they are the same:");
+    print_error("Then save the host keys on this host, and check that they match the printed keys:");
     print_error(&format!("  ssh-keyscan -p {} {addresses} > {}", ssh.port, shell_quote(&ssh.known_hosts_file)));
-    print_error(&format!("Finally, add this to cluster {} in {}:", cluster.name, config.file.display()));
+    print_error(&format!("Finally, add this to cluster \"{}\" in {}:", cluster.name, config.file.display()));
     print_error(&format!("    ssh: {}", config_edit::render_ssh(config, ssh)));
     Ok(())
 }

@@ -210,7 +210,7 @@ impl RecoverSession<'_> {
                 "this action has risk class `{level}` and must be confirmed with the node name (add --confirm {node})"
             ));
         }
-        let prompt = format!("Run {} on {} in cluster {}", plan.playbook, plan.node, self.cluster);
+        let prompt = format!("Run {} on {} in cluster \"{}\"", plan.playbook, plan.node, self.cluster);
         let (question, accepted) = if needs_name && args.confirm.is_none() {
             let impact = match (erases, args.ignore_limits) {
                 (true, _) => "which takes the node offline and erases its data, including pod volumes",

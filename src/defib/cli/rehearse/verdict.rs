@@ -385,6 +385,9 @@ impl RehearsalVerdict {
                 (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_SPEEDUP => {
                     format!("without defib, it took {baseline} ({ratio:.1} times as long)")
                 }
+                (Some(baseline), _) if self.api_recovery_ms.map(format_seconds).as_ref() == Some(&baseline) => {
+                    "it took just as long without defib".to_owned()
+                }
                 (Some(baseline), _) => format!("without defib, it took {baseline}"),
             };
             rows.push(("API", format!("{with_defib}; {without_defib}")));

@@ -107,8 +107,10 @@ impl RehearsalProgress {
             let since = *self.condition_unknown_since.entry(condition.key.clone()).or_insert(now);
             if since >= self.first_event_at && now.duration_since(since) >= MIN_REPORTED_MONITORING_GAP {
                 let FindingKey { rule_name, subject, .. } = &condition.key;
-                self.first_monitoring_gap =
-                    Some(format!("defib could not run the {rule_name} check on {subject}: {}", condition.reason));
+                self.first_monitoring_gap = Some(format!(
+                    "defib could not run the {rule_name} check on {subject} because {}",
+                    condition.reason
+                ));
                 return;
             }
         }
