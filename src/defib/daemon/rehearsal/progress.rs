@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::ClusterStatus;
+use defib_engine::reason::UnknownVerdictReason;
 use defib_engine::time::MonotonicTime;
 use defib_journal::UnsavedRecord;
 use defib_simulator::model_events::{ModelChangeDetector, ModelEvent};
@@ -107,10 +108,13 @@ impl RehearsalProgress {
             let since = *self.condition_unknown_since.entry(condition.key.clone()).or_insert(now);
             if since >= self.first_event_at && now.duration_since(since) >= MIN_REPORTED_MONITORING_GAP {
                 let FindingKey { rule_name, subject, .. } = &condition.key;
-                self.first_monitoring_gap = Some(format!(
-                    "defib could not run the {rule_name} check on {subject} because {}",
-                    condition.reason
-                ));
+                let reason = match &condition.reason {
+                    // The full text of this reason has a "because" of its own.
+                    UnknownVerdictReason::DefibSideFailure { cause, .. } => cause.to_string(),
+                    reason => reason.to_string(),
+                };
+                self.first_monitoring_gap =
+                    Some(format!("defib could not run the {rule_name} check on {subject} because {reason}"));
                 return;
             }
         }
