@@ -46,9 +46,9 @@ names: [ops.example]
 # Default: built-in playbooks only.
 playbooks: playbooks
 
-# Example: up to 16 network check addresses (with ports) outside the clusters. If these addresses and all clusters are
-# unreachable, defib assumes that it has lost network connectivity and takes no action. "Connection refused" counts as
-# reachable. Default: none.
+# Example: up to 16 connectivity test addresses (with ports) outside the clusters. If these addresses and all clusters
+# are unreachable, defib assumes that it has lost network connectivity and takes no action. "Connection refused" counts
+# as reachable. Default: none.
 canaries: ["192.0.2.254:53"]
 
 # Rate limits for node reboots, across all playbooks. `per-node` applies to each node and `per-fleet` to all clusters

@@ -162,7 +162,7 @@ impl FleetFixture {
             self.worlds.get_mut(&cluster).unwrap().schedule_event(Duration::from_millis(2), stored);
         }
         for (target, kind) in output.probe_requests {
-            // Both clusters share the network check address.
+            // Both clusters share the connectivity test address.
             let cluster_id = target.cluster().cloned().unwrap_or_else(|| EAST.to_owned());
             self.worlds.get_mut(&cluster_id).unwrap().request_probe(&target, kind);
         }

@@ -348,7 +348,7 @@ mod tests {
         let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, start-kubelet, revive-vip]", &[]);
         assert_eq!(allowed, ["restart-kubelet"]);
         let unproven = "lab: defib will not run start-kubelet automatically: tested only in simulation, never on a \
-            real etcd, kubelet and API server; to allow it, move it from `arm` to `arm-unproven`";
+            real etcd, kubelet or API server; to allow it, move it from `arm` to `arm-unproven`";
         assert_eq!(messages[0], unproven);
         assert!(messages[1].starts_with("lab: defib will not run revive-vip automatically: "), "{messages:?}");
         assert_eq!(messages.len(), 2);

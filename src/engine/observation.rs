@@ -64,12 +64,12 @@ pub enum ProbeTarget {
     Vip(ClusterId),
     /// A cluster as a whole, for data such as its workers, its snapshots and defib's credentials.
     WholeCluster(ClusterId),
-    /// A network check address outside every cluster. It shows only whether defib's own network works.
+    /// A connectivity test address outside every cluster. It shows only whether defib's own network works.
     NetworkCheck(String),
 }
 
 impl ProbeTarget {
-    /// The cluster to which this target belongs; `None` for a network check address, which concerns all clusters.
+    /// The cluster to which this target belongs; `None` for a connectivity test address, which concerns all clusters.
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
             ProbeTarget::Node(cluster, _) | ProbeTarget::Vip(cluster) | ProbeTarget::WholeCluster(cluster) => {
@@ -89,7 +89,7 @@ impl ProbeTarget {
 }
 
 /// Formats the target's name in messages and JSON output. The released names `own` (the whole cluster) and `canary`
-/// (a network check address) never change.
+/// (a connectivity test address) never change.
 impl fmt::Display for ProbeTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

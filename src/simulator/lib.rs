@@ -59,7 +59,7 @@ pub struct ClusterModel {
     /// When each node last renewed its lease, workers included.
     node_lease_renewed_at: BTreeMap<NodeName, MonotonicTime>,
     flapping_worker: workers::FlappingWorker,
-    /// defib cannot reach any address, not even a network check address.
+    /// defib cannot reach any address, not even a connectivity test address.
     pub is_defib_network_isolated: bool,
     /// Kubelets probe their API servers, as kubeadm's and Talos 1.14's do.
     pub has_liveness_probes: bool,

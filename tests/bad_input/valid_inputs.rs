@@ -14,7 +14,7 @@ use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
-/// `canaries` are network check addresses, and `arm` lists the allowed playbooks.
+/// `canaries` are connectivity test addresses, and `arm` lists the allowed playbooks.
 const CONFIGURATION: &str = "mode: ask\njournal: journal\nlisten: 127.0.0.1:9870\ncanaries: [\"192.0.2.254:53\"]\nclusters:\n  \
     - name: prod\n    vip: 192.0.2.100:6443\n    arm: [restart-kubelet]\n    nodes:\n      \
     - { name: cp1, address: 192.0.2.1 }\n      - { name: cp2, address: 192.0.2.2 }\n    \

@@ -37,7 +37,7 @@ fn broken_subsystems_reported_until_fixed() {
     ));
     let (_, _, stderr) = env.run_defib(&["check"]);
     let cannot_listen = format!("cannot listen on {busy_address} for the API fallback of prod");
-    for part in [cannot_listen.as_str(), "API fallback for cluster prod: cannot write", "old expired at 2024"] {
+    for part in [cannot_listen.as_str(), "API fallback for cluster \"prod\": cannot write", "old expired at 2024"] {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }
 

@@ -22,7 +22,7 @@ fn config_check_reports_every_error_or_a_summary() {
     std::fs::write(&other_file, &text).unwrap();
     let (code, stdout, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(
-        code == EXIT_USAGE && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos for cluster prod: "),
+        code == EXIT_USAGE && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos for cluster \"prod\": "),
         "{stderr}"
     );
     let (code, _, stderr) = env.run_defib(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);
@@ -218,7 +218,7 @@ fn ineffective_playbook_allowlist_suggests_fix() {
     };
     let (code, stdout, stderr) = check("arm: [start-kubelet, restart-kubelet]");
     assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("to fix this, "), "{stderr}");
-    let lines = stderr.split_once("in cluster prod, set `").unwrap().1;
+    let lines = stderr.split_once("in cluster \"prod\", set `").unwrap().1;
     let (code, stdout, stderr) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
     assert!(code == 0 && stdout.contains("allowed playbooks: start-kubelet, restart-kubelet"), "{stdout}{stderr}");
 }

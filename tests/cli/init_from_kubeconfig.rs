@@ -326,7 +326,7 @@ fn renewal_keeps_the_files_unless_the_new_certificate_works_in_the_same_cluster(
         host.assert_output(
             "credentials renew --kubeconfig other",
             EXIT_USAGE,
-            &["does not belong to cluster prod", reason],
+            &["does not belong to cluster \"prod\"", reason],
         );
         assert!(other.state().writes.is_empty());
     }

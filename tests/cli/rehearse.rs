@@ -97,7 +97,7 @@ fn incident_b_is_diagnosed_and_left_to_the_operator() {
     );
     assert_eq!(verdict["actions"], serde_json::json!([]), "no restart helps a machine that is too small");
     let advice = verdict["prevention"].as_str().unwrap();
-    let usage = "Memory usage at the last OOM kill: API server 1.5 GiB, etcd 0.4 GiB, ";
+    let usage = "At the last OOM kill, the API server used 1.5 GiB, etcd 0.4 GiB, ";
     assert!(advice.starts_with(&format!("Give cp1 more memory (3 GiB → 5 GiB). {usage}")), "{advice}");
     assert!(advice.contains("On pve1, run `qm set 101 --memory 5120`"), "{advice}");
     assert!(!verdict["open"].to_string().contains("oom-killed"), "more memory ends the kills: {verdict:#}");

@@ -1,6 +1,6 @@
 //! Reloading the configuration of a running daemon: applied or rejected as a whole.
 //!
-//! In the configuration, `canaries` are the network check addresses, and `arm` lists the allowed playbooks.
+//! In the configuration, `canaries` are the connectivity test addresses, and `arm` lists the allowed playbooks.
 
 use std::process::{Command, Stdio};
 
@@ -121,7 +121,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
     assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{stderr}");
     for part in [
         "defib.yaml:1:7: unknown `mode` value \"observ\"",
-        "defib.yaml:2:12: invalid value \"nonsense\" for network check address",
+        "defib.yaml:2:12: invalid value \"nonsense\" for connectivity test address",
         "keeps its current configuration",
     ] {
         assert!(stderr.contains(part), "{part}: {stderr}");
@@ -149,7 +149,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
         (
             "    arm:",
             "    talos: { talosconfig: gone }\n    arm:",
-            "defib.yaml:6:27: talos for cluster prod: cannot read",
+            "defib.yaml:6:27: talos for cluster \"prod\": cannot read",
         ),
     ] {
         std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();

@@ -172,7 +172,7 @@ fn missing_incident_error_lists_the_available_ones() {
     assert!(
         code == 0
             && stdout.starts_with("# Incident I-1 in cluster \"lab\"")
-            && stderr.contains("showing I-1, the latest incident (cluster lab)"),
+            && stderr.contains("showing I-1, the latest incident (cluster \"lab\")"),
         "{stderr}"
     );
 

@@ -174,7 +174,8 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
 
 fn render_advice(number: usize, advice: &AdviceJson, command_prefix: &str) -> Vec<String> {
     // Do not capitalize a node name.
-    let starts_with_node = advice.nodes.iter().any(|node| advice.title.starts_with(&format!("{node} ")));
+    let starts_with_node =
+        advice.nodes.iter().any(|node| advice.title.split([' ', ',', '\'']).next() == Some(node.as_str()));
     let mut chars = advice.title.chars();
     let title = match chars.next() {
         Some(first) if !starts_with_node => first.to_uppercase().chain(chars).collect::<String>(),

@@ -36,7 +36,7 @@ pub struct ClusterStatus {
     pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
     /// Set if the root cause is a fault that most nodes share.
     pub fault_on_node_majority: Option<FaultOnSeveralNodes>,
-    /// Neither a cluster nor a network check address responds, so defib's own network is down, not the clusters.
+    /// Neither a cluster nor a connectivity test address responds, so defib's own network is down, not the clusters.
     pub is_own_network_down: bool,
     /// The findings that may or may not be present, because their rules lack data.
     pub unevaluated_findings: Arc<[UnevaluatedFinding]>,

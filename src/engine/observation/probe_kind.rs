@@ -366,7 +366,7 @@ pub enum ProbeData {
     Snapshots(SnapshotStatus),
     /// The log lines that machines send to defib.
     Logs(ReceivedLogsSummary),
-    /// The network check address responded.
+    /// The connectivity test address responded.
     NetworkCheck,
     /// The host of a node's virtual machine.
     HypervisorHost(Box<HypervisorHost>),
@@ -536,7 +536,7 @@ impl ProbeKind {
         (self.spec().empty_probe_data)()
     }
 
-    /// The targets of this kind in a cluster with these nodes. Network check addresses belong to no cluster.
+    /// The targets of this kind in a cluster with these nodes. Connectivity test addresses belong to no cluster.
     pub fn targets(self, cluster: &ClusterId, nodes: &[NodeName]) -> Vec<ProbeTarget> {
         match self.spec().scope {
             ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost => {

@@ -63,7 +63,7 @@ impl fmt::Display for PlaybookTestEvidence {
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),
             PlaybookTestEvidence::SimulatedOnly => {
-                f.write_str("tested only in simulation, never on a real etcd, kubelet and API server")
+                f.write_str("tested only in simulation, never on a real etcd, kubelet or API server")
             }
         }
     }

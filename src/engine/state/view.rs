@@ -45,13 +45,13 @@ const VM_IDLE_AFTER: Duration = Duration::from_secs(60);
 /// What defib knows of its own network and of all other clusters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CrossClusterContext {
-    /// The number of configured network check addresses.
+    /// The number of configured connectivity test addresses.
     pub network_check_address_count: usize,
     /// How many of those addresses failed, according to fresh observations.
     pub failed_network_check_count: usize,
-    /// A network check address or a target in another cluster responded, according to a fresh observation.
+    /// A connectivity test address or a target in another cluster responded, according to a fresh observation.
     pub has_any_external_target_responded: bool,
-    /// When defib sent the newest probe that got a response, from any cluster or network check address.
+    /// When defib sent the newest probe that got a response, from any cluster or connectivity test address.
     pub last_connected_at: MonotonicTime,
     /// The recent delay of defib's own timers.
     pub timer_lag: Duration,

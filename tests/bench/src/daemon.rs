@@ -43,7 +43,7 @@ pub(crate) fn defib_binary() -> Result<PathBuf, BenchError> {
     path.canonicalize().map_err(BenchError::wrap_io_error(path))
 }
 
-/// Writes a configuration in mode `observe`, without Talos credentials. `canaries` are network check addresses.
+/// Writes a configuration in mode `observe`, without Talos credentials. `canaries` are connectivity test addresses.
 pub(crate) fn write_config_without_talos(layout: &LabLayout) -> Result<PathBuf, BenchError> {
     let nodes: String = LabNode::CONTROL_PLANES
         .iter()

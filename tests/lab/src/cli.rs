@@ -555,7 +555,7 @@ fn usage(layout: &LabLayout) -> String {
     let nodes: Vec<String> = layout.nodes().map(|node| format!("{node} {}", node.address())).collect();
     format!(
         "
-The lab is up: {nodes}; VIP {VIP}:{API_SERVER_PORT}; gateway and network check address {GATEWAY_ADDRESS}.
+The lab is up: {nodes}; VIP {VIP}:{API_SERVER_PORT}; gateway and connectivity test address {GATEWAY_ADDRESS}.
 The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
 
   defib-lab exec ops -- PROGRAM …                       run a command there

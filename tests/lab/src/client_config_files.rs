@@ -1,7 +1,7 @@
 //! Writes the files for users of the lab, other than the talosconfig: a kubeconfig, and configurations for defib.
 //!
-//! A drill is a scripted outage. In defib's configuration, `arm` lists the allowed playbooks, `canaries` the network
-//! check addresses, and `lifeline` is the API fallback, a local proxy to a working API server.
+//! A drill is a scripted outage. In defib's configuration, `arm` lists the allowed playbooks, `canaries` the
+//! connectivity test addresses, and `lifeline` is the API fallback, a local proxy to a working API server.
 
 use crate::layout::{
     API_FALLBACK_ADDRESS, API_SERVER_PORT, GATEWAY_ADDRESS, LabHypervisorHost, LabLayout, LabNode, PROXMOX_PORT, VIP,

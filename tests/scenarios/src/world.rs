@@ -145,7 +145,7 @@ impl ScenarioWorld {
             ("vip", "load balancer") => self.load_balancer_port = Some(8_443),
             ("vip", "not ready" | "ready") => self.is_vip_holder_ready = clause == "ready",
             ("vip", _) => self.vip = parse_response(clause)?,
-            // `canaries` are the network check addresses, `well` means healthy, and `observer` is defib itself.
+            // `canaries` are the connectivity test addresses, `well` means healthy, and `observer` is defib itself.
             ("canaries", _) => self.network_checks = parse_response(clause)?,
             ("quorum", "lost" | "well") => self.is_quorum_lost = clause == "lost",
             // Leases that `move` are being renewed.

@@ -85,7 +85,7 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
 
 /// The warning for a playbook that was never tested on real components.
 pub(crate) const SIMULATION_ONLY_PLAYBOOK_WARNING: &str =
-    "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet and API server";
+    "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet or API server";
 
 /// Renders a plan with every check.
 pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {

@@ -314,8 +314,8 @@ mod tests {
                 })
                 .collect(),
             advice_steps: vec![
-                "Give cp2 more memory (768 MiB → 1280 MiB). Memory usage at the last OOM kill: API server 480 MiB, \
-                 etcd 50 MiB."
+                "Give cp2 more memory (768 MiB → 1280 MiB). At the last OOM kill, the API server used 480 MiB \
+                 and etcd 50 MiB."
                     .to_owned(),
             ],
             worker_talos_calls: (0..20).map(|index| call(31_000 + index * 6_000, "worker1")).collect(),

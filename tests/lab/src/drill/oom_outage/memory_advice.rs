@@ -1,5 +1,5 @@
 //! Parses defib's advice as an operator sees it:
-//! `Give cp1 more memory (768 MiB → 1280 MiB). Memory usage at the last OOM kill: API server 450 MiB, etcd 40 MiB.`.
+//! `Give cp1 more memory (768 MiB → 1280 MiB). At the last OOM kill, the API server used 450 MiB and etcd 40 MiB.`
 
 use crate::layout::LabNode;
 
@@ -19,10 +19,11 @@ impl ParsedMemoryAdvice {
         let (node, values) = step.split_once("Give ")?.1.split_once(" more memory (")?;
         let (current, rest) = values.split_once(" → ")?;
         let (advised, usage) = rest.split_once(')')?;
-        let usage = usage.strip_prefix(". Memory usage at the last OOM kill: ").unwrap_or_default();
+        let usage = usage.strip_prefix(". At the last OOM kill, ").unwrap_or_default();
+        let usage = usage.replace(" used ", " ").replace(" and ", ", ");
         let parse_component = |entry: &str| {
             let (name, amount) = entry.split_at(entry.rmatch_indices(' ').nth(1)?.0);
-            Some((name.to_owned(), parse_mib(amount)?))
+            Some((name.trim_start_matches("the ").to_owned(), parse_mib(amount)?))
         };
         Some(Self {
             node: node.parse().ok()?,
@@ -56,11 +57,11 @@ mod tests {
                 .map(|advice| (advice.node, advice.current_mib, advice.advised_mib, advice.usage_mib_by_component))
         };
         let usage = |api, etcd| vec![("API server".to_owned(), api), ("etcd".to_owned(), etcd)];
-        let large = "Give cp1 more memory (3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, \
-                     etcd 0.4 GiB.";
+        let large = "Give cp1 more memory (3 GiB → 5 GiB). At the last OOM kill, the API server used 1.5 GiB \
+                     and etcd 0.4 GiB.";
         assert_eq!(parse(large), Some((LabNode::Cp1, 3072, 5120, usage(1536, 410))));
-        let small = "cp2: Give cp2 more memory (768 MiB → 1.25 GiB). Memory usage at the last OOM kill: API server \
-                     450 MiB, etcd 40 MiB. On Proxmox, 2 steps.";
+        let small = "cp2: Give cp2 more memory (768 MiB → 1.25 GiB). At the last OOM kill, the API server used \
+                     450 MiB and etcd 40 MiB. On Proxmox, 2 steps.";
         assert_eq!(parse(small), Some((LabNode::Cp2, 768, 1280, usage(450, 40))));
         assert_eq!(parse("Give cp3 more memory (3 GiB → 5 GiB)."), Some((LabNode::Cp3, 3072, 5120, Vec::new())));
         assert_eq!(parse("Give the machine more memory: a control-plane node needs 5 GiB or more."), None);
