@@ -55,7 +55,7 @@ use crate::finding::{FindingKey, StackLayer};
 use crate::incident::{FindingGraph, IncidentTracker};
 use crate::interface::event::{EngineEvent, PollOutput};
 use crate::interface::record::{
-    FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RunOutcome,
+    FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId,
 };
 use crate::interface::saved_state::OpenIncident;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
@@ -289,11 +289,7 @@ impl ClusterEngine {
             Ok(()) => run.phase = RunPhase::ReservationStored,
             Err(reason) => {
                 let text = format!("not started because the run could not be recorded in the journal ({reason})");
-                self.journal_outbox.pending_records.push(JournalRecord::run_ended(
-                    run.id.clone(),
-                    RunOutcome::CancelledBeforeStart,
-                    text,
-                ));
+                self.journal_outbox.pending_records.push(JournalRecord::run_cancelled(run.id.clone(), text));
                 self.run_state.active_run = None;
             }
         }
@@ -305,11 +301,7 @@ impl ClusterEngine {
             self.run_state.active_run.take_if(|run| run.operator_request.is_some() && !run.has_reserved_rate_limit())
         {
             let text = "not started because the command could not be recorded in the journal".to_owned();
-            self.journal_outbox.pending_records.push(JournalRecord::run_ended(
-                run.id,
-                RunOutcome::CancelledBeforeStart,
-                text,
-            ));
+            self.journal_outbox.pending_records.push(JournalRecord::run_cancelled(run.id, text));
         }
     }
 

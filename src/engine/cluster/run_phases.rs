@@ -186,11 +186,7 @@ impl ClusterEngine {
         self.past_runs.action_ledger.record_step_outcome(&run.id, &withdrawn);
         poll.journal_batch.step_outcomes.push((run.step_id(&self.id, run.step_index), withdrawn));
         let text = format!("canceled just before the action; {reason}");
-        poll.journal_batch.records.push(JournalRecord::run_ended(
-            run.id.clone(),
-            RunOutcome::CancelledBeforeStart,
-            text,
-        ));
+        poll.journal_batch.records.push(JournalRecord::run_cancelled(run.id.clone(), text));
     }
 
     /// Ends a step whose end was not reported within `timeout`. Its outcome is unknown.
@@ -257,11 +253,7 @@ impl ClusterEngine {
         self.run_state.next_run_not_before = poll.now.monotonic + PREFLIGHT_RETRY_DELAY;
         if run.is_requested_or_scheduled() {
             let text = format!("not started; {reason}");
-            poll.journal_batch.records.push(JournalRecord::run_ended(
-                run.id.clone(),
-                RunOutcome::CancelledBeforeStart,
-                text,
-            ));
+            poll.journal_batch.records.push(JournalRecord::run_cancelled(run.id.clone(), text));
         }
         None
     }

@@ -17,7 +17,7 @@ use super::active_run::ActiveRun;
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
 use crate::interface::command::{CommandReply, ManualRunOptions, RecoveryPreview, RecoveryRequest};
-use crate::interface::record::{JournalRecord, RecordedCommand, RunOutcome};
+use crate::interface::record::{JournalRecord, RecordedCommand};
 use crate::interface::settings::OperatingMode;
 use crate::interface::status;
 use crate::observation::NodeName;
@@ -69,11 +69,7 @@ impl ClusterEngine {
             };
             let key = (proposal.playbook.clone(), proposal.node.clone());
             let text = format!("not started because {reason}");
-            poll.journal_batch.records.push(JournalRecord::run_ended(
-                proposal.run_id.clone(),
-                RunOutcome::CancelledBeforeStart,
-                text,
-            ));
+            poll.journal_batch.records.push(JournalRecord::run_cancelled(proposal.run_id.clone(), text));
             if now.monotonic >= proposal.expires_at {
                 self.run_state.proposals.cooldowns.insert(key, now.monotonic + PROPOSAL_COOLDOWN);
             }
@@ -109,11 +105,7 @@ impl ClusterEngine {
         };
         if let Some(withdrawn) = self.run_state.proposals.current.take_if(|proposal| !allowed(proposal)) {
             let text = "not started because the configuration changed and no longer allows this proposal".to_owned();
-            self.journal_outbox.pending_records.push(JournalRecord::run_ended(
-                withdrawn.run_id,
-                RunOutcome::CancelledBeforeStart,
-                text,
-            ));
+            self.journal_outbox.pending_records.push(JournalRecord::run_cancelled(withdrawn.run_id, text));
         }
     }
 
@@ -135,11 +127,7 @@ impl ClusterEngine {
             .take_if(|proposal| run.matches_playbook_and_node(&proposal.playbook, &proposal.node));
         if let Some(proposal) = superseded {
             let text = format!("not started because {} performs the same repair", run.id);
-            poll.journal_batch.records.push(JournalRecord::run_ended(
-                proposal.run_id,
-                RunOutcome::CancelledBeforeStart,
-                text,
-            ));
+            poll.journal_batch.records.push(JournalRecord::run_cancelled(proposal.run_id, text));
         }
     }
 

@@ -79,9 +79,6 @@ impl TrackedFinding {
     /// Returns since when the finding is shown as open, whether persistent or flapping. Repairs use only `debouncer`.
     pub(crate) fn open_since(&self) -> Option<MonotonicTime> {
         let flapping_since = self.flaps.as_ref().and_then(FlapTracker::flapping_since);
-        if flapping_since.is_none() && !self.is_open_ignoring_flapping() {
-            return None;
-        }
         [
             self.debouncer.open_since(),
             self.explanatory_warning_debouncer.open_since(),

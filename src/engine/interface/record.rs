@@ -123,6 +123,11 @@ impl JournalRecord {
     pub(crate) fn run_ended(run_id: String, outcome: RunOutcome, text: String) -> JournalRecord {
         JournalRecord::RunEnded { run_id, outcome, text, unresolved_findings: None }
     }
+
+    /// Builds the end of a run whose action never started.
+    pub(crate) fn run_cancelled(run_id: String, text: String) -> JournalRecord {
+        JournalRecord::run_ended(run_id, RunOutcome::CancelledBeforeStart, text)
+    }
 }
 
 /// The findings that a run left open. They determine which playbook of an escalation (a chain linked by `on-failure`)
