@@ -30,4 +30,6 @@ pub mod reason;
 pub mod safety;
 pub mod safety_check;
 pub mod state;
+#[cfg(test)]
+mod testing;
 pub mod time;

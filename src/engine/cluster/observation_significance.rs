@@ -79,21 +79,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::observation::{
-        ApiserverStatus, EtcdStatus, ProbeAccessRoute, ProbeFailure, ProbeKind, ProbeTarget, UnknownStateCause,
-    };
+    use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, UnknownStateCause};
+    use crate::testing::node_observation;
     use crate::time::MonotonicTime;
 
     fn observation_at(at_ms: u64, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
-        let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
-        Observation {
-            target,
-            access_route: ProbeAccessRoute::NodeAddress,
-            kind,
-            sent_at: MonotonicTime(at_ms),
-            finished_at: MonotonicTime(at_ms),
-            outcome,
-        }
+        node_observation("cp1", kind, MonotonicTime(at_ms), outcome)
     }
 
     fn etcd_status(raft_index: u64, leader_id: u64) -> ProbeOutcome {

@@ -315,7 +315,8 @@ impl ProbeRateLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{ProbeAccessRoute, ProbeData};
+    use crate::observation::ProbeData;
+    use crate::testing::observation_at;
 
     fn cluster() -> ClusterId {
         "home".to_owned()
@@ -332,17 +333,6 @@ mod tests {
 
     fn node(name: &str) -> ProbeTarget {
         ProbeTarget::Node(cluster(), name.to_owned())
-    }
-
-    fn observation_at(target: ProbeTarget, kind: ProbeKind, sent_at_ms: u64, outcome: ProbeOutcome) -> Observation {
-        Observation {
-            target,
-            access_route: ProbeAccessRoute::NodeAddress,
-            kind,
-            sent_at: MonotonicTime(sent_at_ms),
-            finished_at: MonotonicTime(sent_at_ms),
-            outcome,
-        }
     }
 
     fn healthy() -> ProbeOutcome {
@@ -364,13 +354,13 @@ mod tests {
         fn new() -> BurstFixture {
             let mut store = ObservationStore::default();
             for (target, kind) in related_probes(&cluster(), &settings()) {
-                store.observe(observation_at(target, kind, 0, healthy()));
+                store.observe(observation_at(target, kind, MonotonicTime(0), healthy()));
             }
             BurstFixture { bursts: BurstScheduler::default(), store, rate_limiter: ProbeRateLimiter::default() }
         }
 
         fn observe(&mut self, target: &ProbeTarget, kind: ProbeKind, at_ms: u64, outcome: ProbeOutcome) {
-            let observation = observation_at(target.clone(), kind, at_ms, outcome);
+            let observation = observation_at(target.clone(), kind, MonotonicTime(at_ms), outcome);
             self.bursts.on_observation(&observation, self.store.latest_observation(target, kind), MonotonicTime(at_ms));
             self.store.observe(observation);
         }

@@ -168,15 +168,11 @@ mod tests {
     use super::*;
     use crate::action::{ActionRiskLevel, RestartableService};
     use crate::diagnosis::machine::kubelet_left_stopped::find_interrupted_restart;
-    use crate::interface::settings::{ClusterSettings, OperatingMode};
-    use crate::observation::{
-        MachineMetrics, NodeService, NodeServices, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome,
-    };
-    use crate::platform::talos;
+    use crate::interface::settings::ClusterSettings;
+    use crate::observation::{MachineMetrics, NodeService, NodeServices, ProbeData};
     use crate::safety::action_ledger::{ActionLedger, RepairStatus, StepReservation, UnconfirmedRestart};
-    use crate::safety_check::EnabledSafetyChecks;
     use crate::state::store::ObservationStore;
-    use crate::state::view::{ClusterView, CrossClusterContext};
+    use crate::testing::{automatic_run_context, cluster_view, cp1_talos_response, talos_service};
     use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
     const PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::NodeServices, ProbeKind::MachineMetrics];
@@ -207,30 +203,13 @@ mod tests {
     fn observe_kubelet(state: &str, exited_ago_s: u64, uptime_s: u64) -> ObservationStore {
         let mut store = ObservationStore::default();
         let started_or_exited_at = Some(ago(exited_ago_s));
-        let kubelet = talos::with_derived_role_and_state(NodeService {
-            was_healthy_since_start: true,
-            id: "kubelet".to_owned(),
-            state_name: state.to_owned(),
-            is_healthy: None,
-            started_or_exited_at,
-            last_event_message: String::new(),
-            ..NodeService::default()
-        });
+        let kubelet = NodeService { started_or_exited_at, ..talos_service("kubelet", state, None) };
         let services = NodeServices { services: vec![kubelet], ..NodeServices::default() };
         let boot_time_s = ago(uptime_s).0.unsigned_abs() / 1_000;
         let machine = MachineMetrics { boot_time_s, ..MachineMetrics::default() };
         let data = [ProbeData::NodeServices(services), ProbeData::MachineMetrics(Box::new(machine))];
         for (kind, data) in PROBE_KINDS.into_iter().zip(data) {
-            let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
-            let at = NOW.monotonic;
-            store.observe(Observation {
-                target,
-                access_route: ProbeAccessRoute::TalosApi,
-                kind,
-                sent_at: at,
-                finished_at: at,
-                outcome: ProbeOutcome::Healthy(data),
-            });
+            store.observe(cp1_talos_response(kind, NOW.monotonic, data));
         }
         store
     }
@@ -251,40 +230,13 @@ mod tests {
         };
         let store = observe_kubelet(state, exited_ago_s, uptime_s);
         let ledger = ActionLedger::from_saved_reservations(reservations, &[], NOW);
-        let view = ClusterView {
-            cluster: &cluster,
-            settings: &settings,
-            observations: &store,
-            action_ledger: &ledger,
-            fleet: CrossClusterContext::default(),
-            now: NOW.monotonic,
-            wall_clock_now: NOW.wall,
-            is_one_shot_check: false,
-            rejects_stale_observations: true,
-            unauthenticated_kernel_log: None,
-        };
+        let view = cluster_view(&cluster, &settings, &store, &ledger, NOW);
         let service = RestartableService::Kubelet;
         let stopped = find_interrupted_restart(&view, &node, service).unwrap();
         let restart =
             InterruptedRestart { run_id: "R-7", service, age: Duration::ZERO, was_cluster_paused_since: false };
         let repair = build_service_start_playbook(&restart);
-        let ctx = SafetyCheckContext {
-            peers_with_simultaneous_finding: &[],
-            view,
-            playbook: &repair,
-            target_node: &node,
-            enabled_checks: EnabledSafetyChecks::default(),
-            run_history: &ledger,
-            operating_mode: OperatingMode::Act,
-            operator_request: None,
-            active_pauses: &[],
-            is_journal_available: true,
-            unacknowledged_regression: None,
-            other_active_run: None,
-            now: NOW,
-            check_duration_argument: Duration::ZERO,
-            required_probes: &[],
-        };
+        let ctx = automatic_run_context(view, &repair, &node);
         (
             stopped.is_some_and(|(restart, _)| restart.run_id == "R-7"),
             (OWN_RESTART_CHECK.evaluate)(&ctx).map(|_| ()).map_err(|blocker| blocker.reason.to_string()),

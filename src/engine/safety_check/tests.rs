@@ -7,16 +7,15 @@ use crate::action::{Action, ActionRiskLevel, RebootMode, RestartableService, VmO
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     APISERVER_POD_NAME, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog,
-    LifecycleStage, MachineIdentity, MachineMetrics, NodeService, NodeServices, Observation, OomKill, PodContainer,
+    LifecycleStage, MachineIdentity, MachineMetrics, NodeServices, Observation, OomKill, PodContainer,
     ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, TimeoutStage, TlsFault, VirtualMachine, VmState,
 };
-use crate::platform::talos;
-use crate::playbook::{PlaybookTrigger, Verification};
+use crate::playbook::PlaybookTrigger;
 use crate::safety::action_ledger::{RepairStatus, StepReservation};
-use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 use crate::safety::rate_limit::{PlaybookLimits, RateLimit};
 use crate::state::store::ObservationStore;
 use crate::state::view::CrossClusterContext;
+use crate::testing::{automatic_run_context, cluster_view, node_observation, single_step_playbook, talos_service};
 use crate::time::{MonotonicTime, UnixMs};
 
 const SECS_PER_DAY: u64 = 86_400;
@@ -25,37 +24,9 @@ const SECS_PER_DAY: u64 = 86_400;
 const NOW_MS: u64 = 600_000;
 
 fn reboot_playbook() -> Playbook {
-    let rule = crate::diagnosis::ALL_RULES[0];
     let limit = RateLimit { max_runs: 1, window: Duration::from_secs(3_600) };
-    Playbook {
-        name: "p".into(),
-        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
-        required_checks: Vec::new(),
-        limits: PlaybookLimits { per_node: limit, per_cluster: limit, cooldown: Duration::from_secs(300) },
-        announcement_lead_time: Duration::ZERO,
-        steps: vec![Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) }],
-        verification: Verification {
-            rules_to_clear: vec![rule],
-            clear_timeout: Duration::from_secs(180),
-            stay_clear_duration: Duration::from_secs(20),
-        },
-        next_playbook_on_failure: None,
-        test_evidence: PlaybookTestEvidence::SimulatedOnly,
-        source_yaml: String::new(),
-        interrupted_run_id: None,
-    }
-}
-
-fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> NodeService {
-    talos::with_derived_role_and_state(NodeService {
-        was_healthy_since_start: true,
-        id: id.to_owned(),
-        state_name: state.to_owned(),
-        is_healthy: healthy,
-        started_or_exited_at: None,
-        last_event_message: String::new(),
-        ..NodeService::default()
-    })
+    let limits = PlaybookLimits { per_node: limit, per_cluster: limit, cooldown: Duration::from_secs(300) };
+    single_step_playbook(Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) }, limits)
 }
 
 /// Calls `f` with a context for `cp2` of three nodes, one day after the Unix epoch.
@@ -82,34 +53,8 @@ fn with_context<T>(
     let target_node = "cp2".to_owned();
     let playbook = reboot_playbook();
     let ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], now);
-    f(&SafetyCheckContext {
-        peers_with_simultaneous_finding: &[],
-        view: ClusterView {
-            cluster: &cluster,
-            settings: &settings,
-            observations: store,
-            action_ledger: &ledger,
-            fleet,
-            now: now.monotonic,
-            wall_clock_now: now.wall,
-            is_one_shot_check: false,
-            rejects_stale_observations: true,
-            unauthenticated_kernel_log: None,
-        },
-        playbook: &playbook,
-        target_node: &target_node,
-        enabled_checks: EnabledSafetyChecks::default(),
-        run_history: &ledger,
-        operating_mode: OperatingMode::Act,
-        operator_request: None,
-        active_pauses: &[],
-        is_journal_available: true,
-        unacknowledged_regression: None,
-        other_active_run: None,
-        now,
-        check_duration_argument: Duration::ZERO,
-        required_probes: &[],
-    })
+    let view = ClusterView { fleet, ..cluster_view(&cluster, &settings, store, &ledger, now) };
+    f(&automatic_run_context(view, &playbook, &target_node))
 }
 
 /// A blocker with its reason rendered as text.
@@ -318,8 +263,7 @@ fn confirmation_and_availability_guards_probe_only_for_disruptive_steps() {
 
 /// Builds an observation of `cp2` from `ago_s` seconds ago.
 fn cp2_observation(kind: ProbeKind, ago_s: u64, outcome: ProbeOutcome) -> Observation {
-    let at = MonotonicTime(NOW_MS - ago_s * 1_000);
-    Observation { sent_at: at, finished_at: at, ..observation("cp2", kind, outcome) }
+    node_observation("cp2", kind, MonotonicTime(NOW_MS - ago_s * 1_000), outcome)
 }
 
 /// Builds a current, successful observation of `cp2`.
@@ -329,9 +273,7 @@ fn cp2_response(kind: ProbeKind, data: ProbeData) -> Observation {
 
 /// Builds a current observation of a node.
 fn observation(node: &str, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
-    let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
-    let at = MonotonicTime(NOW_MS);
-    Observation { target, access_route: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
+    node_observation(node, kind, MonotonicTime(NOW_MS), outcome)
 }
 
 #[test]

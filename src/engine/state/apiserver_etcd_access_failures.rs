@@ -60,7 +60,8 @@ pub(crate) fn is_etcd_readyz_check(check: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget};
+    use crate::observation::{ProbeKind, ProbeOutcome};
+    use crate::testing::node_observation;
 
     #[test]
     fn only_lasting_failures_while_etcd_serves_count() {
@@ -73,20 +74,8 @@ mod tests {
                     failing_checks: failing.split_whitespace().map(str::to_owned).collect(),
                     ..ApiserverStatus::default()
                 };
-                let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
                 let outcome = ProbeOutcome::Healthy(ProbeData::Apiserver(status));
-                let kind = ProbeKind::Apiserver;
-                access.record(
-                    &Observation {
-                        target,
-                        access_route: ProbeAccessRoute::NodeAddress,
-                        kind,
-                        sent_at: at,
-                        finished_at: at,
-                        outcome,
-                    },
-                    *serves,
-                );
+                access.record(&node_observation("cp1", ProbeKind::Apiserver, at, outcome), *serves);
             }
             access.last_failure_age(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|age| age.as_secs())
         };

@@ -75,24 +75,14 @@ impl ApiserverExits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{ExitCause, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget};
+    use crate::observation::{ExitCause, ProbeKind};
+    use crate::testing::cp1_talos_response;
 
     #[test]
     fn exit_is_kept_until_ready_pod_change_or_one_hour() {
         let node = "cp1".to_owned();
-        let observation = |at_s: u64, probe_data: ProbeData| {
-            let target = ProbeTarget::Node("prod".to_owned(), node.clone());
-            let at = MonotonicTime(at_s * 1_000);
-            let kind = ProbeKind::KubeletLog;
-            Observation {
-                target,
-                access_route: ProbeAccessRoute::TalosApi,
-                kind,
-                sent_at: at,
-                finished_at: at,
-                outcome: ProbeOutcome::Healthy(probe_data),
-            }
-        };
+        let observation =
+            |at_s: u64, data| cp1_talos_response(ProbeKind::KubeletLog, MonotonicTime(at_s * 1_000), data);
         let log = |exit| ProbeData::KubeletLog(KubeletLog { last_container_exit: exit, ..KubeletLog::default() });
         let mut exits = ApiserverExits::default();
         let exit = ContainerExit {

@@ -49,22 +49,11 @@ impl PodStartFailures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{
-        APISERVER_POD_NAME, CrashLoopBackOff, PodContainer, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget,
-    };
+    use crate::observation::{APISERVER_POD_NAME, CrashLoopBackOff, PodContainer, ProbeKind};
+    use crate::testing::cp1_talos_response;
 
     fn observation(at_s: u64, probe_data: ProbeData) -> Observation {
-        let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
-        let at = MonotonicTime(at_s * 1_000);
-        let kind = ProbeKind::KubeletLog;
-        Observation {
-            target,
-            access_route: ProbeAccessRoute::TalosApi,
-            kind,
-            sent_at: at,
-            finished_at: at,
-            outcome: ProbeOutcome::Healthy(probe_data),
-        }
+        cp1_talos_response(ProbeKind::KubeletLog, MonotonicTime(at_s * 1_000), probe_data)
     }
 
     fn kubelet_log(failure: Option<u64>, back_off: bool) -> ProbeData {

@@ -511,19 +511,12 @@ fn push_bounded<T>(events: &mut VecDeque<T>, event: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{CpuTimes, ProbeAccessRoute, ProbeKind};
+    use crate::observation::CpuTimes;
+    use crate::testing::node_observation;
 
     fn feed(windows: &mut SampleWindows, at_s: u64, kind: ProbeKind, probe_data: ProbeData) {
-        let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
         let at = MonotonicTime(at_s * 1_000);
-        windows.observe(&Observation {
-            target,
-            access_route: ProbeAccessRoute::NodeAddress,
-            kind,
-            sent_at: at,
-            finished_at: at,
-            outcome: ProbeOutcome::Healthy(probe_data),
-        });
+        windows.observe(&node_observation("cp1", kind, at, ProbeOutcome::Healthy(probe_data)));
     }
 
     fn scrape(windows: &mut SampleWindows, at_s: u64, count: f64, start_s: f64) {

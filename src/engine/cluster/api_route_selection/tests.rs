@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::interface::settings::ClusterSettings;
-use crate::observation::{ApiserverStatus, ProbeAccessRoute, ProbeFailure, ProbeTarget, VipStatus};
+use crate::observation::{ApiserverStatus, ProbeFailure, ProbeTarget, VipStatus};
 use crate::safety::action_ledger::ActionLedger;
 use crate::state::store::ObservationStore;
-use crate::state::view::CrossClusterContext;
+use crate::testing::{cluster_view, observation_at};
 use crate::time::{ClockReading, UnixMs};
 
 const CP1: &str = "cp1";
@@ -55,14 +55,7 @@ impl RouteFixture {
     }
 
     fn observe(&mut self, target: ProbeTarget, kind: ProbeKind, outcome: ProbeOutcome) {
-        self.store.observe(Observation {
-            target,
-            access_route: ProbeAccessRoute::NodeAddress,
-            kind,
-            sent_at: self.now,
-            finished_at: self.now,
-            outcome,
-        });
+        self.store.observe(observation_at(target, kind, self.now, outcome));
     }
 
     fn observe_apiserver(&mut self, node: &str, is_ready: bool, latency_ms: u64) {
@@ -91,18 +84,10 @@ impl RouteFixture {
     }
 
     fn update(&mut self, vip_lost: bool) -> RouteUpdate {
-        let view = ClusterView {
-            cluster: &"prod".to_owned(),
-            settings: &self.settings,
-            observations: &self.store,
-            action_ledger: &ActionLedger::from_saved_reservations(Vec::new(), &[], ClockReading::default()),
-            fleet: CrossClusterContext::default(),
-            now: self.now,
-            wall_clock_now: UnixMs::default(),
-            is_one_shot_check: false,
-            rejects_stale_observations: true,
-            unauthenticated_kernel_log: None,
-        };
+        let cluster = "prod".to_owned();
+        let ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], ClockReading::default());
+        let now = ClockReading { monotonic: self.now, wall: UnixMs::default() };
+        let view = cluster_view(&cluster, &self.settings, &self.store, &ledger, now);
         let message = self.selector.update(view, vip_lost, &self.nodes_with_open_finding);
         let route = self.selector.current_route();
         RouteUpdate { bypasses_vip: route.bypasses_vip, ready_nodes: route.ready_apiserver_nodes.join(" "), message }

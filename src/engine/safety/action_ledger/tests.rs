@@ -4,35 +4,19 @@
 
 use super::*;
 use crate::action::{Action, RebootMode, RestartableService};
-use crate::playbook::{Playbook, PlaybookTrigger, Verification};
-use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+use crate::playbook::Playbook;
 use crate::safety::rate_limit::PlaybookLimits;
+use crate::testing::single_step_playbook;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn playbook(action: Action) -> Playbook {
-    let rule = crate::diagnosis::ALL_RULES[0];
-    Playbook {
-        name: "p".into(),
-        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
-        required_checks: Vec::new(),
-        limits: PlaybookLimits {
-            per_node: RateLimit { max_runs: 2, window: HOUR },
-            per_cluster: RateLimit { max_runs: 3, window: HOUR * 6 },
-            cooldown: Duration::from_secs(300),
-        },
-        announcement_lead_time: Duration::ZERO,
-        steps: vec![action],
-        verification: Verification {
-            rules_to_clear: vec![rule],
-            clear_timeout: Duration::from_secs(180),
-            stay_clear_duration: Duration::from_secs(20),
-        },
-        next_playbook_on_failure: None,
-        test_evidence: PlaybookTestEvidence::SimulatedOnly,
-        source_yaml: String::new(),
-        interrupted_run_id: None,
-    }
+    let limits = PlaybookLimits {
+        per_node: RateLimit { max_runs: 2, window: HOUR },
+        per_cluster: RateLimit { max_runs: 3, window: HOUR * 6 },
+        cooldown: Duration::from_secs(300),
+    };
+    single_step_playbook(action, limits)
 }
 
 fn restart_playbook() -> Playbook {

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::interface::record::PlaybookStepId;
-use crate::observation::{EtcdStatus, KernelLog, NodeServices, ProbeAccessRoute, ProbeKind, ProbeTarget};
+use crate::observation::{EtcdStatus, KernelLog, NodeServices, ProbeKind};
+use crate::testing::node_observation;
 
 const DAY_S: u64 = 86_400;
 
@@ -15,17 +16,8 @@ fn clock_at(at_s: u64) -> ClockReading {
 
 /// Returns the journal rows that this probe result produces, each with its earliest and latest second.
 fn changes_after(changes: &mut ChangeTracker, at_s: u64, node: &str, data: ProbeData) -> Vec<String> {
-    let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
-    let at = clock_at(at_s).monotonic;
-    let outcome = ProbeOutcome::Healthy(data);
-    let observation = Observation {
-        target,
-        access_route: ProbeAccessRoute::NodeAddress,
-        kind: ProbeKind::EtcdStatus,
-        sent_at: at,
-        finished_at: at,
-        outcome,
-    };
+    let observation =
+        node_observation(node, ProbeKind::EtcdStatus, clock_at(at_s).monotonic, ProbeOutcome::Healthy(data));
     let vm_id_by_node = [("cp1".to_owned(), 101)];
     changes.observe(&observation, clock_at(at_s), &vm_id_by_node.into());
     let mut records = Vec::new();

@@ -1,0 +1,119 @@
+//! Fixtures that the unit tests of several modules share.
+
+use std::time::Duration;
+
+use crate::action::Action;
+use crate::interface::settings::{ClusterSettings, OperatingMode};
+use crate::observation::{
+    ClusterId, NodeName, NodeService, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
+};
+use crate::platform::talos;
+use crate::playbook::{Playbook, PlaybookTrigger, Verification};
+use crate::safety::action_ledger::ActionLedger;
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+use crate::safety::rate_limit::PlaybookLimits;
+use crate::safety_check::{EnabledSafetyChecks, SafetyCheckContext};
+use crate::state::store::ObservationStore;
+use crate::state::view::{ClusterView, CrossClusterContext};
+use crate::time::{ClockReading, MonotonicTime};
+
+/// Builds the result of a probe that was sent and finished at `at`.
+pub(crate) fn observation_at(
+    target: ProbeTarget,
+    kind: ProbeKind,
+    at: MonotonicTime,
+    outcome: ProbeOutcome,
+) -> Observation {
+    Observation { target, access_route: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
+}
+
+/// Like [`observation_at`], for a node of the cluster `prod`.
+pub(crate) fn node_observation(node: &str, kind: ProbeKind, at: MonotonicTime, outcome: ProbeOutcome) -> Observation {
+    observation_at(ProbeTarget::Node("prod".to_owned(), node.to_owned()), kind, at, outcome)
+}
+
+/// Builds a response of the Talos API on `cp1`.
+pub(crate) fn cp1_talos_response(kind: ProbeKind, at: MonotonicTime, data: ProbeData) -> Observation {
+    let observation = node_observation("cp1", kind, at, ProbeOutcome::Healthy(data));
+    Observation { access_route: ProbeAccessRoute::TalosApi, ..observation }
+}
+
+/// Builds a Talos service that has passed its health check since it last started.
+pub(crate) fn talos_service(id: &str, state: &str, is_healthy: Option<bool>) -> NodeService {
+    talos::with_derived_role_and_state(NodeService {
+        was_healthy_since_start: true,
+        id: id.to_owned(),
+        state_name: state.to_owned(),
+        is_healthy,
+        ..NodeService::default()
+    })
+}
+
+/// Builds a playbook named `p` that requires no opt-in checks.
+pub(crate) fn single_step_playbook(step: Action, limits: PlaybookLimits) -> Playbook {
+    let rule = crate::diagnosis::ALL_RULES[0];
+    Playbook {
+        name: "p".into(),
+        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
+        required_checks: Vec::new(),
+        limits,
+        announcement_lead_time: Duration::ZERO,
+        steps: vec![step],
+        verification: Verification {
+            rules_to_clear: vec![rule],
+            clear_timeout: Duration::from_secs(180),
+            stay_clear_duration: Duration::from_secs(20),
+        },
+        next_playbook_on_failure: None,
+        test_evidence: PlaybookTestEvidence::SimulatedOnly,
+        source_yaml: String::new(),
+        interrupted_run_id: None,
+    }
+}
+
+/// Builds the daemon's view of the only monitored cluster.
+pub(crate) fn cluster_view<'a>(
+    cluster: &'a ClusterId,
+    settings: &'a ClusterSettings,
+    observations: &'a ObservationStore,
+    action_ledger: &'a ActionLedger,
+    now: ClockReading,
+) -> ClusterView<'a> {
+    ClusterView {
+        cluster,
+        settings,
+        observations,
+        action_ledger,
+        fleet: CrossClusterContext::default(),
+        now: now.monotonic,
+        wall_clock_now: now.wall,
+        is_one_shot_check: false,
+        rejects_stale_observations: true,
+        unauthenticated_kernel_log: None,
+    }
+}
+
+/// Builds the context of an automatic run in `act` mode, with no pause and no other run.
+pub(crate) fn automatic_run_context<'a>(
+    view: ClusterView<'a>,
+    playbook: &'a Playbook,
+    target_node: &'a NodeName,
+) -> SafetyCheckContext<'a> {
+    SafetyCheckContext {
+        peers_with_simultaneous_finding: &[],
+        view,
+        playbook,
+        target_node,
+        enabled_checks: EnabledSafetyChecks::default(),
+        run_history: view.action_ledger,
+        operating_mode: OperatingMode::Act,
+        operator_request: None,
+        active_pauses: &[],
+        is_journal_available: true,
+        unacknowledged_regression: None,
+        other_active_run: None,
+        now: ClockReading { monotonic: view.now, wall: view.wall_clock_now },
+        check_duration_argument: Duration::ZERO,
+        required_probes: &[],
+    }
+}
