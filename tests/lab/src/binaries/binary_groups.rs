@@ -45,6 +45,22 @@ impl BinarySpec {
     }
 }
 
+/// The usual build settings. Every group must set the first six fields itself.
+const GROUP_DEFAULTS: BinaryGroup = BinaryGroup {
+    name: "",
+    version: "",
+    typical_build_duration: "",
+    go_mod: "",
+    go_sum: "",
+    binaries: &[],
+    lab_go_source_files: &[],
+    ldflags: "-s -w",
+    build_tags: "",
+    go_module_files_to_copy: &[],
+    accepted_preinstalled_versions: None,
+    conda_environment: None,
+};
+
 const KUBERNETES_LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.34.4 \
     -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34";
 
@@ -62,16 +78,12 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         typical_build_duration: "a minute",
         go_mod: include_str!("../../programs/etcd/go.mod"),
         go_sum: include_str!("../../programs/etcd/go.sum"),
-        lab_go_source_files: &[],
-        ldflags: "-s -w",
-        build_tags: "",
-        go_module_files_to_copy: &[],
         binaries: &[BinarySpec::new("etcd", "go.etcd.io/etcd/server/v3")],
         accepted_preinstalled_versions: Some(SupportedVersions {
             accepts_major_minor: |major, _| major == 3,
             description: "3.x",
         }),
-        conda_environment: None,
+        ..GROUP_DEFAULTS
     },
     BinaryGroup {
         name: "Talos's machinery",
@@ -86,12 +98,8 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
             ("node.go", include_str!("../../programs/talos/node.go")),
             ("services.go", include_str!("../../programs/talos/services.go")),
         ],
-        ldflags: "-s -w",
-        build_tags: "",
-        go_module_files_to_copy: &[],
         binaries: &[BinarySpec::new("lab-talos", ".")],
-        accepted_preinstalled_versions: None,
-        conda_environment: None,
+        ..GROUP_DEFAULTS
     },
     BinaryGroup {
         name: "Kubernetes",
@@ -99,10 +107,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         typical_build_duration: "six minutes",
         go_mod: include_str!("../../programs/kubernetes/go.mod"),
         go_sum: include_str!("../../programs/kubernetes/go.sum"),
-        lab_go_source_files: &[],
         ldflags: KUBERNETES_LDFLAGS,
-        build_tags: "",
-        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
             BinarySpec::new("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
@@ -113,6 +118,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
             description: "1.31 to 1.35",
         }),
         conda_environment: Some(CONDA_KUBERNETES),
+        ..GROUP_DEFAULTS
     },
 ];
 
@@ -123,13 +129,8 @@ pub(super) const TALOSCTL_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     typical_build_duration: "three minutes",
     go_mod: include_str!("../../programs/talosctl/go.mod"),
     go_sum: include_str!("../../programs/talosctl/go.sum"),
-    lab_go_source_files: &[],
-    ldflags: "-s -w",
-    build_tags: "",
-    go_module_files_to_copy: &[],
     binaries: &[BinarySpec::new("talosctl", "github.com/siderolabs/talos/cmd/talosctl")],
-    accepted_preinstalled_versions: None,
-    conda_environment: None,
+    ..GROUP_DEFAULTS
 }];
 
 /// The other tools whose commands defib prints.
@@ -140,16 +141,13 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         typical_build_duration: "two minutes",
         go_mod: include_str!("../../programs/clients/go.mod"),
         go_sum: include_str!("../../programs/clients/go.sum"),
-        lab_go_source_files: &[],
         ldflags: KUBERNETES_LDFLAGS,
-        build_tags: "",
-        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
             BinarySpec::new("kubeadm", "k8s.io/kubernetes/cmd/kubeadm"),
         ],
-        accepted_preinstalled_versions: None,
         conda_environment: Some(CONDA_KUBERNETES),
+        ..GROUP_DEFAULTS
     },
     BinaryGroup {
         name: "cri-tools",
@@ -157,13 +155,8 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         typical_build_duration: "a minute",
         go_mod: include_str!("../../programs/clients/go.mod"),
         go_sum: include_str!("../../programs/clients/go.sum"),
-        lab_go_source_files: &[],
-        ldflags: "-s -w",
-        build_tags: "",
-        go_module_files_to_copy: &[],
         binaries: &[BinarySpec::new("crictl", "sigs.k8s.io/cri-tools/cmd/crictl")],
-        accepted_preinstalled_versions: None,
-        conda_environment: None,
+        ..GROUP_DEFAULTS
     },
     BinaryGroup {
         name: "the clients for etcd",
@@ -171,16 +164,11 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         typical_build_duration: "half a minute",
         go_mod: include_str!("../../programs/clients/go.mod"),
         go_sum: include_str!("../../programs/clients/go.sum"),
-        lab_go_source_files: &[],
-        ldflags: "-s -w",
-        build_tags: "",
-        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
             BinarySpec::new("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
         ],
-        accepted_preinstalled_versions: None,
-        conda_environment: None,
+        ..GROUP_DEFAULTS
     },
 ];
 
@@ -191,13 +179,10 @@ pub(super) const SCHEDULER_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     typical_build_duration: "a minute",
     go_mod: include_str!("../../programs/kubernetes/go.mod"),
     go_sum: include_str!("../../programs/kubernetes/go.sum"),
-    lab_go_source_files: &[],
     ldflags: KUBERNETES_LDFLAGS,
-    build_tags: "",
-    go_module_files_to_copy: &[],
     binaries: &[BinarySpec::new("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler")],
-    accepted_preinstalled_versions: None,
     conda_environment: Some(CONDA_KUBERNETES),
+    ..GROUP_DEFAULTS
 }];
 
 /// The binaries of a real Talos node, in addition to those of every lab.
@@ -208,9 +193,6 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
         typical_build_duration: "two minutes",
         go_mod: include_str!("../../programs/machined/go.mod"),
         go_sum: include_str!("../../programs/machined/go.sum"),
-        lab_go_source_files: &[],
-        ldflags: "-s -w",
-        build_tags: "",
         go_module_files_to_copy: &[
             ("github.com/siderolabs/talos", "hack/containerd.toml", "containerd.toml"),
             ("github.com/siderolabs/talos", "hack/cri-containerd.toml", "cri-containerd.toml"),
@@ -224,8 +206,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
             go_package: "github.com/siderolabs/talos/internal/app/machined",
             is_safe_outside_container: false,
         }],
-        accepted_preinstalled_versions: None,
-        conda_environment: None,
+        ..GROUP_DEFAULTS
     },
     BinaryGroup {
         name: "containerd",
@@ -234,9 +215,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
         go_mod: include_str!("../../programs/containerd/go.mod"),
         go_sum: include_str!("../../programs/containerd/go.sum"),
         lab_go_source_files: &[("main.go", include_str!("../../programs/containerd/main.go"))],
-        ldflags: "-s -w",
         build_tags: "no_btrfs,no_zfs,no_devmapper",
-        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("containerd", "github.com/containerd/containerd/v2/cmd/containerd"),
             BinarySpec::new(
@@ -245,8 +224,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
             ),
             BinarySpec::new("lab-runc", "."),
         ],
-        accepted_preinstalled_versions: None,
-        conda_environment: None,
+        ..GROUP_DEFAULTS
     },
 ];
 
@@ -258,12 +236,8 @@ pub(super) const PROXMOX_CLIENT_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     go_mod: include_str!("../../programs/proxmox/go.mod"),
     go_sum: include_str!("../../programs/proxmox/go.sum"),
     lab_go_source_files: &[("main.go", include_str!("../../programs/proxmox/main.go"))],
-    ldflags: "-s -w",
-    build_tags: "",
-    go_module_files_to_copy: &[],
     binaries: &[BinarySpec::new("lab-proxmox", ".")],
-    accepted_preinstalled_versions: None,
-    conda_environment: None,
+    ..GROUP_DEFAULTS
 }];
 
 #[cfg(test)]

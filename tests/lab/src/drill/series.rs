@@ -236,17 +236,12 @@ mod tests {
         DrillVerdict {
             drill_name: "back-off".into(),
             has_passed: true,
-            root_cause: None,
             time_to_detection_ms: Some(1),
             time_to_action_ms: Some(1_200),
             time_to_api_ready_ms: Some(api_ready_ms),
             time_to_vip_restored_ms: Some(api_ready_ms + 500),
             actions: vec![action; actions],
-            blockers: Vec::new(),
-            api_fallback_client_stats: None,
-            oom_drill_verdict: None,
-            remaining_kubelet_back_off_ms: None,
-            violations: Vec::new(),
+            ..DrillVerdict::default()
         }
     }
 

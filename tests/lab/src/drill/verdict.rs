@@ -95,7 +95,7 @@ impl DrillEvaluationInput {
 }
 
 /// The verdict; its fields are the drill's JSON. Times in milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrillVerdict {
     /// The drill's name.
     #[serde(rename = "drill")]

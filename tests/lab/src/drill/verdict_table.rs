@@ -194,11 +194,7 @@ mod tests {
             time_to_api_ready_ms: Some(6_000),
             time_to_vip_restored_ms: None,
             actions: vec![PerformedAction { action: "a".into(), node: "cp1".into(), outcome: "done".into() }],
-            blockers: Vec::new(),
-            api_fallback_client_stats: None,
-            oom_drill_verdict: None,
-            remaining_kubelet_back_off_ms: None,
-            violations: Vec::new(),
+            ..DrillVerdict::default()
         };
         let text = render_table(&verdict, true);
         for part in ["1.2 s", "-0.0 s", "6.0 s", "never", "a on cp1: done", "restored by defib"] {
