@@ -10,7 +10,7 @@ use defib_engine::finding::Severity;
 use defib_lab::{Lab, LabFault};
 
 use crate::daemon::http_get;
-use crate::proxmox::hypervisor_config_edits;
+use crate::proxmox::write_config_with_hypervisor;
 use crate::support::{DaemonProcess, E2eContext, wait_until};
 
 /// The defib host has a fifth of a CPU, shared by these burners and defib: 5 % each.
@@ -71,10 +71,7 @@ pub(crate) fn raises_no_false_findings(e2e: &E2eContext) {
     let minutes =
         std::env::var("STARVED_MINUTES").map_or(DEFAULT_STARVATION_MINUTES, |minutes| minutes.parse().unwrap());
     // defib also monitors the hypervisor that runs the nodes.
-    let hypervisor_edits = hypervisor_config_edits();
-    let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
-    edits.push(("mode: observe", "mode: act"));
-    let config = e2e.write_config("starved", &edits);
+    let config = write_config_with_hypervisor(e2e, "starved", &[("mode: observe", "mode: act")]);
     let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon's probes succeed", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
     std::thread::sleep(WARMUP_DURATION);

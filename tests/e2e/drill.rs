@@ -7,7 +7,7 @@ use std::time::Duration;
 use defib_harness::assert_time_limit_if_enabled;
 use defib_lab::layout::LAB_NAME_VAR;
 
-use crate::support::E2eContext;
+use crate::support::{E2eContext, parse_json_stdout};
 
 /// Optional time limits, for an otherwise idle machine. Even without them, a drill fails unless the cluster recovers
 /// much sooner than it would by itself.
@@ -22,8 +22,7 @@ fn verdict_duration(verdict: &serde_json::Value, key: &str) -> Duration {
 pub(crate) fn apiserver_crash_loop_back_off(_: &E2eContext) {
     let dir = tempfile::tempdir().unwrap();
     let artifacts_dir = dir.path().join("kept");
-    let (verdict, log) = run_drill("back-off", &["--keep", &artifacts_dir.display().to_string()]);
-    assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
+    let verdict = run_passing_drill("back-off", &["--keep", &artifacts_dir.display().to_string()]);
     assert_eq!(verdict["root"], "apiserver-crash-looping", "{verdict:#}");
     assert_eq!(verdict["violations"], serde_json::json!([]), "{verdict:#}");
     let actions = verdict["actions"].as_array().unwrap();
@@ -44,9 +43,7 @@ fn assert_replays(recordings: &Path, action: &serde_json::Value) {
     for file in &files {
         let mut replay = Command::new(env!("CARGO_BIN_EXE_defib"));
         let output = replay.arg("replay").arg(file).args(["--output", "json"]).output().unwrap();
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        let report: serde_json::Value = serde_json::from_str(&stdout)
-            .unwrap_or_else(|error| panic!("{error}: {stdout}{}", String::from_utf8_lossy(&output.stderr)));
+        let report = parse_json_stdout(&output);
         assert_eq!((output.status.code(), &report["differs"]), (Some(0), &serde_json::Value::Null), "{report:#}");
         assert_eq!(report["row_differs"], serde_json::Value::Null, "{report:#}");
         actions.extend(report["same"].as_array().unwrap().iter().map(|entry| entry["act"]["action"].clone()));
@@ -69,8 +66,7 @@ pub(crate) fn client_disconnect(_: &E2eContext) {
 
 /// Other VMs starve the control plane, and defib raises its CPU share while their load continues.
 pub(crate) fn cpu_starved_by_host(_: &E2eContext) {
-    let (verdict, log) = run_drill("host-starved", &[]);
-    assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
+    let verdict = run_passing_drill("host-starved", &[]);
     assert_eq!(
         (&verdict["root"], &verdict["violations"]),
         (&"host-starved".into(), &serde_json::json!([])),
@@ -84,8 +80,7 @@ pub(crate) fn cpu_starved_by_host(_: &E2eContext) {
 
 /// The whole outage of 2026-02: CPU starvation, an API server in CrashLoopBackOff, and a frozen machine.
 pub(crate) fn cpu_starvation_and_frozen_machine(_: &E2eContext) {
-    let (verdict, log) = run_drill("incident-a", &[]);
-    assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
+    let verdict = run_passing_drill("incident-a", &[]);
     assert_eq!(verdict["violations"], serde_json::json!([]), "{verdict:#}");
     assert_time_limit_if_enabled(verdict_duration(&verdict, "api_ready_ms"), API_READY_WITHIN);
 }
@@ -93,8 +88,7 @@ pub(crate) fn cpu_starvation_and_frozen_machine(_: &E2eContext) {
 /// The outage of 2025-04: the kernel kills an API server and a worker's kubelet, nodes flap, and more memory ends it.
 pub(crate) fn oom_outage() {
     let lab = std::env::var(LAB_NAME_VAR).unwrap_or_default();
-    let (verdict, log) = run_drill("incident-b", &[]);
-    assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
+    let verdict = run_passing_drill("incident-b", &[]);
     assert_eq!((&verdict["actions"], &verdict["violations"]), (&serde_json::json!([]), &serde_json::json!([])));
     let memory = &verdict["memory"];
     assert!(memory["kills"]["kubelet on worker1"].is_u64(), "{verdict:#}");
@@ -103,16 +97,15 @@ pub(crate) fn oom_outage() {
 }
 
 pub(crate) fn vip_lost(_: &E2eContext) {
-    let (verdict, log) = run_drill("vip-lost", &[]);
-    assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
+    let verdict = run_passing_drill("vip-lost", &[]);
     assert_eq!((&verdict["root"], &verdict["actions"]), (&"vip-lost".into(), &serde_json::json!([])), "{verdict:#}");
     let client = &verdict["client"];
     assert!(client["asked"].as_u64().is_some_and(|requests| requests > 100), "{verdict:#}");
     assert_eq!((&client["broken"], client["reverted_ms"].is_u64()), (&0.into(), true), "{verdict:#}");
 }
 
-/// Runs a drill, and returns its verdict and its log.
-fn run_drill(name: &str, extra_args: &[&str]) -> (serde_json::Value, String) {
+/// Runs a drill, asserts that it passed, and returns its verdict.
+fn run_passing_drill(name: &str, extra_args: &[&str]) -> serde_json::Value {
     let mut command = Command::new(defib_lab::find_lab_binary().unwrap());
     command.args(["drill", name, "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")]);
     let output = command.args(extra_args).output().unwrap();
@@ -120,5 +113,6 @@ fn run_drill(name: &str, extra_args: &[&str]) -> (serde_json::Value, String) {
     let verdict: serde_json::Value = serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{error}: {}\n{log}", String::from_utf8_lossy(&output.stdout)));
     assert_eq!(output.status.success(), verdict["ok"] == true, "{verdict:#}");
-    (verdict, log)
+    assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
+    verdict
 }

@@ -13,7 +13,7 @@ use defib_lab::{LabComponent, LabNode};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, GetOptions};
 
 use crate::etcd_quota::EtcdTestClient;
-use crate::support::{E2eContext, TestConfig, wait_until};
+use crate::support::{E2eContext, TestConfig, parse_json_stdout, wait_until};
 
 const CORRUPTED_NODE: LabNode = LabNode::Cp3;
 const KEY: &str = "defib/e2e/replaced";
@@ -117,10 +117,8 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
             "recover --playbook replace-corrupt-member --node cp3 --waive-for --wait 6m --output json{extra_args}"
         );
         let output = e2e.run_defib(config, &line.split(' ').collect::<Vec<_>>());
-        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        let report: serde_json::Value =
-            serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let report = parse_json_stdout(&output);
         (output.status.code(), report["result"].as_str().unwrap().to_owned(), format!("{report:#}\n{stderr}"))
     };
 

@@ -3,21 +3,18 @@
 //! The lab's mock Talos API (machined) and defib have the same authors, and may share a mistake. Talos's own code
 //! behaves here as it does against a real cluster.
 
-use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
 use defib_lab::layout::{API_SERVER_PORT, TALOS_PORT, VIP};
 use defib_lab::{LabNode, provide_talosctl};
-use defib_transport::credential_cache::CredentialCache;
 use serde_json::{Value, json};
 
-use crate::support::{DEFIB_BIN, E2eContext, TestConfig, wait_until};
-use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_call_deadline};
+use crate::support::{DEFIB_BIN, E2eContext, TestConfig, run_json_client, wait_until};
+use crate::talos_client::{TALOS_CALL_TIMEOUT, client_from_talosconfig, talos_call_deadline};
 
 /// The gRPC service, the method, its request as JSON, and the code and message that a real Talos returns.
 type ExpectedCall = (&'static str, &'static str, Value, &'static str, &'static str);
@@ -33,11 +30,7 @@ pub(crate) fn call_talos(e2e: &E2eContext, talos_context: &str, node: LabNode, c
         "calls": calls,
     });
     let mut command = e2e.lab.command_on_defib_host(&layout.binary_symlink("lab-talos")).unwrap();
-    let mut child = command.arg("ask").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(input.to_string().as_bytes()).unwrap();
-    let output = child.wait_with_output().unwrap();
-    assert!(output.status.success(), "{input:#}");
-    serde_json::from_slice(&output.stdout).unwrap()
+    run_json_client(command.arg("ask"), &input)
 }
 
 fn assert_calls(e2e: &E2eContext, talos_context: &str, node: LabNode, calls: &[ExpectedCall]) -> Vec<Value> {
@@ -243,10 +236,8 @@ pub(crate) fn initial_talosconfig_suffices(e2e: &E2eContext) {
     await_successful_talos_probes(e2e, &config);
 
     e2e.run_on_defib_host(async || {
-        let source = defib_config::TalosCredential { talosconfig_file: talosconfig, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
-        let talos =
-            TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source))), address);
+        let talos = client_from_talosconfig(talosconfig, None, address);
         let message = talos.restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT * 3).await.unwrap();
         assert_eq!(message, "Service \"kubelet\" restarted");
     });

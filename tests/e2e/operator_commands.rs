@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use crate::support::{E2eContext, wait_until};
+use crate::support::{E2eContext, parse_json_stdout, wait_until};
 
 pub(crate) fn recover_pause_and_resume(e2e: &E2eContext) {
     let config = e2e.write_config("command", &[]);
     let json = |arguments: &[&str]| {
         let output = e2e.run_defib(&config, arguments);
-        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        let value: serde_json::Value =
-            serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+        let value = parse_json_stdout(&output);
         (output.status.code().unwrap(), value)
     };
     let mutating_calls_before = e2e.mutating_talos_call_count();

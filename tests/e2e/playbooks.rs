@@ -11,7 +11,7 @@ use defib_engine::observation::PodContainer;
 use defib_lab::{LabComponent, LabFault, LabNode};
 
 use crate::grafana::Prometheus;
-use crate::support::{E2eContext, TestConfig, wait_until};
+use crate::support::{E2eContext, TestConfig, remove_journal, wait_until};
 use crate::talos_client::{TALOS_CALL_TIMEOUT, leave_kubelet_stopped, talos_call_deadline, talos_client};
 
 async fn running_apiserver(talos: &TalosClient) -> Option<PodContainer> {
@@ -91,8 +91,7 @@ pub(crate) fn start_kubelet_with_talosconfig_only(e2e: &E2eContext) {
     let config_file = run_dir.join("e2e-talos-alone.yaml");
     let journal_dir = run_dir.join("e2e-talos-alone");
     let playbooks = run_dir.join("e2e-talos-alone-playbooks");
-    let _ = std::fs::remove_dir_all(&journal_dir);
-    let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
+    remove_journal(&journal_dir);
     std::fs::create_dir_all(&playbooks).unwrap();
     // The shipped playbook, with a shorter wait.
     let text = defib_config::playbook::builtin_playbook_yaml("start-kubelet").unwrap();

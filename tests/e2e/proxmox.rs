@@ -4,8 +4,6 @@
 //!
 //! `Pve2` is the lab's second Proxmox VE host, and machined is a node's Talos init process.
 
-use std::io::Write;
-use std::process::Stdio;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -15,7 +13,7 @@ use defib_lab::{AvailableLabBinary, LabFault, LabNode, provide_proxmox_clients, 
 use serde_json::{Value, json};
 
 use crate::official_talos_clients;
-use crate::support::{E2eContext, TestConfig, wait_until};
+use crate::support::{E2eContext, TestConfig, run_json_client, wait_until};
 
 /// The time for a restarted machine to serve again.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,11 +37,7 @@ fn call_proxmox(e2e: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
     command
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/programs/pypi/ask.py"))
         .env("PYTHONPATH", python_clients_dir);
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(request.to_string().as_bytes()).unwrap();
-    let output = child.wait_with_output().unwrap();
-    assert!(output.status.success(), "{request:#}");
-    serde_json::from_slice(&output.stdout).unwrap()
+    run_json_client(&mut command, &request)
 }
 
 fn vm_path(node: LabNode, suffix: &str) -> String {
@@ -66,9 +60,13 @@ fn ready_apiserver_count(e2e: &E2eContext) -> usize {
     status::collect_lab_status(&e2e.lab).unwrap().nodes.iter().filter(|node| node.readyz_result == "200").count()
 }
 
-/// Returns the configuration edits that make defib probe the hypervisor. They set the VM IDs, because a lab kubelet
-/// finds no UUID in the firmware.
-pub(crate) fn hypervisor_config_edits() -> Vec<(String, String)> {
+fn await_all_apiservers_ready(e2e: &E2eContext) {
+    wait_until("every API server is ready", TIMEOUT, || ready_apiserver_count(e2e) == LabNode::CONTROL_PLANES.len());
+}
+
+/// Like `write_config`, for a defib that also probes the hypervisor. Sets the VM IDs, because a lab kubelet finds no
+/// UUID in the firmware.
+pub(crate) fn write_config_with_hypervisor(e2e: &E2eContext, name: &str, extra_edits: &[(&str, &str)]) -> TestConfig {
     let endpoints = LabHypervisorHost::ALL.map(|host| format!("https://{}:8006", host.address())).join(", ");
     let clusters = "clusters:\n  - name: lab\n";
     let hypervisor = format!(
@@ -80,7 +78,10 @@ pub(crate) fn hypervisor_config_edits() -> Vec<(String, String)> {
     let node_entry = |node: LabNode| format!("name: {node}, address: {}", node.address());
     let with_vm_ids =
         LabNode::CONTROL_PLANES.map(|node| (node_entry(node), format!("{}, vm: {}", node_entry(node), node.vm_id())));
-    [(clusters.to_owned(), hypervisor)].into_iter().chain(with_vm_ids).collect()
+    let mut edits = vec![(clusters, hypervisor.as_str())];
+    edits.extend(with_vm_ids.iter().map(|(from, to)| (from.as_str(), to.as_str())));
+    edits.extend_from_slice(extra_edits);
+    e2e.write_config(name, &edits)
 }
 
 /// Builds a configuration with the hypervisor and one shipped playbook, whose waits are shortened from minutes to
@@ -102,19 +103,15 @@ fn playbook_config(
     std::fs::write(file, edited).unwrap();
     let listen = "listen: 127.0.0.1:9870\n";
     let listen_and_playbooks = format!("{listen}playbooks: {dir}\n");
-    let hypervisor_edits = hypervisor_config_edits();
-    let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
-    edits.push((listen, &listen_and_playbooks));
-    edits.extend(config_edits);
-    e2e.write_config(playbook, &edits)
+    let mut edits = vec![(listen, listen_and_playbooks.as_str())];
+    edits.extend_from_slice(config_edits);
+    write_config_with_hypervisor(e2e, playbook, &edits)
 }
 
 /// Waits until defib has observed the node's VM running and matched it to the node by its UUID.
 fn await_vm_observed(e2e: &E2eContext, config: &TestConfig, node: LabNode) {
     wait_until("defib has seen the VM running", TIMEOUT, || {
-        let stdout = e2e.run_defib(config, &["status", "--output", "json"]).stdout;
-        let states: Value = serde_json::from_slice(&stdout).unwrap_or_default();
-        states["clusters"][0]["figures"][node.name()]["vm"] == node.vm_id()
+        e2e.run_status_json(config)["figures"][node.name()]["vm"] == node.vm_id()
     });
 }
 
@@ -132,7 +129,7 @@ pub(crate) fn resumes_paused_vm(e2e: &E2eContext) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{stdout}{stderr}");
     assert_eq!(vm_status(e2e, node)["qmpstatus"], "running");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiserver_count(e2e) == LabNode::CONTROL_PLANES.len());
+    await_all_apiservers_ready(e2e);
     assert!(daemon.terminate().success());
 }
 
@@ -151,7 +148,7 @@ pub(crate) fn restarts_crashed_vm(e2e: &E2eContext) {
     wait_until("defib starts the VM", Duration::from_secs(8 * 60), || daemon.has_successful_repair());
     assert_eq!(daemon.journaled_action_count(), 1);
     assert_ne!(vm_status(e2e, node)["pid"], before, "the VM has a new QEMU process");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiserver_count(e2e) == LabNode::CONTROL_PLANES.len());
+    await_all_apiservers_ready(e2e);
     assert!(daemon.terminate().success());
 }
 
@@ -184,6 +181,6 @@ pub(crate) fn tasks_affect_machine(e2e: &E2eContext) {
     run_vm_task("stop");
     assert!(!e2e.lab.is_component_running(node, defib_lab::LabComponent::Machined));
     run_vm_task("start");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiserver_count(e2e) == LabNode::CONTROL_PLANES.len());
+    await_all_apiservers_ready(e2e);
     assert_ne!(vm_status(e2e, node)["pid"], qemu_pid, "the VM has a new QEMU process");
 }

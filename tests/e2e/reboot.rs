@@ -4,16 +4,13 @@
 
 use std::time::Duration;
 
-use defib_clusters::client::talos::TalosActionError;
 use defib_engine::action::RebootMode;
-use defib_engine::observation::UnknownStateCause;
 use defib_lab::LabNode;
 use defib_lab::fault::{LabFault, LabFaultKind};
-use defib_transport::ProbeError;
 
 use crate::metrics::machine_metrics;
-use crate::support::{E2eContext, wait_until};
-use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_call_deadline, talos_client};
+use crate::support::{E2eContext, parse_json_stdout, wait_until};
+use crate::talos_client::{TALOS_CALL_TIMEOUT, assert_refused_as_unauthorized, talos_call_deadline, talos_client};
 
 /// The time for a node to come back, on a busy machine.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -63,13 +60,7 @@ pub(crate) fn reboots_via_rpc(e2e: &E2eContext) {
             .reboot(RebootMode::Default, talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
-        assert!(
-            matches!(
-                &error,
-                TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))
-            ),
-            "{error:?}"
-        );
+        assert_refused_as_unauthorized(&error);
         // Talos returns an ID that tags the events of this reboot.
         let actor_id = talos_client(e2e, node, "lab")
             .reboot(RebootMode::Powercycle, talos_call_deadline(), TALOS_CALL_TIMEOUT)
@@ -122,10 +113,8 @@ pub(crate) fn reboots_on_operator_request(e2e: &E2eContext) {
     // A safety check blocks while any machine has booted within five minutes; the command then waits.
     let line = "recover --playbook reboot-hung-etcd --node cp3 --yes --confirm cp3 --wait 6m --output json";
     let output = e2e.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
-    let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let result: serde_json::Value =
-        serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+    let result = parse_json_stdout(&output);
     assert_eq!((output.status.code(), &result["result"]), (Some(0), &"recovered".into()), "{result:#}\n{stderr}");
 
     let after = boot_times(e2e);

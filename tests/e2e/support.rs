@@ -1,6 +1,7 @@
 //! Test support: access to the lab (a real control plane on this machine), running defib on the lab's defib host (a
 //! network namespace outside the cluster), and waiting for conditions.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -27,9 +28,7 @@ impl E2eContext {
     pub(crate) fn write_config(&self, name: &str, edits: &[(&str, &str)]) -> TestConfig {
         let layout = self.lab.layout();
         let mut text = std::fs::read_to_string(layout.observe_mode_config_file()).unwrap();
-        let journal_dir = layout.run_dir().join(format!("e2e-{name}"));
-        let _ = std::fs::remove_dir_all(&journal_dir);
-        let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
+        remove_journal(&layout.run_dir().join(format!("e2e-{name}")));
         for (from, to) in edits.iter().copied().chain([("journal: journal", format!("journal: e2e-{name}").as_str())]) {
             assert!(text.contains(from), "the lab's configuration has no {from:?}:\n{text}");
             text = text.replace(from, to);
@@ -54,10 +53,7 @@ impl E2eContext {
     /// `check --output json`: the exit code and the first report.
     pub(crate) fn run_check_json(&self, config: &TestConfig) -> (i32, serde_json::Value) {
         let output = self.run_defib(config, &["check", "--output", "json"]);
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let reports: serde_json::Value =
-            serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+        let reports = parse_json_stdout(&output);
         (output.status.code().unwrap(), reports[0].clone())
     }
 
@@ -92,6 +88,31 @@ impl E2eContext {
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
+}
+
+/// Removes a journal, if there is one, and the high-water mark by which defib would notice that it was deleted.
+pub(crate) fn remove_journal(journal_dir: &Path) {
+    let _ = std::fs::remove_dir_all(journal_dir);
+    let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
+}
+
+/// Panics with both output streams unless stdout is JSON.
+#[track_caller]
+pub(crate) fn parse_json_stdout(output: &Output) -> serde_json::Value {
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    match serde_json::from_str(&stdout) {
+        Ok(value) => value,
+        Err(error) => panic!("{error}: {stdout}{}", String::from_utf8_lossy(&output.stderr)),
+    }
+}
+
+/// Runs a third-party client that reads its calls from stdin and prints a JSON array of the responses.
+pub(crate) fn run_json_client(command: &mut Command, request: &serde_json::Value) -> Vec<serde_json::Value> {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(request.to_string().as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success(), "{request:#}");
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 pub(crate) struct TestConfig {

@@ -3,6 +3,7 @@
 //! The talosconfig context `reader` has the role os:reader, and `lab` has os:operator.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,14 +30,22 @@ pub(crate) fn talos_call_deadline() -> tokio::time::Instant {
 }
 
 pub(crate) fn talos_client(e2e: &E2eContext, node: LabNode, context: &str) -> TalosClient {
-    let source = defib_config::TalosCredential {
-        talosconfig_file: e2e.lab.layout().talosconfig_file(),
-        context: Some(context.to_owned()),
-    };
-    TalosClient::new(
-        Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source))),
-        SocketAddr::from((node.address(), TALOS_PORT)),
-    )
+    let address = SocketAddr::from((node.address(), TALOS_PORT));
+    client_from_talosconfig(e2e.lab.layout().talosconfig_file(), Some(context), address)
+}
+
+/// Without a `context`, the client uses the file's current one.
+pub(crate) fn client_from_talosconfig(file: PathBuf, context: Option<&str>, address: SocketAddr) -> TalosClient {
+    let source = defib_config::TalosCredential { talosconfig_file: file, context: context.map(str::to_owned) };
+    TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source))), address)
+}
+
+#[track_caller]
+pub(crate) fn assert_refused_as_unauthorized(error: &TalosActionError) {
+    assert!(
+        matches!(error, TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))),
+        "{error:?}"
+    );
 }
 
 pub(crate) fn reads_node_state(e2e: &E2eContext) {
@@ -67,13 +76,7 @@ pub(crate) fn reader_may_not_restart(e2e: &E2eContext) {
             .restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
-        assert!(
-            matches!(
-                &error,
-                TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))
-            ),
-            "{error:?}"
-        );
+        assert_refused_as_unauthorized(&error);
     });
     let calls = e2e.lab.read_talos_calls(LabNode::Cp1).unwrap();
     let denied = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
@@ -101,7 +104,7 @@ pub(crate) fn rejects_foreign_certificate(e2e: &E2eContext) {
     let before = e2e.lab.read_talos_calls(LabNode::Cp1).unwrap().len();
     // A client certificate from another CA: the Kubernetes CA, which Talos does not trust.
     let layout = e2e.lab.layout();
-    let pem = |path: std::path::PathBuf| std::fs::read(path).unwrap();
+    let pem = |path: PathBuf| std::fs::read(path).unwrap();
     let encode = |bytes: Vec<u8>| {
         use base64::Engine as _;
         base64::engine::general_purpose::STANDARD.encode(bytes)
@@ -115,13 +118,8 @@ pub(crate) fn rejects_foreign_certificate(e2e: &E2eContext) {
     let file = layout.run_dir().join("e2e-stranger-talosconfig");
     std::fs::write(&file, text).unwrap();
     e2e.run_on_defib_host(async || {
-        let source = defib_config::TalosCredential { talosconfig_file: file, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
-        let error =
-            TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source))), address)
-                .services(TALOS_CALL_TIMEOUT)
-                .await
-                .unwrap_err();
+        let error = client_from_talosconfig(file, None, address).services(TALOS_CALL_TIMEOUT).await.unwrap_err();
         // The connection reset may arrive before the TLS alert.
         let refused = matches!(
             &error,

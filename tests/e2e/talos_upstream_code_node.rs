@@ -4,17 +4,15 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::process::{Child, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
-use defib_transport::credential_cache::CredentialCache;
 use serde_json::json;
 
 use crate::official_talos_clients::await_successful_talos_probes;
-use crate::support::{E2eContext, TestConfig, wait_until};
+use crate::support::{E2eContext, TestConfig, remove_journal, wait_until};
 use crate::talos_client::{
-    TALOS_CALL_TIMEOUT, await_kubelet_state, disconnect_during_kubelet_restart, talos_call_deadline,
+    TALOS_CALL_TIMEOUT, await_kubelet_state, client_from_talosconfig, disconnect_during_kubelet_restart,
+    talos_call_deadline,
 };
 
 /// The stand-in's port on the defib host's loopback address, for which the lab's certificates are valid.
@@ -60,9 +58,7 @@ fn write_config(e2e: &E2eContext) -> TestConfig {
     let layout = e2e.lab.layout();
     let config_file = layout.run_dir().join("e2e-stand-in.yaml");
     let journal_dir = layout.run_dir().join("e2e-stand-in");
-    let _ = std::fs::remove_dir_all(&journal_dir);
-    // The high-water mark, by which defib would notice that the journal was deleted.
-    let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
+    remove_journal(&journal_dir);
     // Only Talos is there: the other ports are closed.
     let text = format!(
         "mode: observe\njournal: e2e-stand-in\nlisten: 127.0.0.1:9870\nclusters:\n  - name: own\n    \
@@ -79,14 +75,8 @@ pub(crate) fn probes_node_and_restarts_kubelet(e2e: &E2eContext) {
     await_successful_talos_probes(e2e, &config);
 
     let daemon = e2e.spawn_daemon(&config);
-    let source = defib_config::TalosCredential {
-        talosconfig_file: e2e.lab.layout().talosconfig_file(),
-        context: Some("lab".to_owned()),
-    };
-    let talos = || {
-        let credential = Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source)));
-        TalosClient::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))
-    };
+    let address = SocketAddr::from(([127, 0, 0, 1], PORT));
+    let talos = || client_from_talosconfig(e2e.lab.layout().talosconfig_file(), Some("lab"), address);
     e2e.run_on_defib_host(async || {
         let response = talos().restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
         assert_eq!(response, "Service \"kubelet\" restarted");

@@ -121,10 +121,8 @@ pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
 
 /// The Proxmox host starves one worker, then kills both. defib may start VMs, but never those of workers.
 pub(crate) fn reports_starved_and_killed_workers(e2e: &E2eContext) {
-    let hypervisor_edits = proxmox::hypervisor_config_edits();
-    let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
-    edits.extend([("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm-unproven: [revive-vm]")]);
-    let config = e2e.write_config("workers", &edits);
+    let edits = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm-unproven: [revive-vm]")];
+    let config = proxmox::write_config_with_hypervisor(e2e, "workers", &edits);
     let mut daemon = e2e.spawn_daemon(&config);
     let evidence_of = |finding| finding_evidence(e2e, &config, finding);
     wait_until("both report", TIMEOUT, || e2e.run_status_json(&config)["workers"]["reporting"] == 2);
