@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{ChildGuard, CliTestEnv, exit_code_stdout_stderr, reserve_port, send_raw_http, wait_until};
+use super::{ChildGuard, CliTestEnv, reserve_port, run_to_completion, send_raw_http, wait_until};
 
 /// Prints one line per violation. Stricter than the document, which allows the keys and kinds of later versions.
 const VALIDATOR_SCRIPT: &str = r"
@@ -89,14 +89,8 @@ fn responses_during_an_outage_match_the_openapi_document() {
 
     let Some(python) = defib_harness::find_python_or_skip("jsonschema") else { return };
     let validate = |responses: &[Value]| {
-        std::fs::write(env.path_in_temp_dir("input.json"), json!([document, responses]).to_string()).unwrap();
-        exit_code_stdout_stderr(
-            Command::new(python)
-                .args(["-c", VALIDATOR_SCRIPT])
-                .arg(env.path_in_temp_dir("input.json"))
-                .output()
-                .unwrap(),
-        )
+        env.write_file("input.json", json!([document, responses]).to_string());
+        run_to_completion(Command::new(python).args(["-c", VALIDATOR_SCRIPT]).arg(env.path_in_temp_dir("input.json")))
     };
     let (code, violations, stderr) = validate(&responses);
     assert_eq!((code, violations.as_str()), (0, ""), "{stderr}");

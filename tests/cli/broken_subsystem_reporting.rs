@@ -5,7 +5,7 @@
 
 use std::net::TcpListener;
 
-use super::{CliTestEnv, read_file, reserve_port, send_raw_http_to_port, wait_until};
+use super::{CliTestEnv, reserve_port, send_raw_http_to_port, wait_until};
 use crate::collapse_whitespace;
 
 /// Returns the evidence of a finding, if the daemon has it open.
@@ -19,13 +19,13 @@ fn finding_evidence(env: &CliTestEnv, name: &str) -> Option<String> {
 fn broken_subsystems_reported_until_fixed() {
     let env = CliTestEnv::new();
     let key = rcgen::KeyPair::generate().unwrap();
-    std::fs::write(env.path_in_temp_dir("key"), key.serialize_pem()).unwrap();
+    env.write_file("key", key.serialize_pem());
     for (name, until_year) in [("old", 2024), ("new", 2100)] {
         let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
         params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
-        std::fs::write(env.path_in_temp_dir(name), params.self_signed(&key).unwrap().pem()).unwrap();
+        env.write_file(name, params.self_signed(&key).unwrap().pem());
     }
-    std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/uuid", reserve_port())).unwrap();
+    env.write_file("url", format!("http://127.0.0.1:{}/uuid", reserve_port()));
     let conflicting_listener = TcpListener::bind(defib_harness::reserve_unused_address()).unwrap();
     let busy_address = conflicting_listener.local_addr().unwrap();
     let metrics = format!("127.0.0.1:{}", reserve_port());
@@ -65,14 +65,13 @@ fn broken_subsystems_reported_until_fixed() {
 #[test]
 fn ineffective_playbook_allowlist_is_reported() {
     let env = CliTestEnv::new();
-    let original = read_file(&env.path_in_temp_dir("defib.yaml"));
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), original.replace("[restart-kubelet]", "[start-kubelet]"))
-        .unwrap();
+    let original = env.read_config();
+    env.write_config(original.replace("[restart-kubelet]", "[start-kubelet]"));
     assert!(env.stdout_of(&["check", "--output", "json"]).contains("playbook-not-allowed"));
     let _daemon = env.start_daemon();
     let evidence = || finding_evidence(&env, "playbook-not-allowed");
     wait_until("the finding opens", || evidence().is_some_and(|text| text.contains("from `arm` to `arm-unproven`")));
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
+    env.write_config(original);
     assert_eq!(env.exit_code_of(&["reload"]), 0);
     wait_until("the finding closes", || evidence().is_none());
 }

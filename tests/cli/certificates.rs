@@ -5,7 +5,7 @@ use std::process::Command;
 
 use defib_harness::exit_codes::{EXIT_UNKNOWN, EXIT_USAGE};
 
-use super::{CliTestEnv, exit_code_stdout_stderr, read_file, wait_until};
+use super::{CliTestEnv, exit_code_stdout_stderr, read_file, run_to_completion, wait_until};
 use crate::collapse_whitespace;
 
 /// Runs openssl in the test directory and returns its output.
@@ -40,7 +40,7 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
          {}---\napiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n",
         etcd.replace("\n            ", "\n              ")
     );
-    std::fs::write(env.path_in_temp_dir("controlplane.yaml"), &text).unwrap();
+    env.write_file("controlplane.yaml", &text);
     let from = env.path_in_temp_dir("controlplane.yaml");
     let out = env.path_in_temp_dir("pki");
     let issue = |extra_args: &[&str]| {
@@ -109,10 +109,10 @@ fn cas_are_read_from_talosctl_get_terraform_and_yaml_with_anchors() {
     let cluster = format!("cluster: {{ ca: {kubernetes}, etcd: {{ ca: {etcd} }} }}");
     let secrets = format!("{{\"certs\":{{\"etcd\":{etcd},\"k8s\":{kubernetes}}}}}").replace("\"crt\"", "\"cert\"");
     let issue = |text: &str| {
-        std::fs::write(env.path_in_temp_dir("source"), text).unwrap();
+        env.write_file("source", text);
         let _ = std::fs::remove_dir_all(env.path_in_temp_dir("pki"));
         let mut command = env.defib_command(&["credentials", "issue", "--from", "source", "--out", "pki"]);
-        exit_code_stdout_stderr(command.current_dir(env.temp_dir.path()).output().unwrap())
+        run_to_completion(command.current_dir(env.temp_dir.path()))
     };
     for text in [
         format!("node: 192.0.2.1\nspec: |\n    kind: HostnameConfig\n    ---\n    {cluster}\n"),
@@ -162,7 +162,7 @@ fn servers_are_verified_with_the_server_ca_if_another_ca_signs_clients() {
 
     let bundle = server_ca + &create("root-ca");
     let key = read_file(&env.path_in_temp_dir("server-ca.key"));
-    std::fs::write(env.path_in_temp_dir("bundle.pem"), key + &bundle).unwrap();
+    env.write_file("bundle.pem", key + &bundle);
     assert_eq!(issue("client-ca.crt client-ca.key --server-ca bundle.pem").0, bundle, "the key is not copied");
     assert!(issue("server-ca.crt server-ca.key").1.contains("kubernetes will reject the certificate"));
 }
@@ -179,7 +179,7 @@ fn etcd_ca_given_for_kubernetes_gets_a_warning() {
     for (component, warns) in [("kubernetes", true), ("etcd", false)] {
         let mut issue = env.defib_command(&["credentials", "issue", &format!("--{component}"), "ca.crt", "ca.key"]);
         issue.args(["--out", component]).current_dir(env.temp_dir.path());
-        let (code, _, stderr) = exit_code_stdout_stderr(issue.output().unwrap());
+        let (code, _, stderr) = run_to_completion(&mut issue);
         assert_eq!((code, stderr.contains("is named \"etcd-ca\"")), (0, warns), "{stderr}");
     }
 }
@@ -194,10 +194,10 @@ fn all_credential_errors_are_reported_together_with_locations() {
         "    etcd: { ca: absent.crt, certificate: our.crt, key: our.key }\n    talos: { talosconfig: gone }\n",
     );
     std::fs::write(&file, text).unwrap();
-    std::fs::write(env.path_in_temp_dir("ca.crt"), "not PEM at all").unwrap();
+    env.write_file("ca.crt", "not PEM at all");
     let key = rcgen::KeyPair::generate().unwrap();
-    std::fs::write(env.path_in_temp_dir("our.crt"), key.serialize_pem()).unwrap();
-    std::fs::write(env.path_in_temp_dir("our.key"), "-----BEGIN PRIVATE KEY-----\nAA\n").unwrap();
+    env.write_file("our.crt", key.serialize_pem());
+    env.write_file("our.key", "-----BEGIN PRIVATE KEY-----\nAA\n");
     let expected_errors = [
         "9:23: kubernetes",
         "ca.crt is not a PEM file",

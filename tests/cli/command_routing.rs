@@ -7,7 +7,7 @@ use defib_engine::time::UnixMs;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED};
 use defib_journal::Journal;
 
-use crate::{ChildGuard, CliTestEnv, collapse_whitespace, exit_code_stdout_stderr, wait_until};
+use crate::{CliTestEnv, collapse_whitespace, exit_code_stdout_stderr, wait_until};
 
 #[test]
 fn unresponsive_journal_holder_is_named() {
@@ -36,9 +36,7 @@ fn unresponsive_journal_holder_is_named() {
 fn unwatched_cluster_is_not_reported_healthy() {
     let env = CliTestEnv::new();
     let _daemon = env.start_daemon();
-    let file = env.path_in_temp_dir("defib.yaml");
-    let extra_cluster = "  - name: staging\n    nodes: [{ name: st1, address: 127.0.0.2 }]\n";
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + extra_cluster).unwrap();
+    env.append_config("  - name: staging\n    nodes: [{ name: st1, address: 127.0.0.2 }]\n");
     for args in [&["status"][..], &["explain"], &["explain", "staging"]] {
         let (code, stdout, stderr) = env.run_defib(args);
         let text = collapse_whitespace(&(stdout + &stderr));
@@ -59,8 +57,7 @@ fn socket_creation_is_retried_after_a_failure() {
     std::fs::DirBuilder::new().mode(0o700).create(env.journal_dir()).unwrap();
     let socket = env.journal_dir().join("defib.sock");
     std::fs::create_dir(&socket).unwrap();
-    let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let daemon = ChildGuard(child);
+    let daemon = env.spawn_daemon();
     wait_until("the daemon holds the journal", || defib_journal::writer_pid(&env.journal_dir()).is_some());
     std::fs::remove_dir(&socket).unwrap();
     wait_until("commands reach the daemon", || env.is_daemon_responding());
@@ -70,9 +67,7 @@ fn socket_creation_is_retried_after_a_failure() {
 #[test]
 fn recover_fails_with_a_reason_if_the_socket_cannot_be_created() {
     let env = CliTestEnv::new();
-    let file = env.path_in_temp_dir("defib.yaml");
-    let long = format!("journal: {}\n", "j".repeat(120));
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("journal: journal\n", &long)).unwrap();
+    env.replace_in_config("journal: journal\n", &format!("journal: {}\n", "j".repeat(120)));
     let (code, _, stderr) = env.run_defib(&["recover", "--dry-run"]);
     assert_eq!(code, EXIT_REJECTED, "{stderr}");
     assert!(stderr.contains("cannot create socket"), "{stderr}");

@@ -1,11 +1,11 @@
 //! Tests the configuration before anything runs: which file is read, its errors, and its schema for editors.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use defib_harness::exit_codes::EXIT_USAGE;
 
-use crate::{CliTestEnv, exit_code_stdout_stderr, isolated_defib_command, read_file};
+use crate::{CliTestEnv, isolated_defib_command, read_file, run_to_completion};
 
 #[test]
 fn config_check_reports_every_error_or_a_summary() {
@@ -18,7 +18,7 @@ fn config_check_reports_every_error_or_a_summary() {
     );
 
     let other_file = env.path_in_temp_dir("other.yaml");
-    let text = read_file(&env.path_in_temp_dir("defib.yaml")) + "    talos: { talosconfig: gone }\n";
+    let text = env.read_config() + "    talos: { talosconfig: gone }\n";
     std::fs::write(&other_file, &text).unwrap();
     let (code, stdout, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(
@@ -34,7 +34,7 @@ fn config_check_reports_every_error_or_a_summary() {
         "{stderr}"
     );
     let receivers = "notify:\n  - { name: phone, to: ntfy, url-file: topic }\n";
-    std::fs::write(&other_file, read_file(&env.path_in_temp_dir("defib.yaml")) + receivers).unwrap();
+    std::fs::write(&other_file, env.read_config() + receivers).unwrap();
     let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == EXIT_USAGE && stderr.contains("other.yaml:10:40: receiver phone: cannot use the file"), "{stderr}");
     assert!(!env.journal_dir().exists(), "`config check` must not create a journal");
@@ -47,7 +47,7 @@ fn config_path_precedence_is_flag_then_env_then_current_dir() {
     let check = |extra_args: &[&str], variable: &str| {
         let mut command = isolated_defib_command();
         command.args(["config", "check"]).args(extra_args).current_dir(&dir).env("DEFIB_CONFIG", variable);
-        exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap())
+        run_to_completion(&mut command)
     };
     std::fs::copy(env.path_in_temp_dir("defib.yaml"), env.path_in_temp_dir("a.yaml")).unwrap();
     std::fs::copy(env.path_in_temp_dir("defib.yaml"), env.path_in_temp_dir("b.yaml")).unwrap();
@@ -93,15 +93,15 @@ fn external_validator_accepts_the_example_and_rejects_errors() {
     let (code, schema, _) = env.run_defib(&["config", "schema"]);
     assert_eq!(code, 0);
     let Some(python) = defib_harness::find_python_or_skip("jsonschema, yaml") else { return };
-    std::fs::write(env.path_in_temp_dir("schema.json"), &schema).unwrap();
+    env.write_file("schema.json", &schema);
     let validate = |text: &str| {
-        std::fs::write(env.path_in_temp_dir("input.yaml"), text).unwrap();
+        env.write_file("input.yaml", text);
         let mut python = Command::new(python);
         python
             .args(["-c", VALIDATOR_SCRIPT])
             .arg(env.path_in_temp_dir("schema.json"))
             .arg(env.path_in_temp_dir("input.yaml"));
-        exit_code_stdout_stderr(python.output().unwrap())
+        run_to_completion(&mut python)
     };
     let example = read_file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/defib.example.yaml"));
     let (code, violations, stderr) = validate(&example);
@@ -126,10 +126,10 @@ fn external_validator_accepts_the_example_and_rejects_errors() {
 fn windows_files_are_read_and_stray_characters_are_reported() {
     let env = CliTestEnv::new();
     env.append_config("notify:\n  - { name: phone, to: ntfy, url-file: url, token-file: token }\n");
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let text = env.read_config();
     let write = |name: &str, text: &str| {
         let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        std::fs::write(env.path_in_temp_dir(name), utf16).unwrap();
+        env.write_file(name, utf16);
     };
     write("defib.yaml", &text.replace('\n', "\r\n"));
     write("url", "http://127.0.0.1:8080/topic\r\n");
@@ -171,10 +171,9 @@ fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
 #[test]
 fn name_unusable_in_urls_or_commands_gets_a_warning() {
     let env = CliTestEnv::new();
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let text = env.read_config();
     for (name, cause) in [("..", "browsers treat the name as a relative path"), ("-prod", "starts with a dash")] {
-        std::fs::write(env.path_in_temp_dir("defib.yaml"), text.replace("name: prod", &format!("name: '{name}'")))
-            .unwrap();
+        env.write_config(text.replace("name: prod", &format!("name: '{name}'")));
         let (code, _, stderr) = env.run_defib(&["config", "check"]);
         assert!(code == 0 && stderr.contains("rename cluster ") && stderr.contains(cause), "{stderr}");
     }
@@ -184,11 +183,7 @@ fn name_unusable_in_urls_or_commands_gets_a_warning() {
 fn init_writes_or_names_every_machine_of_a_talosconfig() {
     let env = CliTestEnv::new();
     let init = |keys: &str| {
-        std::fs::write(
-            env.path_in_temp_dir("talosconfig"),
-            format!("context: lab\ncontexts: {{ lab: {{ {keys} }} }}\n"),
-        )
-        .unwrap();
+        env.write_file("talosconfig", format!("context: lab\ncontexts: {{ lab: {{ {keys} }} }}\n"));
         let file = env.path_in_temp_dir("talosconfig");
         let (code, text, stderr) =
             env.run_defib(&["init", "--offline", "-o", "-", "--talosconfig", file.to_str().unwrap()]);
@@ -211,9 +206,9 @@ fn init_writes_or_names_every_machine_of_a_talosconfig() {
 #[test]
 fn ineffective_playbook_allowlist_suggests_fix() {
     let env = CliTestEnv::new();
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let text = env.read_config();
     let check = |lines: &str| {
-        std::fs::write(env.path_in_temp_dir("defib.yaml"), text.replace("arm: [restart-kubelet]", lines)).unwrap();
+        env.write_config(text.replace("arm: [restart-kubelet]", lines));
         env.run_defib(&["config", "check", "--without-credentials"])
     };
     let (code, stdout, stderr) = check("arm: [start-kubelet, restart-kubelet]");
@@ -237,9 +232,9 @@ fn piped_rehearsal_list_is_unwrapped() {
 #[test]
 fn a_value_that_yaml_reads_as_a_comment_gets_a_warning() {
     let env = CliTestEnv::new();
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let text = env.read_config();
     let check = |owner: &str| {
-        std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{text}    owner: {owner}\n")).unwrap();
+        env.write_config(format!("{text}    owner: {owner}\n"));
         let (code, _, stderr) = env.run_defib(&["config", "check"]);
         assert_eq!(code, 0, "{stderr}");
         stderr

@@ -2,7 +2,7 @@
 //!
 //! The simulated cluster of `defib rehearse` is named `model`.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
@@ -14,8 +14,8 @@ use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
 use nix::sys::signal::Signal;
 
 use super::{
-    ChildGuard, CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, has_root_or_skip, isolated_defib_command, reserve_port,
-    send_raw_http, send_raw_http_to_port, wait_until,
+    ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, isolated_defib_command, reserve_port, run_defib_in,
+    run_to_completion, send_raw_http, send_raw_http_to_port, wait_until,
 };
 
 /// A right-to-left override: it makes a terminal show what follows backwards.
@@ -79,8 +79,7 @@ fn sigusr1_and_sigusr2_shut_down_cleanly_and_nohup_is_respected() {
     let env = CliTestEnv::new();
     let mut command = Command::new("nohup");
     command.arg(DEFIB_BIN).arg("--config").arg(env.path_in_temp_dir("defib.yaml")).arg("run");
-    let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let daemon = ChildGuard(child);
+    let daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     wait_until("the daemon runs", || env.is_daemon_responding());
     daemon.signal(Signal::SIGHUP);
     assert_eq!(env.exit_code_of(&["pause", "--reason", "racks", "--for", "1h"]), 0, "the daemon survives SIGHUP");
@@ -93,8 +92,7 @@ fn socket_is_private_under_any_umask() {
     std::fs::create_dir(env.journal_dir()).unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", "umask 0; exec \"$0\" --config \"$1\" run", DEFIB_BIN]).arg(env.path_in_temp_dir("defib.yaml"));
-    let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let _daemon = ChildGuard(child);
+    let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     let socket = env.journal_dir().join("defib.sock");
     wait_until("the socket exists", || socket.exists());
     assert_eq!(socket.metadata().unwrap().permissions().mode() & 0o777, 0o600);
@@ -150,7 +148,7 @@ fn write_error_fails_but_a_closed_pipe_does_not() {
     ];
     for args in commands {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
-        let (code, _, stderr) = exit_code_stdout_stderr(env.defib_command(args).stdout(full).output().unwrap());
+        let (code, _, stderr) = run_to_completion(env.defib_command(args).stdout(full));
         assert_eq!(code, EXIT_ERROR, "{args:?}: {stderr}");
         assert_eq!(stderr.matches("cannot write output").count(), 1, "{args:?}: {stderr}");
 
@@ -194,13 +192,9 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     let journal_dir = dir.path().join("kept");
     let mut command = isolated_defib_command();
     command.args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
-    let command = command.arg("--journal").arg(&journal_dir).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut daemon = ChildGuard(command.spawn().unwrap());
-    let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
+    let (_daemon, mut lines) = ChildGuard::spawn_with_stdout_lines(command.arg("--journal").arg(&journal_dir));
     assert!(lines.any(|line| line.unwrap().contains("The simulation continues")));
-    let defib = |args: &[&str]| {
-        exit_code_stdout_stderr(isolated_defib_command().args(args).current_dir(&journal_dir).output().unwrap())
-    };
+    let defib = |args: &[&str]| run_defib_in(&journal_dir, args);
     let get = |path: &str| send_raw_http_to_port(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
     let address = "/clusters/model/incidents/I-1";
     wait_until("the healthy page links to the last outage", || get("/clusters/model").contains(address));
@@ -225,7 +219,7 @@ fn closed_incident_has_a_url_with_the_cli_report() {
 fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
     let env = CliTestEnv::new();
     let port = reserve_port();
-    std::fs::write(env.path_in_temp_dir("token"), "one\n").unwrap();
+    env.write_file("token", "one\n");
     env.append_config(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, token-file: token }}\n"));
     let _daemon = env.start_daemon();
     let status_of = |line: &str, token: &str| {
@@ -246,7 +240,7 @@ fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
     for line in ["GET /", "GET /clusters/prod", "GET /api/v1/status", "POST /clusters/prod/pause"] {
         assert_eq!(status_of(line, "one"), "404", "{line}");
     }
-    std::fs::write(env.path_in_temp_dir("token"), "two\n").unwrap();
+    env.write_file("token", "two\n");
     assert_eq!(
         [status_of("GET /metrics", "two"), status_of("GET /metrics", "one")],
         ["200", "401"],

@@ -12,7 +12,8 @@ use defib_harness::reserve_port;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::{Value, json};
 
-use super::{collapse_whitespace, exit_code_stdout_stderr, isolated_defib_command};
+use super::fake_apiserver::{serve_requests, tls_server_config};
+use super::{collapse_whitespace, isolated_defib_command, run_to_completion};
 
 /// The `x` in each node's address 127.0.0.x.
 pub(super) const NODE_LAST_OCTETS: [u8; 3] = [11, 12, 13];
@@ -116,10 +117,8 @@ impl FakeCluster {
         for last_octet in NODE_LAST_OCTETS {
             let key = KeyPair::generate().unwrap();
             let names = [last_octet, VIP_LAST_OCTET].map(|last_octet| loopback(last_octet).to_string());
-            let chain = vec![CertificateParams::new(names).unwrap().signed_by(&key, &ca).unwrap().der().clone()];
-            let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
-            let tls =
-                Arc::new(rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap());
+            let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &ca).unwrap();
+            let tls = tls_server_config(&certificate, &key);
             if last_octet == NODE_LAST_OCTETS[0] {
                 cluster.start_apiserver(VIP_LAST_OCTET, Arc::clone(&tls));
             }
@@ -140,7 +139,7 @@ impl FakeCluster {
         let listener = StoppableListener::start((loopback(last_octet), self.port).into(), move |stream| {
             let stream = rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(&tls)).unwrap(), stream);
             let routes = Arc::clone(&routes);
-            std::thread::spawn(move || serve_requests(BufReader::new(stream), last_octet, &routes));
+            std::thread::spawn(move || serve_requests(stream, |head| respond(head, last_octet, &routes)));
         });
         self.apiservers.insert(last_octet, listener);
     }
@@ -227,7 +226,7 @@ impl FakeCluster {
     pub(super) fn run_defib(&self, args: &[&str]) -> (i32, String, String) {
         let mut command = isolated_defib_command();
         self.apply_environment(&mut command);
-        let (code, stdout, stderr) = exit_code_stdout_stderr(command.args(args).output().unwrap());
+        let (code, stdout, stderr) = run_to_completion(command.args(args));
         (code, collapse_whitespace(&stdout), collapse_whitespace(&stderr))
     }
 }
@@ -241,27 +240,19 @@ fn etcd_failure_key(last_octet: u8) -> String {
     format!("etcd failure on {last_octet}")
 }
 
-fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, last_octet: u8, routes: &Routes) {
-    let mut head = String::new();
-    while stream.read_line(&mut head).is_ok_and(|read| read > 0) {
-        if !head.ends_with("\r\n\r\n") {
-            continue;
-        }
-        let path = head.split(' ').nth(1).unwrap().trim_start_matches("/k8s/clusters/c-m-1");
-        let fails_etcd_check = routes.lock().unwrap().contains_key(&etcd_failure_key(last_octet));
-        let (status, body) = if !head.contains(TOKEN) {
-            (401, String::new())
-        } else if fails_etcd_check && path.starts_with("/readyz") {
-            (500, "[-]etcd failed\n".to_owned())
-        } else if let Some(body) = routes.lock().unwrap().get(path) {
-            (200, body.clone())
-        } else if path.starts_with("/readyz") || path.starts_with("/livez") {
-            (200, "ok".to_owned())
-        } else {
-            (403, String::new())
-        };
-        let response = format!("HTTP/1.1 {status} Status\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let _ = stream.get_mut().write_all(response.as_bytes());
-        head.clear();
+/// Returns the status and the body for the request with this head.
+fn respond(head: &str, last_octet: u8, routes: &Routes) -> (u16, String) {
+    let path = head.split(' ').nth(1).unwrap().trim_start_matches("/k8s/clusters/c-m-1");
+    let fails_etcd_check = routes.lock().unwrap().contains_key(&etcd_failure_key(last_octet));
+    if !head.contains(TOKEN) {
+        (401, String::new())
+    } else if fails_etcd_check && path.starts_with("/readyz") {
+        (500, "[-]etcd failed\n".to_owned())
+    } else if let Some(body) = routes.lock().unwrap().get(path) {
+        (200, body.clone())
+    } else if path.starts_with("/readyz") || path.starts_with("/livez") {
+        (200, "ok".to_owned())
+    } else {
+        (403, String::new())
     }
 }

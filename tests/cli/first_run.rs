@@ -4,7 +4,7 @@ use std::process::Command;
 
 use defib_harness::exit_codes::EXIT_USAGE;
 
-use super::{CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, read_file};
+use super::{CliTestEnv, DEFIB_BIN, read_file, run_to_completion};
 
 #[test]
 fn no_arguments_prints_the_next_step_for_this_host() {
@@ -48,8 +48,7 @@ fn help_subcommand_lists_the_commands_in_groups() {
 fn bash_completes_rehearsal_scenario_names() {
     let script = "source <(\"$0\" completions bash); COMP_WORDS=(defib rehearse inc); COMP_CWORD=2; \
         _defib defib inc rehearse; echo \"${COMPREPLY[@]}\"";
-    let (_, offered, stderr) =
-        exit_code_stdout_stderr(Command::new("bash").args(["-c", script, DEFIB_BIN]).output().unwrap());
+    let (_, offered, stderr) = run_to_completion(Command::new("bash").args(["-c", script, DEFIB_BIN]));
     assert_eq!(offered, "incident-a incident-b\n", "{stderr}");
 }
 
@@ -65,9 +64,7 @@ fn color_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
         ("never", "", "1", false),
     ] {
         let mut command = env.defib_command(&["check", "--color", flag]);
-        let (_, text, _) = exit_code_stdout_stderr(
-            command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]).output().unwrap(),
-        );
+        let (_, text, _) = run_to_completion(command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]));
         assert_eq!(text.contains("\x1b[1;31m✗"), is_colored, "{flag} {no_color:?} {force:?}: {text}");
     }
     assert!(!env.stdout_of(&["check", "--color", "always", "--output", "json"]).contains('\x1b'));
@@ -78,7 +75,7 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
     let env = CliTestEnv::new();
     let write = |file: &str, text: String| {
         std::fs::create_dir_all(env.path_in_temp_dir(file).parent().unwrap()).unwrap();
-        std::fs::write(env.path_in_temp_dir(file), text).unwrap();
+        env.write_file(file, text);
     };
     let talos =
         |name: &str| format!("context: {name}\ncontexts: {{ {name}: {{ endpoints: [127.0.1.1, 127.0.1.2] }} }}\n");
@@ -90,9 +87,7 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
     };
     let init = |variables: &[(&str, &str)]| {
         let mut command = env.defib_command(&["init", "--offline", "--output", "-"]);
-        exit_code_stdout_stderr(
-            command.envs(variables.iter().map(|(name, file)| (name, env.path_in_temp_dir(file)))).output().unwrap(),
-        )
+        run_to_completion(command.envs(variables.iter().map(|(name, file)| (name, env.path_in_temp_dir(file)))))
     };
     let (code, _, stderr) = init(&[]);
     assert!(code == EXIT_USAGE && stderr.contains("TALOSCONFIG") && stderr.contains("--talosconfig"), "{stderr}");
@@ -130,7 +125,7 @@ fn init_writes_a_config_and_overwrites_only_with_force() {
         let mut command = env.defib_command(&["init", "--offline"]);
         command.arg("--talosconfig").arg(&talosconfig).arg("--output").arg(&output);
         command.args(extra_args);
-        exit_code_stdout_stderr(command.output().unwrap())
+        run_to_completion(&mut command)
     };
     let (code, stdout, stderr) = init(&[]);
     assert_eq!(code, 0, "{stderr}");
@@ -154,8 +149,8 @@ fn init_writes_a_config_and_overwrites_only_with_force() {
 fn vip_written_by_init(kubeconfig: &str, use_kubeconfig_flag: bool) -> (Option<String>, String) {
     let env = CliTestEnv::new();
     let talosconfig = "context: prod\ncontexts: { prod: { endpoints: [192.0.2.1, 192.0.2.2] } }\n";
-    std::fs::write(env.path_in_temp_dir("talosconfig"), talosconfig).unwrap();
-    std::fs::write(env.path_in_temp_dir("kubeconfig"), kubeconfig).unwrap();
+    env.write_file("talosconfig", talosconfig);
+    env.write_file("kubeconfig", kubeconfig);
     let mut command = env.defib_command(&["init", "--offline", "--output", "-"]);
     command
         .env("TALOSCONFIG", env.path_in_temp_dir("talosconfig"))
@@ -163,7 +158,7 @@ fn vip_written_by_init(kubeconfig: &str, use_kubeconfig_flag: bool) -> (Option<S
     if use_kubeconfig_flag {
         command.arg("--kubeconfig").arg(env.path_in_temp_dir("kubeconfig"));
     }
-    let (code, text, stderr) = exit_code_stdout_stderr(command.output().unwrap());
+    let (code, text, stderr) = run_to_completion(&mut command);
     assert_eq!(code, 0, "{stderr}");
     (text.lines().find_map(|line| Some(line.strip_prefix("    vip: \"")?.split('"').next()?.to_owned())), stderr)
 }

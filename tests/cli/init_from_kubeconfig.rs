@@ -14,7 +14,10 @@ use serde_json::json;
 use super::certificates::openssl;
 use super::fake_cluster::{StoppableListener, VIP_LAST_OCTET, loopback};
 use super::signing_apiserver::{ADMIN_TOKEN, RBAC_API, SignerBehavior, SigningApiServer};
-use super::{ChildGuard, CliTestEnv, DEFIB_BIN, collapse_whitespace, exit_code_stdout_stderr, read_file, wait_until};
+use super::{
+    ChildGuard, CliTestEnv, DEFIB_BIN, collapse_whitespace, exit_code_stdout_stderr, read_file, run_to_completion,
+    wait_until,
+};
 
 const CERT_PATH: &str = "pki/kubernetes.crt";
 const KEY_PATH: &str = "pki/kubernetes.key";
@@ -58,7 +61,7 @@ impl OperatorHost {
     /// Runs defib, checks its exit code, and returns stdout and stderr on one line.
     #[track_caller]
     fn run_expecting_exit_code(&self, line: &str, expected_code: i32) -> String {
-        let (code, stdout, stderr) = exit_code_stdout_stderr(self.command(line).output().unwrap());
+        let (code, stdout, stderr) = run_to_completion(&mut self.command(line));
         let text = stdout + &stderr;
         assert_eq!(code, expected_code, "{line}: {text}");
         assert!(!text.contains(ADMIN_TOKEN) && !text.contains("PRIVATE KEY"), "{text}");

@@ -23,8 +23,7 @@ fn wait_for_observe_only(env: &CliTestEnv, reason: &str) {
 fn daemon_stops_acting_after_its_journal_is_moved_until_acknowledged() {
     let env = CliTestEnv::new();
     let log = std::fs::File::create(env.path_in_temp_dir("log")).unwrap();
-    let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(log).spawn().unwrap();
-    let daemon = ChildGuard(child);
+    let daemon = ChildGuard(env.defib_command(&["run"]).stdout(Stdio::null()).stderr(log).spawn().unwrap());
     let pause = |reason: &str| env.exit_code_of(&["pause", "--reason", reason, "--for", "1h"]);
     wait_until("a pause is durable", || pause("racks") == 0);
 

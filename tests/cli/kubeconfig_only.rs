@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::fake_cluster::{
     FakeCluster, NODE_LAST_OCTETS, NODES_PATH, StoppableListener, TOKEN, VIP_LAST_OCTET, loopback,
 };
-use super::{DEFIB_BIN, exit_code_stdout_stderr, read_file};
+use super::{DEFIB_BIN, read_file, run_to_completion};
 
 /// Runs `check`. Returns its exit code, its only report and its stderr.
 fn check(cluster: &FakeCluster, flags: &[&str]) -> (i32, Value, String) {
@@ -184,7 +184,7 @@ fn the_kubectl_plugin_prints_kubectl_commands() {
     let run = |args: &[&str]| {
         let mut command = Command::new(&plugin);
         cluster.apply_environment(&mut command);
-        let (_, stdout, stderr) = exit_code_stdout_stderr(command.args(args).output().unwrap());
+        let (_, stdout, stderr) = run_to_completion(command.args(args));
         stdout + &stderr
     };
     for (args, expected) in [

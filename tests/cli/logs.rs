@@ -1,6 +1,6 @@
 //! Tests the logs that machines send to a daemon: in `defib logs`, on the dashboard, in findings and with incidents.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::net::{TcpStream, UdpSocket};
 use std::process::Stdio;
 
@@ -50,8 +50,7 @@ fn lines_are_found_with_and_without_a_daemon() {
     assert_eq!(removal, format!("talosctl -n 127.0.0.1 patch mc --mode no-reboot -p {patch}"));
 
     let mut follower = env.defib_command(&["logs", "cp1", "--follow"]);
-    let mut follower = ChildGuard(follower.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-    let mut followed = BufReader::new(follower.0.stdout.take().unwrap()).lines();
+    let (mut follower, mut followed) = ChildGuard::spawn_with_stdout_lines(follower.stderr(Stdio::null()));
     for text in ["OOM <b>score</b>", "another"] {
         send_kubelet_line(&receiver_address, text);
         wait_until("the line is stored", || env.stdout_of(&["logs", "cp1"]).contains(text));

@@ -4,14 +4,16 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests report failures by panicking")]
 #![expect(clippy::print_stderr, reason = "tests print their measurements")]
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use defib_engine::time::UnixMs;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED, EXIT_UNKNOWN, EXIT_USAGE};
 use defib_harness::{assert_time_limit_if_enabled, has_root_or_skip, reserve_port};
+use defib_journal::{Journal, WriteBatch};
 use serde_json::Value;
 
 mod api;
@@ -57,6 +59,15 @@ fn isolated_defib_command() -> Command {
     command
 }
 
+fn run_isolated_defib(args: &[&str]) -> (i32, String, String) {
+    run_to_completion(isolated_defib_command().args(args))
+}
+
+/// Runs defib in a directory with a `defib.yaml`, so that no command needs `--config`.
+fn run_defib_in(dir: &Path, args: &[&str]) -> (i32, String, String) {
+    run_to_completion(isolated_defib_command().args(args).current_dir(dir))
+}
+
 struct CliTestEnv {
     temp_dir: tempfile::TempDir,
     daemon_port: u16,
@@ -81,22 +92,31 @@ impl CliTestEnv {
     /// Creates an environment in an outage: its only API server has a closed port.
     fn with_outage() -> CliTestEnv {
         let env = CliTestEnv::new();
-        let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+        let text = env.read_config();
         let (before, after) = text.split_once("apiserver: ").unwrap();
         let (_, after) = after.split_once(',').unwrap();
-        std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{before}apiserver: {},{after}", reserve_port()))
-            .unwrap();
+        env.write_config(format!("{before}apiserver: {},{after}", reserve_port()));
         env
     }
 
+    fn write_file(&self, name: &str, contents: impl AsRef<[u8]>) {
+        std::fs::write(self.path_in_temp_dir(name), contents).unwrap();
+    }
+
+    fn read_config(&self) -> String {
+        read_file(&self.path_in_temp_dir("defib.yaml"))
+    }
+
+    fn write_config(&self, text: impl AsRef<[u8]>) {
+        self.write_file("defib.yaml", text);
+    }
+
     fn append_config(&self, lines: &str) {
-        std::fs::write(self.path_in_temp_dir("defib.yaml"), read_file(&self.path_in_temp_dir("defib.yaml")) + lines)
-            .unwrap();
+        self.write_config(self.read_config() + lines);
     }
 
     fn replace_in_config(&self, from: &str, to: &str) {
-        let file = self.path_in_temp_dir("defib.yaml");
-        std::fs::write(&file, read_file(&file).replace(from, to)).unwrap();
+        self.write_config(self.read_config().replace(from, to));
     }
 
     fn path_in_temp_dir(&self, name: &str) -> PathBuf {
@@ -118,13 +138,11 @@ impl CliTestEnv {
 
     /// Runs defib and returns its exit code, stdout and stderr.
     fn run_defib(&self, args: &[&str]) -> (i32, String, String) {
-        exit_code_stdout_stderr(self.defib_command(args).output().unwrap())
+        run_to_completion(&mut self.defib_command(args))
     }
 
     fn run_defib_json(&self, args: &[&str]) -> (i32, Value) {
-        let (code, stdout, stderr) = self.run_defib(args);
-        let value = serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
-        (code, value)
+        parse_json_output(self.run_defib(args))
     }
 
     fn exit_code_of(&self, args: &[&str]) -> i32 {
@@ -149,6 +167,11 @@ impl CliTestEnv {
 
     fn is_daemon_responding(&self) -> bool {
         self.stdout_of(&["status"]).contains("\nAutomatic repairs ")
+    }
+
+    /// Starts a daemon without waiting for it.
+    fn spawn_daemon(&self) -> ChildGuard {
+        ChildGuard(self.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     }
 
     fn start_daemon(&self) -> ChildGuard {
@@ -195,10 +218,33 @@ fn exit_code_stdout_stderr(output: Output) -> (i32, String, String) {
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
+/// Runs a command without input, and returns its exit code, stdout and stderr.
+fn run_to_completion(command: &mut Command) -> (i32, String, String) {
+    exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap())
+}
+
+fn parse_json_output((code, stdout, stderr): (i32, String, String)) -> (i32, Value) {
+    (code, serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}")))
+}
+
+/// Opens or creates a journal, writes the batch durably, and closes the journal.
+fn append_to_journal(dir: &Path, now: UnixMs, batch: WriteBatch) {
+    let journal = Journal::open(dir, now).unwrap().journal;
+    let (sender, receiver) = std::sync::mpsc::channel();
+    journal.append(batch, move |result| sender.send(result).unwrap());
+    receiver.recv().unwrap().unwrap();
+}
+
 /// A child process that is killed on drop, so that a failed test leaves none behind.
 struct ChildGuard(Child);
 
 impl ChildGuard {
+    fn spawn_with_stdout_lines(command: &mut Command) -> (ChildGuard, Lines<BufReader<ChildStdout>>) {
+        let mut child = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
+        let lines = BufReader::new(child.0.stdout.take().unwrap()).lines();
+        (child, lines)
+    }
+
     fn signal(&self, signal: nix::sys::signal::Signal) {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(self.0.id()).unwrap());
         nix::sys::signal::kill(pid, signal).unwrap();
@@ -520,8 +566,7 @@ fn all_flag_lists_every_playbook() {
 
 /// Asserts that a daemon with an unusable journal logs that once, only observes, and reports it at `/readyz`.
 fn assert_observe_only(env: &CliTestEnv, mut command: Command, reason: &str) {
-    let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut daemon = ChildGuard(child);
+    let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     wait_until("/readyz reports that defib only observes", || {
         assert!(daemon.0.try_wait().unwrap().is_none(), "the daemon exited: {}", daemon.read_stderr());
         env.fetch_readyz().contains("defib is only observing")
@@ -550,8 +595,7 @@ fn uncreatable_or_corrupt_journal_only_disables_actions() {
 fn repaired_journal_is_reopened() {
     let env = CliTestEnv::new();
     std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
-    let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let mut daemon = ChildGuard(child);
+    let mut daemon = env.spawn_daemon();
     wait_until("the daemon only observes", || env.fetch_readyz().contains("defib is only observing"));
     let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
     assert_eq!(code, EXIT_ERROR, "a pause needs a journal: {stderr}");
@@ -605,12 +649,11 @@ fn playbooks_are_listed_shown_and_linted() {
     let (code, schema) = env.run_defib_json(&["playbook", "schema"]);
     assert!(code == 0 && schema["properties"]["when"].is_object(), "{schema}");
 
-    std::fs::write(env.path_in_temp_dir("one.yaml"), text.replace("service: kubelet", "service: etcd")).unwrap();
-    std::fs::write(env.path_in_temp_dir("two.yaml"), text.replace("name: restart-kubelet", "name: two")).unwrap();
-    std::fs::write(env.path_in_temp_dir("three.yaml"), text.replace("name: restart-kubelet", "name: three")).unwrap();
+    env.write_file("one.yaml", text.replace("service: kubelet", "service: etcd"));
+    env.write_file("two.yaml", text.replace("name: restart-kubelet", "name: two"));
+    env.write_file("three.yaml", text.replace("name: restart-kubelet", "name: three"));
     let files = ["one.yaml", "two.yaml", "three.yaml"].map(|name| env.path_in_temp_dir(name));
-    let (code, stdout, stderr) =
-        exit_code_stdout_stderr(env.defib_command(&["playbook", "lint"]).args(&files).output().unwrap());
+    let (code, stdout, stderr) = run_to_completion(env.defib_command(&["playbook", "lint"]).args(&files));
     assert!(code == EXIT_USAGE && stdout.is_empty(), "{stdout}");
     assert!(stderr.contains(":33: unknown `service` value \"etcd\"; expected one of kubelet"), "{stderr}");
     assert!(stderr.contains("three and two both trigger on apiserver-down with no defined order"), "{stderr}");

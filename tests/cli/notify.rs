@@ -13,7 +13,6 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -21,13 +20,13 @@ use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
 use defib_journal::{
-    Journal, JournalReader, NotificationBody, NotificationDeliveredBody, NotificationEvent, RecordBody, UnsavedRecord,
+    JournalReader, NotificationBody, NotificationDeliveredBody, NotificationEvent, RecordBody, UnsavedRecord,
     WriteBatch,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::{ChildGuard, CliTestEnv, reserve_port, wait_until};
+use super::{ChildGuard, CliTestEnv, append_to_journal, reserve_port, wait_until};
 use crate::collapse_whitespace;
 
 /// An HTTP request received by the mock receiver.
@@ -136,7 +135,7 @@ fn env_with_receivers(mock_receiver: &MockReceiver, receivers: &[(&str, &str)]) 
     let env = CliTestEnv::with_outage();
     let mut text = "notify:\n".to_owned();
     for (kind, path) in receivers {
-        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}{path}\n", mock_receiver.port)).unwrap();
+        env.write_file(kind, format!("http://127.0.0.1:{}{path}\n", mock_receiver.port));
         text.push_str(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
     }
     env.append_config(&text);
@@ -212,7 +211,7 @@ fn rehearsal_notifications_are_complete_and_labeled() {
     let mock_receiver = MockReceiver::with_status(200);
     let env = env_with_receivers(&mock_receiver, &[("ntfy", "/topic")]);
     // A rehearsal needs no cluster.
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), "notify: [{ name: ntfy, to: ntfy, url-file: ntfy }]\n").unwrap();
+    env.write_config("notify: [{ name: ntfy, to: ntfy, url-file: ntfy }]\n");
     let rehearse = || env.run_defib(&["rehearse", "vip-lost", "--notify"]);
     let (code, stdout, stderr) = rehearse();
     assert_eq!(code, 0, "{stdout}{stderr}");
@@ -248,11 +247,10 @@ fn rehearsal_notifications_are_complete_and_labeled() {
 fn simultaneous_outages_are_one_message_except_for_alertmanager() {
     let mock_receiver = MockReceiver::with_status(200);
     let env = env_with_receivers(&mock_receiver, &[("ntfy", "/topic"), ("alertmanager", "/team")]);
-    let file = env.path_in_temp_dir("defib.yaml");
-    let text = std::fs::read_to_string(&file).unwrap();
+    let text = env.read_config();
     let (clusters, receivers) = text.split_once("notify:").unwrap();
     let second_cluster_yaml = clusters.split_once("- name: prod").unwrap().1.replace("127.0.0.1", "127.0.0.2");
-    std::fs::write(file, format!("{clusters}  - name: edge{second_cluster_yaml}notify:{receivers}")).unwrap();
+    env.write_config(format!("{clusters}  - name: edge{second_cluster_yaml}notify:{receivers}"));
     let _daemon = env.start_daemon();
     wait_until("the notification arrives", || !mock_receiver.requests_to("/topic").is_empty());
     let ntfy_request = &mock_receiver.requests_to("/topic")[0];
@@ -309,11 +307,6 @@ fn kill_count() -> u64 {
     std::env::var("KILLS").map_or(DEFAULT_KILL_COUNT, |text| text.parse().unwrap())
 }
 
-/// Starts a daemon without waiting for it, to be killed.
-fn spawn_daemon(env: &CliTestEnv) -> ChildGuard {
-    ChildGuard(env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
-}
-
 /// An earlier process left many messages undelivered. They must arrive while one process after another is killed.
 #[test]
 fn every_message_arrives_through_every_kill_in_order() {
@@ -340,11 +333,7 @@ fn every_message_arrives_through_every_kill_in_order() {
     });
     let delivered = UnsavedRecord { at_ms: started_at.0 - count, cluster: String::new(), body: delivered };
     let records = [delivered].into_iter().chain((0..count).map(notification)).collect();
-    let journal = Journal::open(&env.journal_dir(), started_at).unwrap().journal;
-    let (sender, receiver) = channel();
-    journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| sender.send(result).unwrap());
-    receiver.recv().unwrap().unwrap();
-    drop(journal);
+    append_to_journal(&env.journal_dir(), started_at, WriteBatch { records, ..WriteBatch::default() });
 
     let sent = || {
         mock_receiver.requests().into_iter().filter(|request| request.headers["idempotency-key"].starts_with("left/"))
@@ -352,7 +341,7 @@ fn every_message_arrives_through_every_kill_in_order() {
     let all_arrived = || sent().any(|request| request.headers["idempotency-key"] == key(count - 1));
     for number in 0..kills {
         let before = sent().count();
-        let daemon = spawn_daemon(&env);
+        let daemon = env.spawn_daemon();
         // Even-numbered daemons are killed while sending, the others at any point of their startup.
         let max_lifetime_us = if number % 2 == 0 { 20_000 } else { 300_000 };
         let started_at = Instant::now();
@@ -366,7 +355,7 @@ fn every_message_arrives_through_every_kill_in_order() {
         std::thread::sleep(Duration::from_micros(number * 7_919 % max_lifetime_us));
         daemon.signal(Signal::SIGKILL);
     }
-    let _daemon = spawn_daemon(&env);
+    let _daemon = env.spawn_daemon();
     wait_until("the last one arrives", all_arrived);
     let mut arrived: Vec<(String, String)> = Vec::new();
     for ReceivedRequest { headers, body, .. } in sent() {
@@ -391,7 +380,7 @@ fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
             mock_receiver.status.store(200, Ordering::Relaxed);
         }
         let before = mock_receiver.requests().len();
-        let daemon = spawn_daemon(&env);
+        let daemon = env.spawn_daemon();
         if number == 0 {
             // Wait until the notice is recorded, though perhaps not sent yet.
             let written = || JournalReader::open(&env.journal_dir())?.recent_records(1, None, &["notice"]);
@@ -524,14 +513,10 @@ fn a_reload_restarts_only_the_receivers_that_it_changes() {
     });
     let started_at = std::time::Instant::now();
     for (file, path) in [("moved", "/topic"), ("second", "/second")] {
-        std::fs::write(env.path_in_temp_dir(file), format!("http://127.0.0.1:{}{path}\n", mock_receiver.port)).unwrap();
+        env.write_file(file, format!("http://127.0.0.1:{}{path}\n", mock_receiver.port));
     }
-    let text = super::read_file(&env.path_in_temp_dir("defib.yaml")).replace("url-file: ntfy", "url-file: moved");
-    std::fs::write(
-        env.path_in_temp_dir("defib.yaml"),
-        text + "  - { name: second, to: heartbeat, url-file: second }\n",
-    )
-    .unwrap();
+    env.replace_in_config("url-file: ntfy", "url-file: moved");
+    env.append_config("  - { name: second, to: heartbeat, url-file: second }\n");
     assert_eq!(env.exit_code_of(&["reload"]), 0);
     wait_until("the changed receiver gets the pending message", || mock_receiver.requests_to("/topic").len() == 1);
     wait_until("the new heartbeat begins", || mock_receiver.requests_to("/second/start").len() == 1);

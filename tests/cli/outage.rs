@@ -1,22 +1,20 @@
 //! What the report says about an outage agrees with what `status` showed, and with what mode `act` does.
 
 use std::path::Path;
-use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::{exit_code_stdout_stderr, isolated_defib_command};
+use super::{isolated_defib_command, run_defib_in, run_to_completion};
 
 fn run_simulated_outage(journal: &Path, arguments: &[&str]) {
     let mut command = isolated_defib_command();
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(journal);
-    let (_, output, stderr) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
+    let (_, output, stderr) = run_to_completion(&mut command);
     assert!(output.contains(" report\n"), "{output}{stderr}");
 }
 
 fn run_json(journal: &Path, arguments: &[&str]) -> Value {
-    let output = isolated_defib_command().args(arguments).args(["-o", "json"]).current_dir(journal).output().unwrap();
-    let (code, output, stderr) = exit_code_stdout_stderr(output);
+    let (code, output, stderr) = run_defib_in(journal, &[arguments, &["-o", "json"]].concat());
     assert_eq!(code, 0, "{stderr}");
     serde_json::from_str(&output).unwrap()
 }

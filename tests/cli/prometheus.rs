@@ -1,6 +1,6 @@
 //! Validates the metrics, the alert rules and the Grafana dashboard against a real Prometheus.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -53,8 +53,7 @@ impl RunningRehearsal {
         let port = reserve_port();
         let mut command = isolated_defib_command();
         command.args(["rehearse", scenario_name, "--speed", "40", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
-        let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
-        let lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
+        let (daemon, lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
         RunningRehearsal { port, lines, _daemon: daemon }
     }
 
@@ -158,7 +157,7 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
         metrics.crt -subj /CN=defib -addext subjectAltName=IP:127.0.0.1";
     let generated = Command::new("openssl").args(request.split_whitespace()).current_dir(env.temp_dir.path()).output();
     assert!(generated.unwrap().status.success());
-    std::fs::write(env.path_in_temp_dir("token"), "a-token\n").unwrap();
+    env.write_file("token", "a-token\n");
     let port = reserve_port();
     let files = "certificate: metrics.crt, key: metrics.key, token-file: token";
     env.append_config(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, {files} }}\n"));
@@ -206,11 +205,11 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
 #[test]
 fn the_full_metrics_have_the_series_of_every_released_version() {
     let env = CliTestEnv::with_outage();
-    let text = read_file(&env.path_in_temp_dir("defib.yaml")).replace("arm: [restart-kubelet]", "arm-unproven: [mine]");
+    let text = env.read_config().replace("arm: [restart-kubelet]", "arm-unproven: [mine]");
     let playbook = "{ name: mine, when: { finding: apiserver-down, for: 1h }, steps: [collect-evidence] }";
     std::fs::create_dir(env.path_in_temp_dir("mine")).unwrap();
-    std::fs::write(env.path_in_temp_dir("mine/mine.yaml"), playbook).unwrap();
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), text + "metrics: full\nplaybooks: mine\n").unwrap();
+    env.write_file("mine/mine.yaml", playbook);
+    env.write_config(text + "metrics: full\nplaybooks: mine\n");
     let _daemon = env.start_daemon();
     let probe = "cluster=\"prod\",target=\"cp1\",kind=\"apiserver\"";
     for series in [

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use defib_harness::exit_codes::EXIT_USAGE;
 
-use super::{CliTestEnv, read_file};
+use super::CliTestEnv;
 
 const HYPERVISORS: &str = "hypervisors:
   rack1:
@@ -19,10 +19,10 @@ const HYPERVISORS: &str = "hypervisors:
 /// A cluster on a hypervisor, with a VM for its first node and none for its second.
 fn proxmox_fixture() -> CliTestEnv {
     let env = CliTestEnv::new();
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let text = env.read_config();
     let nodes = "address: 127.0.0.1, vm: 101 }, { name: cp2, address: 127.0.0.2 }]\n    hypervisor: rack1";
     let text = text.replace("address: 127.0.0.1 }]", nodes) + HYPERVISORS;
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), text).unwrap();
+    env.write_config(text);
     env
 }
 
@@ -30,7 +30,7 @@ fn proxmox_fixture() -> CliTestEnv {
 fn each_unusable_file_is_reported_with_its_location() {
     let env = proxmox_fixture();
     let write = |name: &str, text: &str, mode: u32| {
-        std::fs::write(env.path_in_temp_dir(name), text).unwrap();
+        env.write_file(name, text);
         std::fs::set_permissions(env.path_in_temp_dir(name), std::fs::Permissions::from_mode(mode)).unwrap();
     };
     write("ca.pem", "not PEM at all", 0o644);

@@ -52,9 +52,7 @@ impl SimulatedOutageDaemon {
             std::fs::write(dir.path().join("own/placebo.yaml"), text).unwrap();
             command.arg("--playbooks").arg(dir.path().join("own"));
         }
-        command.arg("--all").current_dir(dir.path()).stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut daemon = ChildGuard(command.spawn().unwrap());
-        let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
+        let (daemon, mut lines) = ChildGuard::spawn_with_stdout_lines(command.arg("--all").current_dir(dir.path()));
         assert!(lines.any(|line| line.unwrap().contains("BREAK")), "the scenario did not start");
         std::thread::spawn(move || lines.count());
         SimulatedOutageDaemon { _daemon: daemon, dir }

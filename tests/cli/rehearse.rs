@@ -13,16 +13,15 @@ use std::sync::Mutex;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_OUTAGE, EXIT_USAGE};
 use serde_json::Value;
 
-use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command, wait_until};
+use super::{
+    ChildGuard, DEFIB_BIN, isolated_defib_command, parse_json_output, run_defib_in, run_isolated_defib,
+    run_to_completion, wait_until,
+};
 use crate::collapse_whitespace;
 
 /// Runs a rehearsal at maximum speed, and returns the exit code and the JSON output.
 fn rehearse(arguments: &[&str]) -> (i32, Value) {
-    let mut command = isolated_defib_command();
-    command.arg("rehearse").args(arguments).args(["--speed", "max", "--output", "json"]).stdin(Stdio::null());
-    let (code, stdout, stderr) = exit_code_stdout_stderr(command.output().unwrap());
-    let value = serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
-    (code, value)
+    parse_json_output(run_isolated_defib(&[&["rehearse"], arguments, &["--speed", "max", "--output", "json"]].concat()))
 }
 
 #[test]
@@ -115,7 +114,7 @@ fn broken_playbook_is_reported_with_its_location() {
     std::fs::write(dir.path().join("mine.yaml"), "name: mine\nwhen: { finding: apiserver-gone, for: 20s }\n").unwrap();
     let mut command = isolated_defib_command();
     command.args(["rehearse", "incident-a", "--speed", "max", "--playbooks"]).arg(dir.path());
-    let (code, stdout, stderr) = exit_code_stdout_stderr(command.output().unwrap());
+    let (code, stdout, stderr) = run_to_completion(&mut command);
     assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""));
     assert!(stderr.contains("mine.yaml:2:18") && stderr.contains("apiserver-gone"), "{stderr}");
 }
@@ -128,12 +127,8 @@ fn rehearsal_journal_is_marked_as_simulated_and_refuses_probes_and_actions() {
     let (code, report) = rehearse(&["kill-kubelet", "--journal", name]);
     assert_eq!((code, report["journal"].as_str()), (0, Some(name)), "{report:#}");
     let config = journal.join("defib.yaml");
-    let defib = |arguments: &[&str]| {
-        let mut command = isolated_defib_command();
-        exit_code_stdout_stderr(
-            command.arg("--config").arg(&config).args(arguments).stdin(Stdio::null()).output().unwrap(),
-        )
-    };
+    let defib =
+        |arguments: &[&str]| run_to_completion(isolated_defib_command().arg("--config").arg(&config).args(arguments));
     for (arguments, expected) in [(["history"], 0), (["status"], 4)] {
         let (code, stdout, stderr) = defib(&arguments);
         assert!(stdout.contains("SIMULATION") && code == expected, "{arguments:?} {code}: {stdout}{stderr}");
@@ -164,20 +159,13 @@ fn rehearsal_journal_is_marked_as_simulated_and_refuses_probes_and_actions() {
     assert_eq!(rows(), before, "nothing was written");
     let (code, _, stderr) = defib(&["run"]);
     assert!(code == EXIT_USAGE && stderr.contains("belongs to a rehearsal"), "{code}: {stderr}");
-    let (code, _, stderr) = exit_code_stdout_stderr(
-        isolated_defib_command()
-            .args(["rehearse", "kill-kubelet", "--journal", name])
-            .stdin(Stdio::null())
-            .output()
-            .unwrap(),
-    );
+    let (code, _, stderr) = run_isolated_defib(&["rehearse", "kill-kubelet", "--journal", name]);
     assert!(code == EXIT_USAGE && stderr.contains("is not empty"), "{code}: {stderr}");
 }
 
 #[test]
 fn scenario_list_is_marked_simulated() {
-    let (code, text, _) =
-        exit_code_stdout_stderr(isolated_defib_command().args(["rehearse", "--list"]).output().unwrap());
+    let (code, text, _) = run_isolated_defib(&["rehearse", "--list"]);
     assert!(code == 0 && text.starts_with("SIMULATION: ") && text.contains("\nincident-a "), "{text}");
     let (code, listed) = rehearse(&["--list"]);
     assert_eq!((code, &listed["model"]), (0, &Value::Bool(true)));
@@ -188,15 +176,10 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("rehearsed");
     let listen = format!("127.0.0.1:{}", crate::reserve_port());
-    let mut child = isolated_defib_command()
-        .args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &listen, "--journal"])
-        .arg(&journal)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut command = isolated_defib_command();
+    command.args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &listen, "--journal"]).arg(&journal);
+    let (_daemon, mut lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
     let mut output = String::new();
-    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(child.stdout.take().unwrap()));
     while let Some(Ok(line)) = lines.next() {
         output.push_str(&line);
         output.push('\n');
@@ -204,21 +187,19 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
             break;
         }
     }
-    let _daemon = ChildGuard(child);
     assert!(
         collapse_whitespace(&output).contains("found a working API server at") && output.contains(&listen),
         "{output}"
     );
     let config = journal.join("defib.yaml");
     for command in ["status", "explain"] {
-        let mut client = isolated_defib_command();
         let (code, stdout, stderr) =
-            exit_code_stdout_stderr(client.arg("--config").arg(&config).arg(command).output().unwrap());
+            run_to_completion(isolated_defib_command().arg("--config").arg(&config).arg(command));
         assert!(code == 0 && stdout.contains("SIMULATION"), "{command} {code}: {stdout}{stderr}");
     }
     let mut pause = isolated_defib_command();
     pause.arg("--config").arg(&config).args(["pause", "--reason", "a word", "--for", "1h", "--output", "json"]);
-    let paused: Value = serde_json::from_str(&exit_code_stdout_stderr(pause.output().unwrap()).1).unwrap();
+    let paused: Value = serde_json::from_str(&run_to_completion(&mut pause).1).unwrap();
     assert_eq!((&paused["model"], &paused["answer"]), (&Value::Bool(true), &Value::from("done")), "{paused:#}");
     let get = |path: &str| {
         let mut stream = std::net::TcpStream::connect(&listen).unwrap();
@@ -240,14 +221,9 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         let dir = tempfile::tempdir().unwrap();
         let mut command = isolated_defib_command();
         command.args(["rehearse", scenario, "--speed", "max", "--keep", "--journal"]).arg(dir.path().join("kept"));
-        let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(daemon.0.stdout.take().unwrap()));
+        let (mut daemon, mut lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
         assert!(lines.any(|line| line.unwrap().contains("The simulation continues")));
-        let defib = |arguments: &[&str]| {
-            exit_code_stdout_stderr(
-                isolated_defib_command().args(arguments).current_dir(dir.path().join("kept")).output().unwrap(),
-            )
-        };
+        let defib = |arguments: &[&str]| run_defib_in(&dir.path().join("kept"), arguments);
         // The reply arrives after all earlier rows are on disk.
         assert_eq!(defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0);
         let (_, with_daemon, _) = defib(&["status"]);
@@ -307,10 +283,7 @@ fn explain_omits_recommendations_to_fit_during_an_outage() {
     let mut command = isolated_defib_command();
     command.args(["rehearse", "incident-a", "--mode", "observe", "--speed", "5", "--journal"]).arg(dir.path());
     let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap());
-    let explain = |flags: &[&str]| {
-        let output = isolated_defib_command().arg("explain").args(flags).current_dir(dir.path()).output();
-        exit_code_stdout_stderr(output.unwrap()).1
-    };
+    let explain = |flags: &[&str]| run_defib_in(dir.path(), &[&["explain"], flags].concat()).1;
     wait_until("the rehearsal has written its configuration", || dir.path().join("defib.yaml").exists());
     wait_until("a recommendation is omitted", || {
         let screen = explain(&[]);
@@ -324,17 +297,9 @@ fn explain_omits_recommendations_to_fit_during_an_outage() {
 fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("rehearsed");
-    let mut child = isolated_defib_command()
-        .arg("rehearse")
-        .args(arguments)
-        .args(["--speed", "10", "--journal"])
-        .arg(&journal)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = std::io::BufRead::lines(std::io::BufReader::new(child.stdout.take().unwrap()));
-    let _daemon = ChildGuard(child);
+    let mut command = isolated_defib_command();
+    command.arg("rehearse").args(arguments).args(["--speed", "10", "--journal"]).arg(&journal);
+    let (_daemon, lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
     let mut transcript = String::new();
     for line in lines.map_while(Result::ok) {
         transcript.push_str(&format!("{line}\n"));
@@ -351,9 +316,8 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
             "explain" => (None, 1, 100),
             _ => (None, 1, 24),
         };
-        let mut client = isolated_defib_command();
-        let output = client.arg("--config").arg(&config).arg(command).args(flag).output();
-        let (code, stdout, stderr) = exit_code_stdout_stderr(output.unwrap());
+        let (code, stdout, stderr) =
+            run_to_completion(isolated_defib_command().arg("--config").arg(&config).arg(command).args(flag));
         assert_eq!(code, expected, "{command}: {stdout}{stderr}");
         assert!(fits(&stdout) && stdout.lines().count() <= max_lines, "{command}: {stdout}");
         assert!(stdout.contains("✗ OUTAGE (model, ") && stdout.contains("  why     "), "{command}: {stdout}");
@@ -428,8 +392,7 @@ fn dashboard_streams_updates_during_outage() {
     // At 40x speed, more changes between two heartbeats than in a real outage.
     let mut command = isolated_defib_command();
     command.args(["rehearse", "incident-b", "--speed", "40", "--listen", &listen]);
-    let mut child = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
-    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(child.0.stdout.take().unwrap()));
+    let (_daemon, mut lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
     assert!(lines.any(|line| line.unwrap().contains("Simulation dashboard: ")));
     let drain = std::thread::spawn(move || lines.count());
     let mut stream = std::net::TcpStream::connect(&listen).unwrap();
@@ -467,17 +430,11 @@ fn printed_approve_command_works_verbatim() {
     // At this speed the whole scenario would be over before the command is typed.
     let mut command = isolated_defib_command();
     command.args(["rehearse", "vip-lost", "--mode", "ask", "--speed", "100000"]);
-    let mut child = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
-    let mut lines =
-        std::io::BufRead::lines(std::io::BufReader::new(child.0.stdout.take().unwrap())).map(Result::unwrap);
+    let (mut child, lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
+    let mut lines = lines.map(Result::unwrap);
     let printed = lines.find(|line| line.contains(" approve R-")).unwrap();
     let run_in_shell = |line: &str| {
-        exit_code_stdout_stderr(
-            Command::new("sh")
-                .args(["-c", &format!("defib() {{ \"$0\" \"$@\"; }}; {line}"), DEFIB_BIN])
-                .output()
-                .unwrap(),
-        )
+        run_to_completion(Command::new("sh").args(["-c", &format!("defib() {{ \"$0\" \"$@\"; }}; {line}"), DEFIB_BIN]))
     };
     // Suggested steps name `check`, which cannot probe a simulation.
     let (code, text, _) = run_in_shell(&format!("{} check", printed.split(" approve ").next().unwrap()));
@@ -509,9 +466,7 @@ fn a_summary_names_what_defib_saw_or_could_not_check_even_without_an_incident() 
     for (scenario, cause) in
         [("wrong-clock", "root cause the clock on cp1"), ("hypervisor-hung", "defib could not run the host-busy check")]
     {
-        let (_, text, _) = exit_code_stdout_stderr(
-            isolated_defib_command().args(["rehearse", scenario, "--speed", "max"]).output().unwrap(),
-        );
+        let (_, text, _) = run_isolated_defib(&["rehearse", scenario, "--speed", "max"]);
         assert!(collapse_whitespace(&text).contains(cause), "{text}");
     }
 }

@@ -4,20 +4,18 @@
 
 use std::process::{Command, Stdio};
 
-use defib_engine::time::UnixMs;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED, EXIT_USAGE};
-use defib_journal::{Journal, StepIntentOutcome, StepIntentRow, WriteBatch};
+use defib_journal::{StepIntentOutcome, StepIntentRow, WriteBatch};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, read_file, wait_until};
+use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, append_to_journal, wait_until};
 
 /// Replaces the first occurrence of `from` in the configuration.
 fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
-    let file = env.path_in_temp_dir("defib.yaml");
-    let text = read_file(&file);
+    let text = env.read_config();
     assert!(text.contains(from), "{from}: {text}");
-    std::fs::write(file, text.replacen(from, to, 1)).unwrap();
+    env.write_config(text.replacen(from, to, 1));
 }
 
 /// A cluster whose only API server has a closed port, where a kubelet was restarted a moment ago.
@@ -37,11 +35,8 @@ fn outage_after_kubelet_restart() -> CliTestEnv {
         outcome: Some(StepIntentOutcome::Done),
         ..StepIntentRow::default()
     };
-    let journal = Journal::open(&env.journal_dir(), UnixMs(now.0)).unwrap().journal;
-    let (sender, receiver) = std::sync::mpsc::channel();
     let batch = WriteBatch { step_intents: vec![restart_step], ..WriteBatch::default() };
-    journal.append(batch, move |result| sender.send(result).unwrap());
-    receiver.recv().unwrap().unwrap();
+    append_to_journal(&env.journal_dir(), now, batch);
     env
 }
 
@@ -95,14 +90,14 @@ fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
     assert!(env.stdout_of(&["reload"]).contains("has not changed since it was loaded"));
 
     // Removes the cluster with SIGHUP, then adds it again.
-    let original = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let original = env.read_config();
     let (head, _) = original.split_once("  - name: prod").unwrap();
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{head}{staging}")).unwrap();
+    env.write_config(format!("{head}{staging}"));
     daemon.signal(Signal::SIGHUP);
     wait_until("only staging is monitored", || {
         env.json_of(&["status", "--output", "json"])["clusters"].as_array().is_some_and(|clusters| clusters.len() == 1)
     });
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
+    env.write_config(original);
     assert_eq!(env.exit_code_of(&["reload"]), 0);
     wait_until("the outage is detected again", || !preserved_state(&env).finding_start_times.is_empty());
     let after = preserved_state(&env);
@@ -115,7 +110,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
     let env = CliTestEnv::new();
     let daemon = env.start_daemon();
     let is_unchanged = || env.json_of(&["status", "--output", "json"])["clusters"][0]["mode"] == "act";
-    let valid = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let valid = env.read_config();
     edit_config(&env, "mode: act", "mode: observ\ncanaries: [nonsense]");
     let (code, stdout, stderr) = env.run_defib(&["reload"]);
     assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{stderr}");
@@ -130,13 +125,13 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
     wait_until("the history shows the failed reload", || count_in_history(&env, "SIGHUP failed to load") == 1);
     assert_eq!(count_in_history(&env, "defib.yaml:2:12: invalid value \"nonsense\""), 1);
     // The daemon can still be paused while the file is being edited, even if it is not valid YAML.
-    for broken in [read_file(&env.path_in_temp_dir("defib.yaml")), valid.replace("nodes:", "nodes: [")] {
-        std::fs::write(env.path_in_temp_dir("defib.yaml"), broken).unwrap();
+    for broken in [env.read_config(), valid.replace("nodes:", "nodes: [")] {
+        env.write_config(broken);
         let (code, stdout, stderr) = env.run_defib(&["pause", "--reason", "editing", "--for", "1m"]);
         assert!(code == 0 && stderr.contains("defib.yaml is invalid. A running daemon"), "{stdout}{stderr}");
         assert!(env.stdout_of(&["status"]).contains("PAUSED") && env.exit_code_of(&["resume"]) == 0);
     }
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
+    env.write_config(&valid);
     assert!(is_unchanged());
 
     // A setting that requires a restart, and a credential that the daemon cannot read.
@@ -152,7 +147,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
             "defib.yaml:6:27: talos for cluster \"prod\": cannot read",
         ),
     ] {
-        std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
+        env.write_config(&valid);
         edit_config(&env, from, to);
         let (code, _, stderr) = env.run_defib(&["reload"]);
         assert!(code == EXIT_REJECTED && stderr.contains(part), "{code}: {stderr}");

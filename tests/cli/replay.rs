@@ -5,31 +5,19 @@
 //! blocker. `--arm` allows a playbook. The *veto window* is the delay in which an operator can stop an announced run.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use defib_harness::exit_codes::{EXIT_DIFFERS, EXIT_USAGE};
 use serde_json::Value;
 
-use super::{exit_code_stdout_stderr, isolated_defib_command};
+use super::{parse_json_output, run_isolated_defib};
 use crate::collapse_whitespace;
-
-fn run_defib(arguments: &[&str]) -> (i32, String, String) {
-    exit_code_stdout_stderr(isolated_defib_command().args(arguments).stdin(Stdio::null()).output().unwrap())
-}
 
 /// Returns the recordings of a rehearsal, ordered by incident.
 fn record_rehearsal(dir: &Path, scenario: &str) -> Vec<PathBuf> {
     let journal = dir.join("journal");
-    let (code, stdout, stderr) = run_defib(&[
-        "rehearse",
-        scenario,
-        "--speed",
-        "max",
-        "--journal",
-        &journal.display().to_string(),
-        "--output",
-        "json",
-    ]);
+    let journal_arg = journal.to_str().unwrap();
+    let (code, stdout, stderr) =
+        run_isolated_defib(&["rehearse", scenario, "--speed", "max", "--journal", journal_arg, "--output", "json"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     let entries = std::fs::read_dir(journal.join("recordings")).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -39,8 +27,7 @@ fn record_rehearsal(dir: &Path, scenario: &str) -> Vec<PathBuf> {
 
 fn replay(file: &Path, arguments: &[&str]) -> (i32, Value) {
     let file = file.display().to_string();
-    let (code, stdout, stderr) = run_defib(&[&["replay", &file, "--output", "json"], arguments].concat());
-    (code, serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}")))
+    parse_json_output(run_isolated_defib(&[&["replay", &file, "--output", "json"], arguments].concat()))
 }
 
 #[test]
@@ -56,7 +43,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     assert_eq!(report["same"][0]["act"]["action"], "restart-service kubelet", "{report:#}");
     assert!(report["rows_same"].as_u64().unwrap() > 50, "{report:#}");
     assert_eq!(report["model"], true);
-    let (_, text, _) = run_defib(&["replay", &file.display().to_string()]);
+    let (_, text, _) = run_isolated_defib(&["replay", &file.display().to_string()]);
     assert!(text.starts_with("SIMULATION: "), "{text}");
 
     let (code, report) = replay(file, &["--set", "restart-kubelet.for=10m"]);
@@ -83,14 +70,14 @@ fn replay_reproduces_the_recording_and_reports_differences() {
         let changed: String = order.iter().map(|index| lines[*index]).chain(lines[4..].iter().copied()).collect();
         let file = dir.path().join("changed.recording");
         std::fs::write(&file, changed).unwrap();
-        let (code, _, stderr) = run_defib(&["replay", &file.display().to_string()]);
+        let (code, _, stderr) = run_isolated_defib(&["replay", &file.display().to_string()]);
         assert!(code == EXIT_USAGE && stderr.contains("missing, duplicated or out of order"), "{order:?}: {stderr}");
     }
 
     // Another playbook of the same name, from a directory.
     let custom_dir = dir.path().join("mine");
     std::fs::create_dir(&custom_dir).unwrap();
-    let (_, text, _) = run_defib(&["playbook", "show", "restart-kubelet"]);
+    let (_, text, _) = run_isolated_defib(&["playbook", "show", "restart-kubelet"]);
     std::fs::write(custom_dir.join("mine.yaml"), text.replace("for: 20s", "for: 1s")).unwrap();
     let (_, report) = replay(file, &["--playbooks", &custom_dir.display().to_string()]);
     assert_eq!(report["changes"][0], "playbook restart-kubelet was modified");
@@ -121,7 +108,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     assert!(text.starts_with("apiserver-hung must persist for 30s (") && text.ends_with("s so far)"), "{text}");
     assert_eq!(blocker.unwrap()["check"], "when");
     let blocker = format!("recorded blocked when: {text}; {unblock_condition} replayed ");
-    let (_, text, _) = run_defib(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());
+    let (_, text, _) = run_isolated_defib(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());
     assert!(collapse_whitespace(&text).contains(&blocker), "{text}");
 
     // A run in its veto window already counts as a run.
@@ -136,7 +123,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     // Another playbook takes the place of the recorded one.
     let custom_dir = dir.path().join("mine");
     std::fs::create_dir(&custom_dir).unwrap();
-    let (_, text, _) = run_defib(&["playbook", "show", "restart-apiserver"]);
+    let (_, text, _) = run_isolated_defib(&["playbook", "show", "restart-apiserver"]);
     let new = text.replace("name: restart-apiserver", "name: mine").replace("for: 30s", "for: 1s");
     std::fs::write(custom_dir.join("mine.yaml"), new).unwrap();
     let with_other_trigger = text.replace("finding: apiserver-hung", "finding: apiserver-not-ready");
@@ -170,8 +157,14 @@ fn disruption_limits_can_be_overridden() {
         assert!(budget("now").contains(expected) && !budget("then").contains(expected), "{report:#}");
     }
     let file = file.display().to_string();
-    let (code, stdout, stderr) =
-        run_defib(&["replay", &file, "--set", "disruptive.per-host=1 per 1h", "--set", "disruptive.per-node=1"]);
+    let (code, stdout, stderr) = run_isolated_defib(&[
+        "replay",
+        &file,
+        "--set",
+        "disruptive.per-host=1 per 1h",
+        "--set",
+        "disruptive.per-node=1",
+    ]);
     assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{stderr}");
     assert!(stderr.contains("unknown setting `per-host`; expected one of per-node, per-fleet"), "{stderr}");
     assert!(stderr.contains("invalid value \"1\" for `per-node`; expected a rate limit"), "{stderr}");
@@ -187,12 +180,12 @@ fn overrides_that_fail_the_lint_are_rejected() {
         ("apiserver-down.closes-after=10m", "restart-kubelet: `within` (3m) must be at least 10m40s"),
     ];
     for (setting, expected) in refused {
-        let (code, stdout, stderr) = run_defib(&["replay", &file, "--set", setting]);
+        let (code, stdout, stderr) = run_isolated_defib(&["replay", &file, "--set", setting]);
         assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{setting}: {stderr}");
         assert!(stderr.contains("defib: --set restart-kubelet: ") && stderr.contains(expected), "{setting}: {stderr}");
     }
     let both = ["--set", "restart-kubelet.per-cluster=1 per 6h", "--set", "restart-kubelet.per-node=1 per 6h"];
-    let (code, _, stderr) = run_defib(&[&["replay", &file], &both[..]].concat());
+    let (code, _, stderr) = run_isolated_defib(&[&["replay", &file], &both[..]].concat());
     assert!(code < 2, "the two overrides are valid together: {stderr}");
 }
 
@@ -201,7 +194,7 @@ fn invalid_recordings_and_overrides_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let file = record_rehearsal(dir.path(), "back-off").remove(0);
     let name = file.display().to_string();
-    let (code, _, stderr) = run_defib(&[
+    let (code, _, stderr) = run_isolated_defib(&[
         "replay",
         &name,
         "--set",
@@ -223,9 +216,9 @@ fn invalid_recordings_and_overrides_are_reported() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, &bytes).unwrap();
-    let (code, stdout, stderr) = run_defib(&["replay", &name]);
+    let (code, stdout, stderr) = run_isolated_defib(&["replay", &name]);
     assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""));
     assert!(stderr.contains(".recording:") && stderr.contains("checksum mismatch"), "{stderr}");
-    let (code, _, stderr) = run_defib(&["replay", "Cargo.toml"]);
+    let (code, _, stderr) = run_isolated_defib(&["replay", "Cargo.toml"]);
     assert!(code == EXIT_USAGE && stderr.contains("is not a defib recording"), "{stderr}");
 }

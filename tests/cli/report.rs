@@ -2,35 +2,26 @@
 //! errors for a journal without the incident.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::sync::mpsc;
 
 use defib_engine::time::UnixMs;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
-use defib_journal::{Journal, RecordBody, UnsavedRecord, WriteBatch};
+use defib_journal::{RecordBody, UnsavedRecord, WriteBatch};
 use serde_json::{Value, json};
 
-use super::{collapse_whitespace, exit_code_stdout_stderr, isolated_defib_command};
+use super::{append_to_journal, collapse_whitespace, isolated_defib_command, run_defib_in, run_to_completion};
 
 /// Runs a rehearsal, and returns its journal in a new directory.
 fn journal_of_simulated_outage(dir: &Path, arguments: &[&str]) -> PathBuf {
     let journal = dir.join(arguments.join(""));
     let mut command = isolated_defib_command();
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(&journal);
-    let (code, stdout, stderr) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
+    let (code, stdout, stderr) = run_to_completion(&mut command);
     assert!(code == 0 && stdout.contains(" report\n"), "{code}: {stdout}{stderr}");
     journal
 }
 
-/// Runs defib in the journal directory, so that no command needs `--config`.
-fn defib(journal: &Path, arguments: &[&str]) -> (i32, String, String) {
-    exit_code_stdout_stderr(
-        isolated_defib_command().args(arguments).current_dir(journal).stdin(Stdio::null()).output().unwrap(),
-    )
-}
-
 fn run_json(journal: &Path, arguments: &[&str]) -> Value {
-    let (code, stdout, stderr) = defib(journal, &[arguments, &["--output", "json"]].concat());
+    let (code, stdout, stderr) = run_defib_in(journal, &[arguments, &["--output", "json"]].concat());
     assert_eq!(code, 0, "{stderr}");
     serde_json::from_str(&stdout).unwrap()
 }
@@ -56,13 +47,13 @@ fn report_summarizes_the_outage() {
     ];
     for (scenario, summary) in [("incident-a", cpu_starvation_summary), ("back-off", back_off_summary)] {
         let journal = journal_of_simulated_outage(dir.path(), &[scenario]);
-        let (code, stdout, stderr) = defib(&journal, &["report", "I-1"]);
+        let (code, stdout, stderr) = run_defib_in(&journal, &["report", "I-1"]);
         assert_eq!((code, stderr.as_str()), (0, ""));
         let first_section = collapse_whitespace(stdout.split("\n## ").next().unwrap());
         for expected in summary {
             assert!(first_section.contains(expected), "{expected}: {stdout}");
         }
-        let (code, stdout, _) = defib(&journal, &["evidence", "I-1"]);
+        let (code, stdout, _) = run_defib_in(&journal, &["evidence", "I-1"]);
         assert!(code == 0 && stdout.starts_with("SIMULATION: ") && stdout.contains("NEXT  defib replay "), "{stdout}");
     }
 }
@@ -71,7 +62,7 @@ fn report_summarizes_the_outage() {
 fn slow_disk_is_the_cause_and_failed_requests_are_not_ruled_out() {
     let dir = tempfile::tempdir().unwrap();
     let journal = journal_of_simulated_outage(dir.path(), &["slow-disk"]);
-    let stdout = collapse_whitespace(&defib(&journal, &["report"]).1);
+    let stdout = collapse_whitespace(&run_defib_in(&journal, &["report"]).1);
     assert!(stdout.contains("- Root cause: etcd on cp1 has high disk latency."), "{stdout}");
     assert!(stdout.contains("requests repeatedly failed") && !stdout.contains("remained available"), "{stdout}");
 }
@@ -94,7 +85,7 @@ fn every_statement_cites_existing_rows() {
                 statement["rows"].as_array().unwrap().iter().map(|row| row.as_i64().unwrap()).collect();
             assert!(!cited.is_empty() && cited.iter().all(|row| rows.contains(row)), "{scenario:?}: {statement}");
         }
-        let (_, stdout, _) = defib(&journal, &["report"]);
+        let (_, stdout, _) = run_defib_in(&journal, &["report"]);
         assert!(stdout.lines().all(|line| line.chars().count() <= 80), "{stdout}");
         let body = stdout.split("\n---\n").next().unwrap();
         let sentences = body.split("\n\n").filter(|part| part.starts_with("- ")).flat_map(|part| part.split("\n- "));
@@ -106,18 +97,18 @@ fn every_statement_cites_existing_rows() {
     let history = run_json(&journal, &["history", "--limit", "100000"]);
     let row =
         history["records"].as_array().unwrap().iter().find(|row| row["kind"] == "finding").unwrap()["seq"].to_string();
-    let (code, stdout, _) = defib(&journal, &["history", "--row", &row]);
+    let (code, stdout, _) = run_defib_in(&journal, &["history", "--row", &row]);
     assert!(
         code == 0 && stdout.contains(&format!("#{row}  2026-02-17T")) && stdout.contains("vip-lost detected"),
         "{stdout}"
     );
-    let (_, stdout, _) = defib(&journal, &["history", "--limit", "5"]);
+    let (_, stdout, _) = run_defib_in(&journal, &["history", "--limit", "5"]);
     assert_eq!(
         stdout.lines().filter(|line| line.starts_with("  ")).count(),
         5,
         "rows without a line do not count: {stdout}"
     );
-    let (code, _, stderr) = defib(&journal, &["history", "--row", "4000"]);
+    let (code, _, stderr) = run_defib_in(&journal, &["history", "--row", "4000"]);
     assert!(code == EXIT_USAGE && stderr.contains("entry 4000 not found"), "{stderr}");
 }
 
@@ -129,7 +120,6 @@ fn write_journal(dir: &Path, clusters: &[&str]) {
     let cluster_entries: String =
         ["prod", "lab"].iter().enumerate().map(|(number, name)| cluster_entry(number + 1, name)).collect();
     std::fs::write(dir.join("defib.yaml"), format!("journal: journal\nclusters:\n{cluster_entries}")).unwrap();
-    let journal = Journal::open(&dir.join("journal"), UnixMs(0)).unwrap().journal;
     let body = json!({"incident": "I-1", "state": "open", "root": "vip-lost", "root_scope": "cluster", "text": "new"});
     let record = |(index, cluster): (usize, &&str)| UnsavedRecord {
         at_ms: 1_000 * i64::try_from(index).unwrap(),
@@ -142,9 +132,7 @@ fn write_journal(dir: &Path, clusters: &[&str]) {
         body: RecordBody::from_kind_and_json("start", &json!({"mode": "act"})),
     };
     let records = [start].into_iter().chain(clusters.iter().enumerate().map(record)).collect();
-    let (sender, receiver) = mpsc::channel();
-    journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| sender.send(result).unwrap());
-    receiver.recv().unwrap().unwrap();
+    append_to_journal(&dir.join("journal"), UnixMs(0), WriteBatch { records, ..WriteBatch::default() });
 }
 
 #[test]
@@ -152,23 +140,23 @@ fn missing_incident_error_lists_the_available_ones() {
     let dir = tempfile::tempdir().unwrap();
     write_journal(dir.path(), &[]);
     for command in ["report", "evidence"] {
-        let (code, stdout, stderr) = defib(dir.path(), &[command]);
+        let (code, stdout, stderr) = run_defib_in(dir.path(), &[command]);
         assert_eq!((code, stdout.as_str()), (EXIT_ERROR, ""), "{stderr}");
         assert!(stderr.contains("no incidents found") && stderr.contains("; run `defib history`"), "{stderr}");
     }
 
     let dir = tempfile::tempdir().unwrap();
     write_journal(dir.path(), &["prod", "lab"]);
-    let (code, _, stderr) = defib(dir.path(), &["report", "I-7"]);
+    let (code, _, stderr) = run_defib_in(dir.path(), &["report", "I-7"]);
     assert!(
         code == EXIT_USAGE && stderr.contains("incident I-7 not found") && stderr.contains("; the most recent are I-1"),
         "{stderr}"
     );
-    let (code, _, stderr) = defib(dir.path(), &["report", "I-1"]);
+    let (code, _, stderr) = run_defib_in(dir.path(), &["report", "I-1"]);
     assert!(code == EXIT_USAGE && stderr.contains("(lab, prod); select a cluster with --cluster"), "{stderr}");
-    let (code, stdout, _) = defib(dir.path(), &["report", "i-1", "--cluster", "prod"]);
+    let (code, stdout, _) = run_defib_in(dir.path(), &["report", "i-1", "--cluster", "prod"]);
     assert!(code == 0 && stdout.starts_with("# Incident I-1 in cluster \"prod\" on 1970-01-01"), "{stdout}");
-    let (code, stdout, stderr) = defib(dir.path(), &["report"]);
+    let (code, stdout, stderr) = run_defib_in(dir.path(), &["report"]);
     assert!(
         code == 0
             && stdout.starts_with("# Incident I-1 in cluster \"lab\"")
@@ -179,13 +167,13 @@ fn missing_incident_error_lists_the_available_ones() {
     let journal = rusqlite::Connection::open(dir.path().join("journal/journal.sqlite")).unwrap();
     journal.execute("UPDATE record SET body = '{' WHERE cluster = 'lab'", []).unwrap();
     drop(journal);
-    let (code, _, stderr) = defib(dir.path(), &["report", "--cluster", "lab"]);
+    let (code, _, stderr) = run_defib_in(dir.path(), &["report", "--cluster", "lab"]);
     assert!(
         code == EXIT_ERROR
             && stderr.contains("corrupt entries may hide an incident; found 1 in table `record` (seq 3)"),
         "{stderr}"
     );
-    let (code, _, stderr) = defib(dir.path(), &["history", "--row", "3"]);
+    let (code, _, stderr) = run_defib_in(dir.path(), &["history", "--row", "3"]);
     assert!(
         code == EXIT_USAGE && stderr.contains("entry 3 of the journal") && stderr.contains("is corrupt"),
         "{stderr}"
@@ -197,7 +185,7 @@ fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
     let dir = tempfile::tempdir().unwrap();
     let journal = journal_of_simulated_outage(dir.path(), &["incident-a"]);
     let history = |flags: &[&str]| {
-        let (code, text, notes) = defib(&journal, &[&["history"], flags].concat());
+        let (code, text, notes) = run_defib_in(&journal, &[&["history"], flags].concat());
         assert_eq!(code, 0, "{notes}");
         let label = |line: &str| Some(line.strip_prefix("  ")?.split_whitespace().nth(1)?.to_owned());
         (text.lines().filter_map(label).collect::<Vec<_>>(), text.matches("undo with `qm set").count(), notes)

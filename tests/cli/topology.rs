@@ -1,14 +1,14 @@
 //! `defib check` on control planes without stacked etcd, against local servers.
 
-use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::io::ErrorKind;
 use std::net::TcpListener;
-use std::sync::Arc;
 
 use defib_harness::exit_codes::EXIT_USAGE;
 use defib_harness::reserve_port;
 use serde_json::{Value, json};
 
 use super::CliTestEnv;
+use super::fake_apiserver::spawn_https_server;
 
 const READY: (u16, &str) = (200, "ok");
 const DATASTORE_FAILS: (u16, &str) = (500, "[+]ping ok\n[-]etcd failed: reason withheld\nreadyz check failed\n");
@@ -22,18 +22,16 @@ fn cluster_with_apiserver(
     cluster_yaml: &str,
 ) -> CliTestEnv {
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
-    let config = Arc::new(config.with_single_cert(vec![identity.cert.der().clone()], key).unwrap());
     let port = reserve_port();
-    let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let version = json!({ "gitVersion": version }).to_string();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let tls = rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(&config)).unwrap(), stream);
-            let version = version.clone();
-            std::thread::spawn(move || serve_requests(BufReader::new(tls), &version, readyz));
-        }
+    spawn_https_server(port, &identity, move |head| {
+        let (status, body) = match head.split([' ', '?']).nth(1) {
+            Some("/version") => (200, version.as_str()),
+            Some("/readyz") => readyz,
+            Some("/livez") => READY,
+            _ => (403, "forbidden"),
+        };
+        (status, body.to_owned())
     });
     let env = CliTestEnv { temp_dir: tempfile::tempdir().unwrap(), daemon_port: reserve_port() };
     let text = format!(
@@ -43,27 +41,9 @@ fn cluster_with_apiserver(
     let files =
         [("defib.yaml", text), ("tls.crt", identity.cert.pem()), ("tls.key", identity.signing_key.serialize_pem())];
     for (name, content) in files {
-        std::fs::write(env.path_in_temp_dir(name), content).unwrap();
+        env.write_file(name, content);
     }
     env
-}
-
-fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, version: &str, readyz: (u16, &str)) {
-    let mut head = String::new();
-    while stream.read_line(&mut head).is_ok_and(|read| read > 0) {
-        if !head.ends_with("\r\n\r\n") {
-            continue;
-        }
-        let (status, body) = match head.split([' ', '?']).nth(1) {
-            Some("/version") => (200, version),
-            Some("/readyz") => readyz,
-            Some("/livez") => READY,
-            _ => (403, "forbidden"),
-        };
-        let response = format!("HTTP/1.1 {status} Status\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let _ = stream.get_mut().write_all(response.as_bytes());
-        head.clear();
-    }
 }
 
 fn check_json(env: &CliTestEnv) -> Value {

@@ -7,15 +7,14 @@ use defib_harness::exit_codes::{EXIT_OUTAGE, EXIT_USAGE};
 use serde_json::Value;
 
 use super::fake_apiserver::FakeApiServer;
-use super::{ChildGuard, CliTestEnv, read_file};
+use super::{ChildGuard, CliTestEnv};
 
 #[test]
 fn watch_prints_a_line_per_change_until_the_pipe_closes() {
     let env = CliTestEnv::with_outage();
     let daemon = env.start_daemon();
-    let mut watch =
-        ChildGuard(env.defib_command(&["status", "--watch", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap());
-    let lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
+    let (mut watch, lines) =
+        ChildGuard::spawn_with_stdout_lines(&mut env.defib_command(&["status", "--watch", "-o", "json"]));
     let mut changes = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
     assert!(changes.any(|status| status["clusters"][0]["state"] == "outage"));
     assert_eq!(env.exit_code_of(&["pause", "--reason", "racks"]), 0);
@@ -40,14 +39,14 @@ fn timed_out_wait_exits_with_the_code_of_its_last_check() {
 fn wait_detects_recovery_and_does_not_treat_unknown_as_healthy() {
     let env = CliTestEnv::with_outage();
     let cert = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    std::fs::write(env.path_in_temp_dir("own.crt"), cert.cert.pem()).unwrap();
-    std::fs::write(env.path_in_temp_dir("own.key"), cert.signing_key.serialize_pem()).unwrap();
+    env.write_file("own.crt", cert.cert.pem());
+    env.write_file("own.key", cert.signing_key.serialize_pem());
     env.append_config("    kubernetes: { ca: own.crt, certificate: own.crt, key: own.key }\n");
     let mut command = env.defib_command(&["check", "--wait", "healthy", "--timeout", "60s"]);
     let mut check = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut stderr_lines = BufReader::new(check.0.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod is in state \"outage\"")));
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let text = env.read_config();
     let port = text.split("apiserver: ").nth(1).unwrap().split(',').next().unwrap().parse().unwrap();
     let server = FakeApiServer::start(port, &cert, 401);
     assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod is in state \"unknown\"")));

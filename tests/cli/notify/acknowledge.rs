@@ -77,9 +77,9 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     let env = CliTestEnv::with_outage();
     let (ntfy, port) = FakeNtfy::start();
     for topic in ["outages", "seen"] {
-        std::fs::write(env.path_in_temp_dir(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
+        env.write_file(topic, format!("http://127.0.0.1:{port}/{topic}"));
     }
-    std::fs::write(env.path_in_temp_dir("token"), TOKEN).unwrap();
+    env.write_file("token", TOKEN);
     env.append_config(
         "notify: [{ name: phone, to: ntfy, url-file: outages, token-file: token, seen-url-file: seen, people: [Kim, \
          Zoë] }]\n",
@@ -114,7 +114,7 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert!(code == 0 && stdout.contains("defib can read the topic"), "{stdout}");
     // The token is not sent to another server's name.
-    std::fs::write(env.path_in_temp_dir("seen"), format!("http://localhost:{port}/seen")).unwrap();
+    env.write_file("seen", format!("http://localhost:{port}/seen"));
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert!(code == EXIT_ERROR && stdout.contains("cannot read the topic") && stdout.contains("403"), "{stdout}");
 }

@@ -30,11 +30,7 @@ fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
     assert_eq!((code, stdout.matches(" accepted the notification").count()), (0, 5), "{stdout}");
     assert_eq!(services.pagerduty_alerts(), ["info triggered"]);
     for file in ["slack", "discord", "teams", "telegram", "key"] {
-        std::fs::write(
-            env.path_in_temp_dir(file),
-            read_file(&env.path_in_temp_dir(file)).replace(SERVICE_SECRET, "withdrawn"),
-        )
-        .unwrap();
+        env.write_file(file, read_file(&env.path_in_temp_dir(file)).replace(SERVICE_SECRET, "withdrawn"));
     }
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert_eq!((code, stdout.matches("✗ delivery to ").count()), (EXIT_ERROR, 5), "{stdout}");
@@ -190,11 +186,7 @@ fn rehearsed_outage_reaches_every_service_as_readable_text() {
         "  - {{ name: log, to: command, command: [tee, -a, \"{}\"] }}\n",
         env.path_in_temp_dir("log").display()
     );
-    std::fs::write(
-        env.path_in_temp_dir("defib.yaml"),
-        format!("names: [ops.example]\n{}{command_receiver}", services.write_receiver_config(&env)),
-    )
-    .unwrap();
+    env.write_config(format!("names: [ops.example]\n{}{command_receiver}", services.write_receiver_config(&env)));
     let (code, stdout, stderr) = env.run_defib(&["rehearse", "vip-lost", "--notify"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     for name in SERVICE_NAMES {

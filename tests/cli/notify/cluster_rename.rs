@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use super::fake_services::FakeNotificationServices;
 use super::{CliTestEnv, MockReceiver, reserve_port, wait_until, wall_clock_now};
-use crate::{read_file, send_raw_http};
+use crate::send_raw_http;
 
 fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
+    let text = env.read_config();
     assert!(text.contains(from), "{from}: {text}");
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), text.replace(from, to)).unwrap();
+    env.write_config(text.replace(from, to));
 }
 
 fn edit_and_reload(env: &CliTestEnv, from: &str, to: &str) {
@@ -40,7 +40,7 @@ fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_remov
     let mock_receiver = MockReceiver::with_status(200);
     env.append_config(&services.write_receiver_config(&env));
     for kind in ["webhook", "alertmanager"] {
-        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}/{kind}", mock_receiver.port)).unwrap();
+        env.write_file(kind, format!("http://127.0.0.1:{}/{kind}", mock_receiver.port));
         env.append_config(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
     }
     let bodies = |path| -> Vec<Value> {

@@ -217,11 +217,11 @@ impl FakeNotificationServices {
     pub(super) fn write_receiver_config(&self, env: &CliTestEnv) -> String {
         let paths = ["SECRET", "api/webhooks/1/SECRET", "invoke?sig=SECRET", "bot1:SECRET", "v2/enqueue"];
         let keys = ["", "", "", ", chat: \"-1001\"", ", token-file: key"];
-        std::fs::write(env.path_in_temp_dir("key"), SERVICE_SECRET).unwrap();
+        env.write_file("key", SERVICE_SECRET);
         let mut text = "notify:\n".to_owned();
         for ((name, path), keys) in SERVICE_NAMES.iter().zip(paths).zip(keys) {
             let address = format!("http://127.0.0.1:{}/{name}/{}", self.port, path.replace("SECRET", SERVICE_SECRET));
-            std::fs::write(env.path_in_temp_dir(name), address).unwrap();
+            env.write_file(name, address);
             text.push_str(&format!("  - {{ name: {name}, to: {name}, url-file: {name}{keys} }}\n"));
         }
         text

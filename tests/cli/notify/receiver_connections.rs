@@ -8,24 +8,21 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use defib_harness::exit_codes::EXIT_ERROR;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use rustls::{ServerConnection, StreamOwned};
 
 use super::{CliTestEnv, MockReceiver, ReceivedRequest, env_with_receivers, read_request, wait_until};
+use crate::fake_apiserver::tls_server_config;
 
 /// Returns the exit code, and stdout and stderr joined on one line.
 fn exit_code_and_output(command: &mut Command) -> (i32, String) {
-    let (code, stdout, stderr) = crate::exit_code_stdout_stderr(command.output().unwrap());
+    let (code, stdout, stderr) = crate::run_to_completion(command);
     (code, crate::collapse_whitespace(&format!("{stdout} {stderr}")))
 }
 
 /// Starts a proxy that impersonates `host`. Returns its port, the certificate, and the requests that it receives.
 fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
     let certified = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
-    let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
-    let config =
-        ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key);
-    let config = Arc::new(config.unwrap());
+    let config = tls_server_config(&certified.cert, &certified.signing_key);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let (sender, requests) = channel();
@@ -50,8 +47,8 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
     let mock_receiver = MockReceiver::with_status(200);
     let (port, certificate, requests) = start_proxy("receiver.invalid");
     let env = env_with_receivers(&mock_receiver, &[("webhook", ""), ("ntfy", "/topic")]);
-    std::fs::write(env.path_in_temp_dir("webhook"), "https://receiver.invalid/hook").unwrap();
-    std::fs::write(env.path_in_temp_dir("ca.pem"), certificate).unwrap();
+    env.write_file("webhook", "https://receiver.invalid/hook");
+    env.write_file("ca.pem", certificate);
     let mut notify_test = env.defib_command(&["notify", "test"]);
     for name in ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"] {
         notify_test.env(name, format!("http://kim:s3cret@127.0.0.1:{port}"));
@@ -77,7 +74,7 @@ fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
     let mock_receiver = MockReceiver::with_status(200);
     let env = env_with_receivers(&mock_receiver, &[("alertmanager", "")]);
     let address = format!("http://kim:s3cret%2F@127.0.0.1:{}", mock_receiver.port);
-    std::fs::write(env.path_in_temp_dir("alertmanager"), &address).unwrap();
+    env.write_file("alertmanager", &address);
     *mock_receiver.response_body_override.lock().unwrap() = Some("{\"echo\":\"s3cret/ a2ltOnMzY3JldC8=\"}");
     let (code, output) = exit_code_and_output(&mut env.defib_command(&["notify", "test"]));
     assert!(code == 0 && output.contains("echo") && !output.contains("s3cret") && !output.contains("a2lt"), "{output}");
@@ -85,8 +82,8 @@ fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
     assert_eq!(headers["authorization"], "Basic a2ltOnMzY3JldC8=");
     assert_eq!(headers["host"], format!("127.0.0.1:{}", mock_receiver.port));
 
-    std::fs::write(env.path_in_temp_dir("token"), "tk_abc123").unwrap();
-    std::fs::write(env.path_in_temp_dir("plain"), format!("http://127.0.0.1:{}/topic", mock_receiver.port)).unwrap();
+    env.write_file("token", "tk_abc123");
+    env.write_file("plain", format!("http://127.0.0.1:{}/topic", mock_receiver.port));
     env.append_config(
         "  - { name: both, to: webhook, url-file: alertmanager, token-file: token }\n  \
          - { name: button, to: ntfy, url-file: plain, seen-url-file: alertmanager }\n",
@@ -102,8 +99,8 @@ fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
 fn quoted_secret_signs_verbatim_with_a_warning() {
     let mock_receiver = MockReceiver::with_status(200);
     let env = CliTestEnv::new();
-    std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/hook", mock_receiver.port)).unwrap();
-    std::fs::write(env.path_in_temp_dir("secret"), "\"s3cret\"\n").unwrap();
+    env.write_file("url", format!("http://127.0.0.1:{}/hook", mock_receiver.port));
+    env.write_file("secret", "\"s3cret\"\n");
     env.append_config("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");
     for command in [["config", "check"], ["notify", "test"]] {
         let (code, output) = exit_code_and_output(&mut env.defib_command(&command));
