@@ -61,10 +61,7 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
         (repo_root().join(prometheus_alert_rules::ALERT_RULES_FILE), &rules),
         (repo_root().join(config_keys::CONFIG_DOC_PATH), &config_page),
     ]) {
-        if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
-            assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
-            std::fs::write(&file, page).map_err(|error| format!("{}: {error}", file.display()))?;
-        }
+        rewrite_if_requested(&file, page)?;
         let written = read_file(&file)?;
         let first_difference = written.lines().zip(page.lines()).position(|(written, page)| written != page);
         assert!(written == *page, "{} differs near line {}", file.display(), first_difference.unwrap_or_default() + 1);
@@ -145,6 +142,15 @@ fn repo_root() -> PathBuf {
 
 fn read_file(file: &Path) -> Result<String, String> {
     std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+/// Overwrites a generated file if `UPDATE_REFERENCE=1` is set.
+fn rewrite_if_requested(file: &Path, text: &str) -> Result<(), String> {
+    if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
+        assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
+        std::fs::write(file, text).map_err(|error| format!("{}: {error}", file.display()))?;
+    }
+    Ok(())
 }
 
 /// Returns every file below a directory with this extension, sorted.

@@ -9,7 +9,7 @@ use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
-use super::{read_file, repo_root};
+use super::{read_file, repo_root, rewrite_if_requested};
 
 const OPENAPI_FILE: &str = "docs/openapi.json";
 
@@ -144,10 +144,7 @@ fn build_document() -> Result<String, String> {
 fn openapi_document_is_up_to_date() -> Result<(), String> {
     let file = repo_root().join(OPENAPI_FILE);
     let generated = build_document()?;
-    if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
-        assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
-        std::fs::write(&file, &generated).map_err(|error| format!("{OPENAPI_FILE}: {error}"))?;
-    }
+    rewrite_if_requested(&file, &generated)?;
     assert!(
         read_file(&file)? == generated,
         "{OPENAPI_FILE} is out of date: UPDATE_REFERENCE=1 cargo test -p defib --test tidy"

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use syn::{Attribute, Fields, Item, Meta};
 
-use super::{read_file, read_rust_sources, repo_root};
+use super::{read_file, read_rust_sources, repo_root, rewrite_if_requested};
 
 const PINNED_KEYS_FILE: &str = "tests/tidy/stored_keys.txt";
 
@@ -127,10 +127,7 @@ fn stored_and_published_keys_are_unchanged() -> Result<(), String> {
     let mut lines: Vec<String> = current.iter().map(to_line).collect();
     lines.sort();
     let expected = lines.join("\n") + "\n";
-    if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
-        assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
-        std::fs::write(&file, &expected).map_err(|error| format!("{PINNED_KEYS_FILE}: {error}"))?;
-    }
+    rewrite_if_requested(&file, &expected)?;
     assert!(
         read_file(&file)? == expected,
         "{PINNED_KEYS_FILE} lacks new keys: UPDATE_REFERENCE=1 cargo test --test tidy"
