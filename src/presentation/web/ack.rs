@@ -3,11 +3,8 @@
 //! Chat clients fetch links for previews, so a GET only shows a form. The first POST acknowledges the outage, and later
 //! requests show who did. The token is the only credential, and it allows nothing else (`notify::acknowledge`).
 
-use std::time::Duration;
-
 use defib_formats::sanitize;
 use defib_system::wall_clock;
-use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -17,9 +14,6 @@ use super::request_guard::{self, FormData, RequestGuard};
 use super::{HttpResponse, assets, text_response};
 use crate::notify::acknowledge::{ACK_BUTTON_LABEL, ACK_PATH_PREFIX, sanitize_operator_name};
 use crate::status_hub::StatusHub;
-
-/// How long the form may take to arrive.
-const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn is_ack_path(path: &str) -> bool {
     path.starts_with(ACK_PATH_PREFIX)
@@ -43,13 +37,10 @@ pub(super) async fn handle_ack_request(
 async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpResponse {
     let ack_tokens = head.uri.path().trim_start_matches(ACK_PATH_PREFIX);
     if head.method == Method::POST {
-        let read =
-            tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, request_guard::MAX_FORM_BYTES).collect()).await;
-        let Ok(Ok(bytes)) = read else {
+        let Some(form) = FormData::read_from_body(body).await else {
             let content = html! { p { "The form was too large or the request timed out. Go back and try again." } };
             return page_response(StatusCode::BAD_REQUEST, "Request rejected", &content);
         };
-        let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
         hub.acknowledge_outages(
             ack_tokens,
             sanitize_operator_name(form.get_or_empty("name")).as_deref().unwrap_or("an operator via the link"),

@@ -20,12 +20,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use defib_engine::interface::command::{CommandReply, OperatorCommandPayload, RecoveryRequest};
 use defib_formats::sanitize;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SET_COOKIE};
 use hyper::{Method, Request, Response, StatusCode};
@@ -49,8 +48,6 @@ use crate::status_hub::{StatusHub, StatusHubSettings};
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
-/// How long a form may take to arrive.
-const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
 const MAX_NONCE_BYTES: usize = 96;
 /// The query parameter with the nonce of a submitted form, whose result the page then shows.
@@ -505,12 +502,9 @@ impl DashboardSite {
         let back_url = format!("/clusters/{}", url_encode(name));
         let reject =
             |status, message: String| html_response(status, self.message_page("No action taken", &message, &back_url));
-        let read =
-            tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, request_guard::MAX_FORM_BYTES).collect()).await;
-        let Ok(Ok(bytes)) = read else {
+        let Some(form) = FormData::read_from_body(body).await else {
             return reject(StatusCode::BAD_REQUEST, "the form was too large or the request timed out".to_owned());
         };
-        let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
         let session_user = self.login_tokens.session_user(headers).ok_or(RequestRejection::NotLoggedIn);
         let user = match self.guard.check_csrf(headers, &form).and(session_user) {
             Ok(user) => format!("{user} {}", forms::DASHBOARD_USER_SUFFIX),

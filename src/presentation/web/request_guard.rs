@@ -15,7 +15,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::IpAddr;
+use std::time::Duration;
 
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -34,7 +37,9 @@ const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-pub(super) const MAX_FORM_BYTES: usize = 4096;
+const MAX_FORM_BYTES: usize = 4096;
+/// How long a form may take to arrive.
+const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a request is refused. The text is for the person who sent it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -141,6 +146,13 @@ fn without_port(host: &str) -> &str {
 pub(super) struct FormData(BTreeMap<String, String>);
 
 impl FormData {
+    /// Reads a request's body. Returns `None` if it is too large, too slow or cut off.
+    pub(super) async fn read_from_body(body: Incoming) -> Option<FormData> {
+        let read = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await;
+        let Ok(Ok(bytes)) = read else { return None };
+        Some(FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes())))
+    }
+
     /// Reads `a=b&c=d`, from a body or after a `?`. If a name appears twice, the first value counts.
     pub(super) fn parse(text: &str) -> FormData {
         let mut fields = BTreeMap::new();
