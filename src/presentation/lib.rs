@@ -11,4 +11,6 @@ pub mod notify;
 pub mod plural;
 pub mod report;
 pub mod status_hub;
+#[cfg(test)]
+mod testing;
 pub mod web;

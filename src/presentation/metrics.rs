@@ -359,25 +359,13 @@ fn sync_gauges<T: Ord>(published: &mut BTreeSet<T>, current: BTreeSet<T>, set: i
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::finding::{FindingKey, FindingSubject};
-    use defib_engine::incident::Incident;
-    use defib_engine::interface::record::IncidentState;
-    use defib_engine::time::MonotonicTime;
-
     use super::*;
+    use crate::testing::{node_finding_key, open_incident};
 
     #[test]
     fn incident_gauge_is_set_by_root_while_open() {
         let recorder = PrometheusBuilder::new().build_recorder();
-        let incident = |rule_name, node: &str| Incident {
-            id: "I-1".to_owned(),
-            last_opened_at: MonotonicTime(0),
-            root_cause: FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) },
-            open_findings: BTreeSet::new(),
-            state: IncidentState::Open,
-            times_opened: 1,
-            first_opened_at: MonotonicTime(0),
-        };
+        let incident = |rule_name, node: &str| open_incident(node_finding_key(rule_name, node), &[]);
         let mut gauges = ClusterGauges::default();
         let mut incident_lines = |open_incidents| {
             let status = ClusterStatus { open_incidents, ..ClusterStatus::default() };

@@ -43,38 +43,24 @@ pub fn layer_levels_record(status: &ClusterStatus) -> RecordBody {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::finding::{FindingKey, FindingSubject, NodeImpact, RuleScope, Severity};
-    use defib_engine::incident::Incident;
-    use defib_engine::interface::record::IncidentState;
+    use defib_engine::finding::{FindingKey, FindingSubject, RuleScope, Severity};
     use defib_engine::interface::status::UnevaluatedFinding;
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownVerdictReason;
-    use defib_engine::time::MonotonicTime;
 
     use super::*;
     use crate::api::{self, ClusterStateContext, StatusCell};
+    use crate::testing::{node_finding_key, open_finding, open_incident};
 
     fn cell(status: &ClusterStatus, layer: StackLayer, subject: &FindingSubject) -> StatusCell {
         api::build_cluster_state(ClusterStateContext::default(), Some(status)).status_cell(layer, &subject.to_string())
     }
 
-    fn key(rule_name: &'static str, node: &str) -> FindingKey {
-        FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) }
-    }
-
     fn status() -> ClusterStatus {
-        let finding = Finding {
-            key: key("etcd-member-down", "cp1"),
-            layer: StackLayer::Etcd,
-            severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-            started_at: Default::default(),
-            last_observed_at_if_stale: None,
-            evidence_text: "refused".to_owned(),
-            explained_by: Vec::new(),
-        };
+        let finding = open_finding(node_finding_key("etcd-member-down", "cp1"), "refused");
         let containers = UnknownVerdictReason::NotConfigured(ProbeKind::NodeContainers);
         let unknown = |rule, node, layer, reason| UnevaluatedFinding {
-            key: key(rule, node),
+            key: node_finding_key(rule, node),
             layer,
             severity: Severity::Outage,
             reason,
@@ -105,15 +91,15 @@ mod tests {
     #[test]
     fn a_member_without_a_leader_is_not_ok() {
         let mut status = status();
-        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "ok");
+        assert_eq!(cell(&status, StackLayer::Etcd, &node_finding_key("", "cp3").subject).label, "ok");
         let mut lost = status.findings[0].clone();
         lost.key =
             FindingKey { rule_name: defib_engine::diagnosis::ETCD_NO_LEADER_FINDING, subject: FindingSubject::Cluster };
         status.findings.push(lost.clone());
-        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "no leader");
-        assert_eq!(cell(&status, StackLayer::Machine, &key("", "cp3").subject).label, "ok");
+        assert_eq!(cell(&status, StackLayer::Etcd, &node_finding_key("", "cp3").subject).label, "no leader");
+        assert_eq!(cell(&status, StackLayer::Machine, &node_finding_key("", "cp3").subject).label, "ok");
         status.currently_clear_flapping_findings.insert(lost.key);
-        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "ok");
+        assert_eq!(cell(&status, StackLayer::Etcd, &node_finding_key("", "cp3").subject).label, "ok");
     }
 
     #[test]
@@ -124,41 +110,26 @@ mod tests {
             if root_cause.rule_name == status.findings[0].key.rule_name {
                 status.findings[0].key.rule_name = "etcd-member-hung";
             }
-            let rule = defib_engine::diagnosis::find_rule(root_cause.rule_name).unwrap();
-            let root_finding = Finding {
-                key: root_cause.clone(),
-                layer: rule.layer(),
-                severity: rule.severity,
-                ..status.findings[0].clone()
-            };
-            status.findings.extend(is_root_open.then_some(root_finding));
-            let open_findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
-            let id = "I-1".to_owned();
-            let opened_at = MonotonicTime(0);
-            let state = IncidentState::Open;
-            status.open_incidents.push(Incident {
-                id,
-                last_opened_at: opened_at,
-                root_cause,
-                open_findings,
-                state,
-                times_opened: 1,
-                first_opened_at: opened_at,
-            });
-            ["cp2", "cp3"].map(|node| cell(&status, layer, &key("", node).subject).to_string())
+            status.findings.extend(is_root_open.then(|| open_finding(root_cause.clone(), "refused")));
+            status.open_incidents.push(open_incident(root_cause, &status.findings));
+            ["cp2", "cp3"].map(|node| cell(&status, layer, &node_finding_key("", node).subject).to_string())
         };
-        assert_eq!(cells(key("host-starved", "cp3"), true, StackLayer::Host), ["✓ ok", "! starved"]);
-        assert_eq!(cells(key("host-starved", "cp3"), false, StackLayer::Host), ["✓ ok", "! was root cause"]);
+        assert_eq!(cells(node_finding_key("host-starved", "cp3"), true, StackLayer::Host), ["✓ ok", "! starved"]);
+        assert_eq!(
+            cells(node_finding_key("host-starved", "cp3"), false, StackLayer::Host),
+            ["✓ ok", "! was root cause"]
+        );
         for rule in defib_engine::diagnosis::ALL_RULES.iter().filter(|rule| rule.scope == RuleScope::Node) {
             for is_root_open in [true, false] {
-                assert!(!cells(key(rule.name, "cp3"), is_root_open, rule.layer())[1].starts_with('✓'), "{}", rule.name);
+                let [_, root_cell] = cells(node_finding_key(rule.name, "cp3"), is_root_open, rule.layer());
+                assert!(!root_cell.starts_with('✓'), "{}", rule.name);
             }
         }
     }
 
     #[test]
     fn absent_intermittent_finding_is_risk_and_isolation_is_unknown() {
-        let down = key("etcd-member-down", "cp1");
+        let down = node_finding_key("etcd-member-down", "cp1");
         let intermittent = ClusterStatus { currently_clear_flapping_findings: [down.clone()].into(), ..status() };
         let actual = cell(&intermittent, StackLayer::Etcd, &down.subject);
         assert_eq!((actual.level, actual.label.as_str()), (HealthLevel::Risk, "flapping"));

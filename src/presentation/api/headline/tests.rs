@@ -1,17 +1,28 @@
 //! Tests the headline with hand-built statuses.
 
 use defib_engine::finding::{FindingSubject, StackLayer};
-use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnevaluatedFinding};
 use defib_engine::observation::{ClusterChange, ClusterChangeKind, ProbeKind};
 use defib_engine::reason::{ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults, UnblockCondition};
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
-use defib_engine::time::{MonotonicTime, UnixMs};
+use defib_engine::time::UnixMs;
 
 use super::*;
 use crate::api::MonitoredClusterInfo;
+use crate::testing::{node_finding_key, open_finding, open_incident};
+
+/// Builds the decision for a lab-tested playbook on `cp1` that no check blocks.
+fn lab_tested_decision(playbook: &str, trigger_finding: FindingKey) -> PlaybookDecision {
+    PlaybookDecision {
+        playbook: playbook.to_owned(),
+        node: "cp1".to_owned(),
+        trigger_finding,
+        check_results: SafetyCheckResults::default(),
+        test_evidence: PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: false, test_name: "", success_rate: "" },
+    }
+}
 
 #[test]
 fn commands_name_the_cluster_if_several_are_configured() {
@@ -24,21 +35,9 @@ fn commands_name_the_cluster_if_several_are_configured() {
     let activity_with = |check_name, unblock_condition, proposed_run| {
         let blockers =
             vec![Blocker { check_name, reason: ReasonMessage::new("It failed", Vec::new()), unblock_condition }];
-        let playbook = "restart-kubelet".to_owned();
-        let node = "cp1".to_owned();
-        let trigger_finding = FindingKey { rule_name: "apiserver-down", subject: FindingSubject::Node(node.clone()) };
-        let check_results = SafetyCheckResults { blockers, ..SafetyCheckResults::default() };
-        let playbook_decisions = vec![PlaybookDecision {
-            playbook,
-            node,
-            trigger_finding,
-            check_results,
-            test_evidence: PlaybookTestEvidence::LabTested {
-                is_tested_on_kubeadm: false,
-                test_name: "",
-                success_rate: "",
-            },
-        }];
+        let mut decision = lab_tested_decision("restart-kubelet", node_finding_key("apiserver-down", "cp1"));
+        decision.check_results.blockers = blockers;
+        let playbook_decisions = vec![decision];
         build_headline(
             cluster_info.with_operating_mode(OperatingMode::Ask),
             Some(&ClusterStatus { playbook_decisions, proposed_run, ..ClusterStatus::default() }),
@@ -59,27 +58,15 @@ fn commands_name_the_cluster_if_several_are_configured() {
 
 #[test]
 fn cause_lists_all_nodes_with_the_unexplained_finding() {
-    let key = |rule_name, node: &str| FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) };
+    let key = node_finding_key;
     let finding = |node: &str, explained_by| Finding {
-        key: key("apiserver-down", node),
-        layer: StackLayer::Apiserver,
         severity: Severity::Outage,
-        started_at: UnixMs(0),
-        last_observed_at_if_stale: None,
-        evidence_text: format!("the port of {node} is closed"),
         explained_by,
+        ..open_finding(key("apiserver-down", node), &format!("the port of {node} is closed"))
     };
     let findings =
         vec![finding("cp1", Vec::new()), finding("cp2", vec![key("kubelet-down", "cp2")]), finding("cp3", Vec::new())];
-    let incident = |root_cause: FindingKey| Incident {
-        id: "I-1".to_owned(),
-        last_opened_at: MonotonicTime(0),
-        root_cause,
-        open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
-        state: IncidentState::Open,
-        times_opened: 1,
-        first_opened_at: MonotonicTime(0),
-    };
+    let incident = |root_cause| open_incident(root_cause, &findings);
     let cause_of = |incident: Incident| {
         let open_incidents = vec![incident];
         let (cause, _) =
@@ -129,32 +116,10 @@ fn finding_key(spec: &'static str) -> FindingKey {
 
 /// Returns the status of three nodes with these findings. The first is the root cause.
 fn incident_status(finding_specs: &[&'static str]) -> ClusterStatus {
-    let finding = |spec: &&'static str| {
-        let key = finding_key(spec);
-        let evidence_text = "evidence".to_owned();
-        let explained_by = Vec::new();
-        let rule = diagnosis::find_rule(key.rule_name).unwrap();
-        Finding {
-            key,
-            layer: rule.layer(),
-            severity: rule.severity,
-            started_at: UnixMs(0),
-            last_observed_at_if_stale: None,
-            evidence_text,
-            explained_by,
-        }
-    };
-    let incident = finding_specs.first().map(|root| Incident {
-        id: "I-1".to_owned(),
-        last_opened_at: MonotonicTime(0),
-        root_cause: finding_key(root),
-        open_findings: finding_specs.iter().copied().map(finding_key).collect(),
-        state: IncidentState::Open,
-        times_opened: 1,
-        first_opened_at: MonotonicTime(0),
-    });
+    let findings: Vec<_> = finding_specs.iter().map(|spec| open_finding(finding_key(spec), "evidence")).collect();
+    let incident = findings.first().map(|root| open_incident(root.key.clone(), &findings));
     ClusterStatus {
-        findings: finding_specs.iter().map(finding).collect(),
+        findings,
         open_incidents: incident.into_iter().collect(),
         node_metrics: ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), NodeMetrics::default())).into(),
         ..ClusterStatus::default()
@@ -341,17 +306,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
 fn approving_a_lab_tested_playbook_is_the_first_step() {
     let playbook = "revive-vip".to_owned();
     let node = "cp1".to_owned();
-    let trigger_finding = finding_key("vip-lost");
-    let check_results = SafetyCheckResults::default();
-    let test_evidence =
-        PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: false, test_name: "", success_rate: "" };
-    let playbook_decisions = vec![PlaybookDecision {
-        playbook: playbook.clone(),
-        node: node.clone(),
-        trigger_finding,
-        check_results,
-        test_evidence,
-    }];
+    let playbook_decisions = vec![lab_tested_decision(&playbook, finding_key("vip-lost"))];
     let proposed_run = Some(ProposedRun { run_id: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
     let mut status = ClusterStatus { proposed_run, playbook_decisions, ..incident_status(&["vip-lost"]) };
     let next_steps = headline_of(&status).next_steps;
@@ -434,18 +389,7 @@ fn advises_against_restart_while_own_network_is_down() {
 
 #[test]
 fn recover_step_is_not_duplicated() {
-    let playbook = "reclaim-space".to_owned();
-    let node = "cp1".to_owned();
-    let trigger_finding = finding_key("etcd-no-space");
-    let test_evidence =
-        PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: false, test_name: "", success_rate: "" };
-    let playbook_decisions = vec![PlaybookDecision {
-        playbook,
-        node,
-        trigger_finding,
-        check_results: SafetyCheckResults::default(),
-        test_evidence,
-    }];
+    let playbook_decisions = vec![lab_tested_decision("reclaim-space", finding_key("etcd-no-space"))];
     for root in ["etcd-no-space", "vip-lost"] {
         let status = ClusterStatus { playbook_decisions: playbook_decisions.clone(), ..incident_status(&[root]) };
         let next_steps = build_headline(

@@ -10,7 +10,6 @@ use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
 use defib_engine::incident::Incident;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
-use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
@@ -26,6 +25,7 @@ use super::super::forms::RecoverOptions;
 use super::*;
 use crate::api::{ClusterStateContext, build_cluster_state};
 use crate::status_hub::StatusHubSettings;
+use crate::testing::open_incident;
 
 const NOW_MS: i64 = 1_795_662_847_000;
 const PAGE_TIMESTAMPS: PageTimestamps = PageTimestamps {
@@ -109,11 +109,8 @@ fn outage_status() -> ClusterStatus {
     let incident = Incident {
         id: "I-7".to_owned(),
         last_opened_at: MonotonicTime(740_000),
-        root_cause: frozen,
-        open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
-        state: IncidentState::Open,
-        times_opened: 1,
         first_opened_at: MonotonicTime(740_000),
+        ..open_incident(frozen, &findings)
     };
     ClusterStatus {
         findings,

@@ -1,0 +1,39 @@
+//! Fixtures that the unit tests of several modules share.
+
+use defib_engine::diagnosis;
+use defib_engine::finding::{FindingKey, FindingSubject};
+use defib_engine::incident::Incident;
+use defib_engine::interface::record::IncidentState;
+use defib_engine::interface::status::Finding;
+use defib_engine::time::{MonotonicTime, UnixMs};
+
+pub(crate) fn node_finding_key(rule_name: &'static str, node: &str) -> FindingKey {
+    FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) }
+}
+
+/// Builds a finding with the layer and severity of its rule. No other finding explains it.
+pub(crate) fn open_finding(key: FindingKey, evidence: &str) -> Finding {
+    let rule = diagnosis::find_rule(key.rule_name).expect("the rule should exist");
+    Finding {
+        key,
+        layer: rule.layer(),
+        severity: rule.severity,
+        started_at: UnixMs(0),
+        last_observed_at_if_stale: None,
+        evidence_text: evidence.to_owned(),
+        explained_by: Vec::new(),
+    }
+}
+
+/// Builds the incident `I-1`, open for the first time.
+pub(crate) fn open_incident(root_cause: FindingKey, findings: &[Finding]) -> Incident {
+    Incident {
+        id: "I-1".to_owned(),
+        last_opened_at: MonotonicTime(0),
+        root_cause,
+        open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
+        state: IncidentState::Open,
+        times_opened: 1,
+        first_opened_at: MonotonicTime(0),
+    }
+}
