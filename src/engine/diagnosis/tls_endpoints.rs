@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::finding::RuleVerdict;
 use crate::observation::{
     CredentialInfo, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, ServerCertificate, TlsFault, TlsServer,
     UnknownStateCause,
 };
-use crate::reason::join_with_and;
+use crate::reason::{join_with_and, reason};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{HumanDuration, UnixMs};
 
@@ -74,6 +75,14 @@ impl TlsEndpoint {
             && !lookup.is_port_open_without_credential()
             && (self.credential == "talos" || !lookup.is_via_talos());
         if is_direct { Some(lookup) } else { None }
+    }
+
+    /// Whether the server responded to a direct probe (not one through Talos) on any node, and so passed TLS
+    /// verification.
+    pub(crate) fn is_trusted_on_any_node(&self, view: &ClusterView<'_>) -> bool {
+        view.nodes().iter().any(|node| {
+            self.latest_direct_probe_result(view, node).is_some_and(ProbeLookup::has_target_process_responded)
+        })
     }
 
     /// Returns the message with which this node's server rejects defib's credential. A connection reset may overtake
@@ -148,8 +157,7 @@ impl TlsEndpoint {
         if let Some((TlsFault::Expired(Some(at)), _)) = self.tls_fault(view, node) {
             return Some(*at);
         }
-        let certificates = view.node_probe_data::<Vec<ServerCertificate>>(node).ok()?;
-        let not_after = certificates.iter().find(|cert| cert.server == self.tls_server)?.not_after;
+        let not_after = presented_certificate_expiry(view, node, self.tls_server)?;
         if not_after <= view.wall_clock_now { Some(not_after) } else { None }
     }
 
@@ -158,10 +166,7 @@ impl TlsEndpoint {
     pub(crate) fn describe_ca_expiry(&self, view: &ClusterView<'_>) -> Option<String> {
         let expiry = self.client_credential(view)?.ca_not_after?;
         // If no server is trusted any more, the CA may have been replaced long ago.
-        let in_use = view.nodes().iter().any(|node| {
-            self.latest_direct_probe_result(view, node).is_some_and(ProbeLookup::has_target_process_responded)
-        });
-        if !in_use || expiry > view.wall_clock_now {
+        if !self.is_trusted_on_any_node(view) || expiry > view.wall_clock_now {
             return None;
         }
         Some(format!("on {} ({} ago)", format_date(expiry), HumanDuration(view.wall_clock_now.duration_since(expiry))))
@@ -185,17 +190,18 @@ fn format_date(time: UnixMs) -> String {
 
 /// Whether the certificate that this server last presented is still valid; `None` if it presented none.
 pub(crate) fn is_certificate_valid(view: &ClusterView<'_>, node: &NodeName, server: TlsServer) -> Option<bool> {
-    let certificate =
-        view.node_probe_data::<Vec<ServerCertificate>>(node).ok()?.iter().find(|cert| cert.server == server)?;
-    Some(certificate.not_after > view.wall_clock_now)
+    Some(presented_certificate_expiry(view, node, server)? > view.wall_clock_now)
+}
+
+fn presented_certificate_expiry(view: &ClusterView<'_>, node: &NodeName, server: TlsServer) -> Option<UnixMs> {
+    let certificates = view.node_probe_data::<Vec<ServerCertificate>>(node).ok()?;
+    Some(certificates.iter().find(|cert| cert.server == server)?.not_after)
 }
 
 fn rejection_message(lookup: ProbeLookup<'_>) -> Option<&str> {
-    match lookup {
-        ProbeLookup::Fresh(observation) => match &observation.outcome {
-            ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message)) => Some(message),
-            _ => None,
-        },
+    let ProbeLookup::Fresh(observation) = lookup else { return None };
+    match &observation.outcome {
+        ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message)) => Some(message),
         _ => None,
     }
 }
@@ -232,12 +238,16 @@ pub(crate) fn wrong_local_clock_evidence(view: &ClusterView<'_>) -> Option<Strin
     if is_clock_wrong { Some(Vec::from_iter(servers).join(", ")) } else { None }
 }
 
-/// Whether any server responded, even if it rejects defib or is not trusted.
-pub(crate) fn has_any_server_responded(view: &ClusterView<'_>) -> bool {
+/// Returns the verdict of a rule that found no TLS fault. That proves nothing unless a server responded, even one that
+/// rejects defib or is not trusted.
+pub(crate) fn absent_if_any_server_responds(view: &ClusterView<'_>) -> RuleVerdict {
     let responded = |server: &&TlsEndpoint, node: &NodeName| {
         server.latest_direct_probe_result(view, node).is_some_and(ProbeLookup::has_machine_responded)
     };
-    ALL_TLS_ENDPOINTS.iter().any(|server| view.nodes().iter().any(|node| responded(server, node)))
+    if ALL_TLS_ENDPOINTS.iter().any(|server| view.nodes().iter().any(|node| responded(server, node))) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    RuleVerdict::Unknown(reason!("no server is responding").into())
 }
 
 #[cfg(test)]

@@ -42,14 +42,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let Some((TlsFault::NotYetValid(_), detail)) = tls_endpoints::APISERVER.tls_fault(view, node) else {
         return RuleVerdict::ConditionAbsent;
     };
-    let has_valid_certificate = |server: &&tls_endpoints::TlsEndpoint| {
-        view.nodes().iter().any(|peer| {
-            server
-                .latest_direct_probe_result(view, peer)
-                .is_some_and(|probe_result| probe_result.has_target_process_responded())
-        })
-    };
-    if tls_endpoints::ALL_TLS_ENDPOINTS.iter().any(has_valid_certificate) {
+    if tls_endpoints::ALL_TLS_ENDPOINTS.iter().any(|server| server.is_trusted_on_any_node(view)) {
         return RuleVerdict::raised(format!("the TLS handshake with the API server fails because {detail}"));
     }
     RuleVerdict::Unknown(

@@ -4,7 +4,7 @@
 use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS_STEP, RENEW_KUBERNETES_CREDENTIAL_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::reason::{join_with_and, reason};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -41,13 +41,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let refused: Vec<String> =
         tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
-    if !refused.is_empty() {
-        RuleVerdict::raised(refused.join("; "))
-    } else if tls_endpoints::has_any_server_responded(view) {
-        RuleVerdict::ConditionAbsent
-    } else {
-        RuleVerdict::Unknown(reason!("no server is responding").into())
+    if refused.is_empty() {
+        return tls_endpoints::absent_if_any_server_responds(view);
     }
+    RuleVerdict::raised(refused.join("; "))
 }
 
 /// Describes the nodes on which this server rejects defib's certificate, or returns `None` if there are none.

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use crate::diagnosis::tls_endpoints::TlsEndpoint;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, TlsFault};
-use crate::reason::{join_with_and, reason};
+use crate::observation::TlsFault;
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -47,13 +47,10 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     }
     let mismatches: Vec<_> =
         tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().flat_map(|server| describe_mismatches(view, server)).collect();
-    if !mismatches.is_empty() {
-        RuleVerdict::raised(mismatches.join("; "))
-    } else if tls_endpoints::has_any_server_responded(view) {
-        RuleVerdict::ConditionAbsent
-    } else {
-        RuleVerdict::Unknown(reason!("no server is responding").into())
+    if mismatches.is_empty() {
+        return tls_endpoints::absent_if_any_server_responds(view);
     }
+    RuleVerdict::raised(mismatches.join("; "))
 }
 
 fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<String> {
@@ -64,7 +61,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
             nodes_by_error.entry(detail.to_owned()).or_insert((Vec::new(), fault)).0.push(node);
         }
     }
-    let others_trusted = view.nodes().iter().any(|node| is_trusted(view, server, node));
+    let others_trusted = server.is_trusted_on_any_node(view);
     let ca_file = server.client_credential(view).and_then(|credential| credential.ca_file.as_deref());
     let describe = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
         let hint = match (fault, nodes.as_slice(), ca_file) {
@@ -87,9 +84,4 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
         )
     };
     nodes_by_error.into_iter().map(describe).collect()
-}
-
-/// Whether the server responded to a direct probe (not one through Talos), and so passed TLS verification.
-fn is_trusted(view: &ClusterView<'_>, server: &TlsEndpoint, node: &NodeName) -> bool {
-    server.latest_direct_probe_result(view, node).is_some_and(|lookup| lookup.has_target_process_responded())
 }
