@@ -24,11 +24,17 @@ pub(crate) mod slow;
 pub(super) mod stale_after_etcd_restore;
 pub(super) mod static_pod_failing;
 
-use crate::observation::ProbeData;
+use crate::observation::{NodeName, ProbeData};
+use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 
 /// Whether a ready API server responds at the VIP.
 pub(crate) fn is_vip_ready(view: &ClusterView<'_>) -> bool {
     let lookup = view.lookup_vip_probe();
     matches!(lookup.probe_data(), Some(ProbeData::Vip(vip)) if vip.is_ready)
+}
+
+/// Whether the recorded failure of this node's API server includes the etcd check of `/readyz`.
+pub(super) fn apiserver_failed_etcd_check(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
 }

@@ -28,7 +28,7 @@ pub(super) mod voter_never_started;
 pub(crate) mod voter_state;
 
 use crate::finding::RuleVerdict;
-use crate::observation::EtcdStatus;
+use crate::observation::{EtcdStatus, NodeName, NodeService, NodeServices};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 
@@ -46,4 +46,18 @@ fn absent_if_any_member_responds(view: &ClusterView<'_>) -> RuleVerdict {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::Unknown(reason!("no etcd member is responding").into())
+}
+
+/// Returns the etcd service from the node's service list, if defib has that list.
+fn etcd_service<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a NodeService> {
+    view.node_probe_data::<NodeServices>(node).ok()?.etcd()
+}
+
+/// Whether the member reports that it is a learner. One that does not respond counts as a voter.
+pub(super) fn is_etcd_learner(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner)
+}
+
+fn reports_etcd_leader(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0)
 }

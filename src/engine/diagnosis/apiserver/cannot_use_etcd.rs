@@ -2,13 +2,13 @@
 //!
 //! If most API servers are affected, that is `no-apiserver-ready`.
 
+use super::apiserver_failed_etcd_check;
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_etcd_access_failures::MIN_ETCD_ACCESS_FAILURE_DURATION;
-use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -41,8 +41,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    let failed_etcd_check =
-        view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
+    let failed_etcd_check = apiserver_failed_etcd_check(view, node);
     if view.observations.etcd_access_failures.last_failure_age(node, view.now).is_some() {
         let evidence = if view.runs_etcd(node) {
             format!("the /readyz etcd check failed while defib could reach etcd on {node}")

@@ -3,12 +3,12 @@
 //!
 //! The node's certificates were reissued by another CA or were not renewed.
 
+use crate::diagnosis::apiserver::apiserver_failed_etcd_check;
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsFault};
 use crate::reason::UnknownVerdictReason;
-use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -42,8 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let is_failing_client = |client: &NodeName| {
-        view.observations.apiserver_failures.get(client).is_some_and(ApiserverFailure::failed_etcd_check)
-            && view.etcd_nodes_used_by(client).any(|member| member == node)
+        apiserver_failed_etcd_check(view, client) && view.etcd_nodes_used_by(client).any(|member| member == node)
     };
     if !view.apiserver_nodes().any(is_failing_client) || view.node_probe_data::<EtcdStatus>(node).is_ok() {
         return RuleVerdict::ConditionAbsent;

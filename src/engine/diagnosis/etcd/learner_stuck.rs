@@ -5,11 +5,12 @@
 //!
 //! In the steps, `{other}` is another node's address.
 
+use super::etcd_service;
 use super::voter_state::proof_etcd_is_not_running;
 use crate::diagnosis::kubeadm_steps::{READ_ETCD_LOG_STEP, SET_UP_ETCDCTL_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, NodeServices, ProbeKind, ServiceState};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ServiceState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -72,7 +73,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
 /// Whether this node's etcd service is preparing while all other nodes are voters. A listed learner is then left over
 /// from this node's earlier attempt, and etcd rejects a second member at its address.
 fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let etcd = etcd_service(view, node);
     let peers = || view.etcd_nodes().filter(|peer| *peer != node);
     let lists_learner = |peer| {
         view.node_probe_data::<EtcdMembers>(peer).is_ok_and(|list| list.members.iter().any(|member| member.is_learner))

@@ -2,12 +2,13 @@
 //! firewall may refuse it. Without the node's service list, a second signal is required: its API server or its peers
 //! cannot reach it either.
 
+use super::etcd_service;
 use super::voter_state::{indirect_evidence_etcd_is_down, port_refused_reason};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeServices, ProbeFailure, ProbeKind};
+use crate::observation::{ProbeFailure, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -41,7 +42,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if lookup.probe_data().is_some() {
         return RuleVerdict::ConditionAbsent;
     }
-    let service = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let service = etcd_service(view, node);
     if let Some(etcd) = service
         && !etcd.is_running()
     {

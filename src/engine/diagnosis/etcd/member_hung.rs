@@ -4,11 +4,12 @@
 //! Through Talos, a dead member looks like a hung one, because Talos waits for it as long as defib does. The Talos
 //! service list then decides, provided that it was read after the member stopped responding.
 
+use super::etcd_service;
 use super::voter_state::{is_awaiting_first_response, proof_etcd_is_not_running};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, NodeServices, ProbeKind};
+use crate::observation::{NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -66,7 +67,7 @@ fn assess_via_talos(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
         .map(|observation| observation.sent_at);
     let is_service_list_current =
         services_listed_at >= view.observations.etcd_member_liveness.get(node).unresponsive_since;
-    match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
+    match etcd_service(view, node) {
         Some(etcd) if !etcd.is_running() => RuleVerdict::ConditionAbsent,
         Some(_) if is_service_list_current => {
             RuleVerdict::raised("Talos reports the etcd service as running but gets no response from it".to_owned())

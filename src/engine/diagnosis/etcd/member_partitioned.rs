@@ -9,11 +9,12 @@
 //!
 //! In the steps, `{other}` is another node's address.
 
+use super::is_etcd_learner;
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, NodeName, ProbeKind};
+use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -53,7 +54,7 @@ const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    if view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner) {
+    if is_etcd_learner(view, node) {
         return RuleVerdict::ConditionAbsent;
     }
     let symptom = match voter_state(view, node) {

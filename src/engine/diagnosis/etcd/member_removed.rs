@@ -3,10 +3,11 @@
 //! A cluster management tool may remove a member during an upgrade (siderolabs/omni 750). Resetting one member to a
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
+use super::etcd_service;
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdMember, EtcdMembers, NodeServices, ProbeFailure, ProbeKind};
+use crate::observation::{EtcdMember, EtcdMembers, ProbeFailure, ProbeKind};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -40,7 +41,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
-    let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let etcd = etcd_service(view, node);
     // Talos itself removes a member before a reset, and prepares one that is joining.
     let intentional = etcd.is_some_and(|etcd| !etcd.is_running() && !etcd.has_failed());
     if intentional || !lookup.failure().is_some_and(ProbeFailure::proves_machine_up) {

@@ -8,9 +8,10 @@
 //! which takes 20 minutes.
 
 use super::voter_state::{EtcdVoterState, voter_state};
+use super::{is_etcd_learner, reports_etcd_leader};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, NodeName, NodeServices, ProbeKind};
+use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -43,13 +44,11 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if voters < MIN_VOTERS {
         return RuleVerdict::ConditionAbsent;
     }
-    let is_learner = |node: &&NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
     let any_serving = view.etcd_nodes().any(|node| view.etcd_serves_linearizable_reads(node));
     let is_partitioned = |node: &NodeName| any_serving && voter_state(view, node).is_out_of_quorum();
-    let has_leader =
-        |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0);
-    let serves =
-        |node: &NodeName| view.etcd_serves_linearizable_reads(node) || has_leader(node) && !is_partitioned(node);
+    let serves = |node: &NodeName| {
+        view.etcd_serves_linearizable_reads(node) || reports_etcd_leader(view, node) && !is_partitioned(node)
+    };
     // If Talos itself does not answer, that says nothing about etcd.
     let talos_unresponsive = |node: &NodeName| {
         view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_via_talos()
@@ -60,7 +59,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         state => state.is_out_of_quorum(),
     };
     let (serving, not_serving): (Vec<_>, Vec<_>) =
-        view.etcd_nodes().filter(|node| !is_learner(node)).partition(|node| serves(node));
+        view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)).partition(|node| serves(node));
     let (missing, unknown): (Vec<_>, Vec<_>) = not_serving.into_iter().partition(|node| is_missing(node));
     let names = |nodes: &[&NodeName]| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
     let unconfigured = view.voter_names_missing_from_config();

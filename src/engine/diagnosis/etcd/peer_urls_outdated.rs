@@ -5,9 +5,10 @@
 
 use core::net::{IpAddr, SocketAddr};
 
+use super::reports_etcd_leader;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind};
+use crate::observation::{EtcdMembers, NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -47,8 +48,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if address_changes.is_empty() {
         return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     }
-    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0))
-    {
+    if view.etcd_nodes().any(|node| reports_etcd_leader(view, node)) {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(address_changes.join("; "))

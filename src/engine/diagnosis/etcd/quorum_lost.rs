@@ -7,12 +7,11 @@
 //! defib cannot read may still be serving.
 
 use super::voter_state::{EtcdVoterState, VoterTally, tally_voters, voter_state};
-use crate::diagnosis::apiserver::is_vip_ready;
+use crate::diagnosis::apiserver::{apiserver_failed_etcd_check, is_vip_ready};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::reason;
-use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -72,13 +71,11 @@ fn is_quorum_lost_by_port_checks(view: &ClusterView<'_>) -> bool {
     let may_be_up = |node: &&NodeName| {
         !matches!(voter_state(view, node), EtcdVoterState::Unresponsive | EtcdVoterState::ProcessAbsent(_))
     };
-    let failed_etcd_check =
-        |node| view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
     !view.settings.enabled_probes.contains(&ProbeKind::EtcdStatus)
         && view.etcd_nodes().filter(may_be_up).count() < view.quorum_size()
         && !view.apiserver_nodes().any(|node| view.is_apiserver_ready(node))
         && !is_vip_ready(view)
-        && view.apiserver_nodes().any(failed_etcd_check)
+        && view.apiserver_nodes().any(|node| apiserver_failed_etcd_check(view, node))
 }
 
 /// Describes how many members are missing. `responding_voters` counts the voters that respond but cannot work without

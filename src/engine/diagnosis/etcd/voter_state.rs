@@ -6,13 +6,13 @@
 //! about defib's access; the member may still serve other clients. But a machine that refuses every port runs nothing,
 //! as during boot, so its member counts as unresponsive.
 
-use crate::diagnosis::apiserver::is_vip_ready;
+use super::{etcd_service, is_etcd_learner};
+use crate::diagnosis::apiserver::{apiserver_failed_etcd_check, is_vip_ready};
 use crate::diagnosis::service_evidence::describe_service_fault;
 use crate::observation::{
     EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, NodeServices, ProbeFailure, ProbeKind, TimeoutStage, VirtualMachine,
 };
 use crate::reason::{UnknownVerdictReason, reason};
-use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::{ClusterView, ProbeLookup};
 
 /// One voter's state with respect to quorum.
@@ -99,7 +99,7 @@ pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName
     {
         return false;
     }
-    let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let etcd = etcd_service(view, node);
     let has_responded = view.observations.etcd_member_liveness.get(node).has_current_process_responded
         || etcd.is_some_and(|etcd| etcd.was_healthy_since_start);
     // A starting member serves its metrics and a hung one does not. So a scrape that succeeded after the client port
@@ -126,8 +126,7 @@ pub(crate) fn is_member_starting(view: &ClusterView<'_>, node: &NodeName) -> boo
 
 /// Returns evidence from the node's service list or the hypervisor that no etcd process runs on this node.
 pub(crate) fn proof_etcd_is_not_running(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    let service = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
-    if let Some(etcd) = service
+    if let Some(etcd) = etcd_service(view, node)
         && !etcd.is_running()
     {
         return Some(describe_service_fault(etcd));
@@ -157,13 +156,10 @@ pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &Node
 
 /// Returns evidence from the API server or the peers that a member with a closed port is gone.
 fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    if view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check) {
+    if apiserver_failed_etcd_check(view, node) {
         return Some("the etcd port is closed and the local API server failed its etcd check".to_owned());
     }
-    let failed_etcd_check = |peer: &&NodeName| {
-        !view.runs_etcd(peer)
-            && view.observations.apiserver_failures.get(peer).is_some_and(ApiserverFailure::failed_etcd_check)
-    };
+    let failed_etcd_check = |peer: &&NodeName| !view.runs_etcd(peer) && apiserver_failed_etcd_check(view, peer);
     if !view.runs_apiserver(node)
         && !view.etcd_nodes().any(|peer| accepts_connections(view, peer))
         && let Some(peer) = view.apiserver_nodes().find(failed_etcd_check)
@@ -233,7 +229,7 @@ pub(crate) fn is_unreachable_only_from_defib(view: &ClusterView<'_>, node: &Node
 
 /// Explains why a refused connection leaves the member's state unknown.
 pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownVerdictReason {
-    match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
+    match etcd_service(view, node) {
         _ if view.uses_ssh() => {
             reason!("the etcd port refuses connections, but the node does not report etcd as stopped").into()
         }
@@ -262,6 +258,7 @@ fn machine_responds(view: &ClusterView<'_>, node: &NodeName) -> bool {
 }
 
 /// A tally of the voters when none is serving.
+#[derive(Default)]
 pub(crate) struct VoterTally {
     /// Voters that are out of quorum according to themselves or their machines.
     pub(crate) out_of_quorum: usize,
@@ -281,10 +278,8 @@ pub(crate) fn unknown_quorum_reason(view: &ClusterView<'_>) -> Option<UnknownVer
 
 /// Tallies the voters. Returns `None` if one of them is serving.
 pub(crate) fn tally_voters(view: &ClusterView<'_>) -> Option<VoterTally> {
-    let is_voter = |node: &&NodeName| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
-    let mut tally =
-        VoterTally { out_of_quorum: 0, responding_voters: 0, unknown_reason: None, has_too_few_for_quorum: false };
-    for node in view.etcd_nodes().filter(is_voter) {
+    let mut tally = VoterTally::default();
+    for node in view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)) {
         match voter_state(view, node) {
             EtcdVoterState::Serving => return None,
             state if state.is_out_of_quorum() => {

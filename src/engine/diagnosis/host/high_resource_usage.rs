@@ -99,6 +99,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
                 percent > view.threshold_value(open_threshold)
             }
         };
+        let describe_threshold = |percent: f64, open: &Threshold, clear: &Threshold| {
+            describe_crossed_percent_threshold(percent, view.threshold_value(open), view.threshold_value(clear))
+        };
         let name = &host.name;
         let mut evidence = Vec::new();
         if let Some(percent) = host.cpu_percent
@@ -107,11 +110,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             let consumers = describe_cpu_consumers(view, host);
             evidence.push(format!(
                 "{name} is at {percent:.0}% CPU ({}){consumers}",
-                describe_crossed_percent_threshold(
-                    percent,
-                    view.threshold_value(&CPU_USAGE_OPEN_THRESHOLD),
-                    view.threshold_value(&CPU_USAGE_CLEAR_THRESHOLD)
-                )
+                describe_threshold(percent, &CPU_USAGE_OPEN_THRESHOLD, &CPU_USAGE_CLEAR_THRESHOLD)
             ));
         }
         let mut short_of_memory = false;
@@ -122,11 +121,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             let details = describe_swap_and_ksm(host);
             evidence.push(format!(
                 "{name} is at {percent:.0}% memory ({}){details}",
-                describe_crossed_percent_threshold(
-                    percent,
-                    view.threshold_value(&MEMORY_USAGE_OPEN_THRESHOLD),
-                    view.threshold_value(&MEMORY_USAGE_CLEAR_THRESHOLD)
-                )
+                describe_threshold(percent, &MEMORY_USAGE_OPEN_THRESHOLD, &MEMORY_USAGE_CLEAR_THRESHOLD)
             ));
         }
         if !evidence.is_empty() {

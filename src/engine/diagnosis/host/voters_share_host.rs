@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::diagnosis::etcd::is_etcd_learner;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind, VirtualMachine};
+use crate::observation::{ProbeKind, VirtualMachine};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -37,9 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut unknown_reason = None;
-    for node in
-        view.etcd_nodes().filter(|node| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
-    {
+    for node in view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)) {
         match view.node_probe_data::<VirtualMachine>(node) {
             Ok(vm) => by_host.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),
             Err(reason) => unknown_reason = unknown_reason.or(Some(reason.on_node(node))),
@@ -50,15 +49,10 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let breaks_quorum =
         |(_, nodes): &(&&str, &Vec<String>)| nodes.len() > 1 && voters - nodes.len().min(voters) < quorum;
     let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());
-    match (host, unknown_reason) {
-        (Some((host, nodes)), _) => {
-            let names = join_with_and(nodes);
-            let count = nodes.len();
-            RuleVerdict::raised(format!(
-                "{names} run on {host} ({count} of {voters} voting members; quorum requires {quorum})"
-            ))
-        }
-        (None, Some(reason)) => RuleVerdict::Unknown(reason),
-        (None, None) => RuleVerdict::ConditionAbsent,
-    }
+    let Some((host, nodes)) = host else {
+        return unknown_reason.map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
+    };
+    let names = join_with_and(nodes);
+    let count = nodes.len();
+    RuleVerdict::raised(format!("{names} run on {host} ({count} of {voters} voting members; quorum requires {quorum})"))
 }

@@ -11,7 +11,7 @@ use crate::diagnosis::apiserver::mirror_pods::{kubelet_report, lookup_control_pl
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, KubeletReport, NodeLeases, NodeName, NodeServices, ProbeKind, WorkerPool};
+use crate::observation::{KubeletReport, NodeLeases, NodeName, NodeServices, ProbeKind, WorkerPool};
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -140,8 +140,7 @@ fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let grace_period = if has_stale_lease { NodeLeases::STALE_AFTER } else { READY_CONDITION_RECOVERY_TIME };
     let is_recent = |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < grace_period);
     let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);
-    (view.node_probe_data::<ApiserverStatus>(node).is_ok_and(|apiserver| apiserver.is_ready)
-        || apiserver.is_port_open_without_credential())
+    (view.is_apiserver_ready(node) || apiserver.is_port_open_without_credential())
         && !is_recent(windows.apiserver_readiness_changed_at(node))
         && !is_recent(windows.vip_failed_at.max(windows.vip_hit_unready_apiserver_at))
         && !leases.is_some_and(NodeLeases::have_most_leases_stopped)
