@@ -52,6 +52,11 @@ impl ClusterConfig {
         self.known_datastore().unwrap_or_default() == Datastore::Etcd
     }
 
+    /// Whether `distribution` names one that defib can access over SSH.
+    pub fn supports_ssh(&self) -> bool {
+        self.distribution.and_then(Platform::kubelet_unit).is_some()
+    }
+
     /// Returns the configured datastore or the one that other keys imply; `None` if nothing indicates one.
     fn known_datastore(&self) -> Option<Datastore> {
         if self.datastore == Some(Datastore::Sql) {
@@ -139,7 +144,7 @@ pub(super) fn check_topology(reader: &YamlReader<'_>, map: &YamlMap<'_>, cluster
         report("datastore", "`datastore: sql` cannot be used with `distribution: talos`, which runs etcd".to_owned());
     }
     // The safety checks depend on what a restart stops, so the distribution is never guessed.
-    if cluster.distribution.and_then(Platform::kubelet_unit).is_none() {
+    if !cluster.supports_ssh() {
         report("ssh", "`ssh` requires `distribution` to be kubeadm, k3s or rke2".to_owned());
     }
     let is_stacked = cluster.topology().is_stacked();

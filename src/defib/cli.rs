@@ -42,7 +42,7 @@ use defib_journal::{JournalError, JournalReader};
 pub use exit_code::CliExit;
 use invocation::program_name;
 use kubeconfig_args::KubeconfigArgs;
-use output::{print_error, print_line, print_styled_line, print_wrapped_lines, print_wrapped_text};
+use output::{print_error, print_line, print_styled_line, print_wrapped_lines, print_wrapped_text, report_usage_error};
 pub use status::render_status;
 
 use crate::engine_settings_from_config;
@@ -437,12 +437,11 @@ fn require_configured_cluster(name: &str, config: &Config) -> Result<(), CliExit
     if names.contains(&name) {
         return Ok(());
     }
-    print_error(&format!(
-        "defib: cluster \"{name}\" not found in {}; {}",
+    Err(report_usage_error(&format!(
+        "cluster \"{name}\" not found in {}; {}",
         config.file.display(),
         suggest_or_list_candidates(name, &names, "the configured clusters are")
-    ));
-    Err(CliExit::UsageError)
+    )))
 }
 
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
@@ -475,12 +474,11 @@ fn reject_simulation_journal(config: &Config) -> Result<(), CliExit> {
     }
     let file = config.file.display();
     let journal = config.journal_dir.display();
-    print_error(&format!(
-        "defib: this command needs a real cluster, so nothing was done.\nThe journal in {journal} belongs to a \
+    Err(report_usage_error(&format!(
+        "this command needs a real cluster, so nothing was done.\nThe journal in {journal} belongs to a \
          rehearsal (SIMULATION).\nWhile it runs:       defib --config {file} status\nAfterward:           defib \
          --config {file} history\nTo keep it running:  defib rehearse NAME --keep"
-    ));
-    Err(CliExit::UsageError)
+    )))
 }
 
 /// The named cluster, or the only one.
@@ -493,11 +491,10 @@ fn select_cluster<'a>(requested: Option<&str>, config: &'a Config) -> Result<&'a
         (None, [only]) => Ok(only),
         (None, several) => {
             let names: Vec<_> = several.iter().map(|cluster| cluster.name.as_str()).collect();
-            print_error(&format!(
-                "defib: multiple clusters are configured; select one with --cluster ({})",
+            Err(report_usage_error(&format!(
+                "multiple clusters are configured; select one with --cluster ({})",
                 names.join(", ")
-            ));
-            Err(CliExit::UsageError)
+            )))
         }
     }
 }
@@ -508,12 +505,11 @@ fn require_configured_node(name: &str, cluster: &ClusterConfig) -> Result<(), Cl
     if names.contains(&name) {
         return Ok(());
     }
-    print_error(&format!(
-        "defib: node {name} not found in cluster \"{}\"; {}",
+    Err(report_usage_error(&format!(
+        "node {name} not found in cluster \"{}\"; {}",
         cluster.name,
         suggest_or_list_candidates(name, &names, "its nodes are")
-    ));
-    Err(CliExit::UsageError)
+    )))
 }
 
 /// Reports a journal that cannot be read. A missing journal is not a usage error.

@@ -15,7 +15,7 @@ use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
 use suggested_steps::adapt_steps_to_kubeconfig;
 
 use super::kubeconfig_args::KubeconfigArgs;
-use super::{CliExit, build_tokio_runtime, init, print_error};
+use super::{CliExit, build_tokio_runtime, init, print_error, report_usage_error};
 
 /// No journal can exist below `/dev/null`, so none is read or created.
 const CONFIG_HEADER: &str = "mode: observe\njournal: /dev/null\nclusters:\n";
@@ -36,8 +36,9 @@ impl DiscoveredConfig {
     /// Discovers the cluster, and prints what was found to stderr. `cluster_flag` is the value of `--cluster`.
     pub(super) fn discover(args: &KubeconfigArgs, cluster_flag: Option<&str>) -> Result<DiscoveredConfig, CliExit> {
         if cluster_flag.is_some() {
-            print_error("defib: --cluster selects a cluster in defib.yaml; with a kubeconfig, use --context");
-            return Err(CliExit::UsageError);
+            return Err(report_usage_error(
+                "--cluster selects a cluster in defib.yaml; with a kubeconfig, use --context",
+            ));
         }
         let runtime = build_tokio_runtime()?;
         let result = runtime.block_on(args.discover_cluster());

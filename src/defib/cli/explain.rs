@@ -20,7 +20,8 @@ use super::output::wrap_with_hanging_indent;
 use super::recover::plan_display::{self, PlanFilter};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_error, print_json,
-    print_wrapped_lines, reject_simulation_journal, require_configured_cluster, require_configured_node,
+    print_wrapped_lines, reject_simulation_journal, report_usage_error, require_configured_cluster,
+    require_configured_node,
 };
 
 #[derive(Debug, clap::Args)]
@@ -148,11 +149,10 @@ fn validate_args(args: &ExplainArgs, config: &Config, playbooks: &[Playbook]) ->
     if let Some(name) = args.playbook.as_deref()
         && !names.contains(&name)
     {
-        print_error(&format!(
-            "defib: unknown playbook {name}; {}",
+        return Err(report_usage_error(&format!(
+            "unknown playbook {name}; {}",
             suggest_or_list_candidates(name, &names, "the playbooks are")
-        ));
-        return Err(CliExit::UsageError);
+        )));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use defib_journal::{JournalReader, RecordRow, UnreadableRows};
 use defib_presentation::report::incidents;
 use defib_presentation::report::incidents::{IncidentListEntry, IncidentRecords, MAX_ROWS_READ_PER_REPORT};
 
-use super::{CliExit, print_error, report_journal_error, resolve_journal_cluster_name};
+use super::{CliExit, print_error, report_journal_error, report_usage_error, resolve_journal_cluster_name};
 
 const MAX_LISTED_INCIDENTS: usize = 8;
 
@@ -119,19 +119,17 @@ impl IncidentSelector {
             &[incident] => Ok(incident),
             [] => {
                 let others = format!("the most recent are {}", label_list(journaled_incidents));
-                print_error(&format!(
-                    "defib: incident {requested} not found in the journal in {journal}; {others}{damage_note}"
-                ));
-                Err(CliExit::UsageError)
+                Err(report_usage_error(&format!(
+                    "incident {requested} not found in the journal in {journal}; {others}{damage_note}"
+                )))
             }
             ambiguous => {
                 let clusters: Vec<&str> = ambiguous.iter().map(|incident| incident.cluster.as_str()).collect();
                 let clusters = clusters.join(", ");
-                print_error(&format!(
-                    "defib: incident {requested} exists in several clusters ({clusters}); select a cluster with \
+                Err(report_usage_error(&format!(
+                    "incident {requested} exists in several clusters ({clusters}); select a cluster with \
                      --cluster"
-                ));
-                Err(CliExit::UsageError)
+                )))
             }
         }
     }

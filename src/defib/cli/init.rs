@@ -37,9 +37,9 @@ use template::{ConfigDraft, KubeApiAccess};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::credentials::certificate_request::{CertificateArgs, report_usage_error};
+use super::credentials::certificate_request::CertificateArgs;
 use super::kubeconfig_args::{KubeconfigArgs, NodeArgument};
-use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print_line};
+use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print_line, report_usage_error};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -463,13 +463,11 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
             print_line(&format!("wrote {output}; {hint}defib check --config {output}"));
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            print_error(&format!("defib: {output} already exists; choose another file with --output, or use --force"));
-            return CliExit::UsageError;
+            return report_usage_error(&format!(
+                "{output} already exists; choose another file with --output, or use --force"
+            ));
         }
-        Err(error) => {
-            print_error(&format!("defib: cannot write {output}: {error}"));
-            return CliExit::UsageError;
-        }
+        Err(error) => return report_usage_error(&format!("cannot write {output}: {error}")),
     }
     write_schema(&args.output);
     CliExit::Success

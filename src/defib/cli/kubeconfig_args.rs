@@ -14,7 +14,7 @@ use defib_system::clock::Clock;
 use defib_transport::dns::resolve_host;
 
 use super::invocation::program_name;
-use super::{CliExit, print_error, shell_quote};
+use super::{CliExit, print_error, report_usage_error, shell_quote};
 
 const MAX_NODE_FLAGS: usize = 9;
 const NODE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -117,10 +117,7 @@ impl KubeconfigArgs {
 
     /// Loads the kubeconfig, discovers its cluster, and remembers the nodes. Blocks while an exec plugin runs.
     pub(super) async fn discover_cluster(&self) -> Result<(KubectlClient, DiscoveredCluster), CliExit> {
-        let usage_error = |error: &dyn fmt::Display| {
-            print_error(&format!("defib: {error}"));
-            CliExit::UsageError
-        };
+        let usage_error = |error: &dyn fmt::Display| report_usage_error(&error.to_string());
         let explicit_nodes = self.resolve_nodes().await.map_err(|error| usage_error(&error))?;
         let client = KubectlClient::load(&self.selection()).map_err(|error| usage_error(&error))?;
         if client.skips_tls_verification() {

@@ -10,9 +10,9 @@ use defib_clusters::node_driver::ssh::installation::{AdminLogin, UNINSTALL_SCRIP
 use defib_config::{ClusterConfig, Config, DEFAULT_SSH_PORT, NodeConfig};
 
 use super::confirmation::{ask_to_continue, can_ask};
-use super::credentials::certificate_request::report_usage_error;
 use super::{
-    CliExit, defib_command_prefix, format_error_chain, print_error, print_line, print_wrapped_text, select_cluster,
+    CliExit, defib_command_prefix, format_error_chain, print_error, print_line, print_wrapped_text, report_usage_error,
+    select_cluster,
 };
 
 #[derive(Debug, Args)]
@@ -107,8 +107,7 @@ pub(super) fn main(args: &NodeArgs, config: &Config) -> CliExit {
 fn select_supported_cluster<'a>(args: &NodeSetupArgs, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
     super::reject_simulation_journal(config)?;
     let cluster = select_cluster(args.cluster.as_deref(), config)?;
-    let supports_ssh = cluster.distribution.is_some_and(|platform| platform.kubelet_unit().is_some());
-    if supports_ssh {
+    if cluster.supports_ssh() {
         return Ok(cluster);
     }
     let name = &cluster.name;

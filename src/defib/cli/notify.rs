@@ -7,7 +7,7 @@ use defib_journal::{NotificationBody, NotificationEvent};
 use defib_presentation::notify::{DeliveryConfirmationError, NotificationSendError, acknowledge, send_notification};
 use defib_system::clock::Clock;
 
-use super::{CliExit, build_tokio_runtime, print_error, print_wrapped_text};
+use super::{CliExit, build_tokio_runtime, print_error, print_wrapped_text, report_usage_error};
 use crate::config_file_checks;
 
 #[derive(Debug, clap::Args)]
@@ -34,8 +34,7 @@ enum NotifySubcommand {
 pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
     let NotifySubcommand::Test = args.command;
     if config.notification_receivers.is_empty() {
-        print_error(&format!("defib: {} has no receivers under `notify`", config.file.display()));
-        return CliExit::UsageError;
+        return report_usage_error(&format!("{} has no receivers under `notify`", config.file.display()));
     }
     match build_tokio_runtime() {
         Ok(runtime) => runtime.block_on(send_test_messages(config)),

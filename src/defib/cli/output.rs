@@ -138,6 +138,12 @@ pub(super) fn print_error(text: &str) {
     }
 }
 
+/// Prints the message, and returns the exit code of a usage error.
+pub(super) fn report_usage_error(message: &str) -> CliExit {
+    print_error(&format!("defib: {message}"));
+    CliExit::UsageError
+}
+
 /// Records the result of a write to stdout. Only the first failure is reported.
 pub(super) fn record_stdout_write_result(result: io::Result<()>) {
     let Err(error) = result else { return };

@@ -12,7 +12,7 @@ use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
 use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
 use serde_json::{Value, json};
 
-use super::{CliExit, DEFAULT_CONFIG_FILE, OutputFormat, print_error, print_json, print_line};
+use super::{CliExit, DEFAULT_CONFIG_FILE, OutputFormat, print_error, print_json, print_line, report_usage_error};
 use crate::engine_settings_from_config;
 
 #[derive(Debug, Args)]
@@ -123,11 +123,10 @@ fn to_playbooks(sources: &[PlaybookWithSource]) -> Vec<Playbook> {
 fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     let Some(source) = sources.iter().find(|source| source.playbook.name == name) else {
         let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).collect();
-        print_error(&format!(
-            "defib: playbook {name} not found; {}",
+        return report_usage_error(&format!(
+            "playbook {name} not found; {}",
             suggest_or_list_candidates(name, &names, "the available playbooks are")
         ));
-        return CliExit::UsageError;
     };
     // Printed as a YAML comment, so that the output is a valid playbook.
     let copy_note = match source.playbook.test_evidence {

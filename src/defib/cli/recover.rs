@@ -31,7 +31,8 @@ use serde::Serialize;
 use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, print_error, print_error_chain, print_json,
-    print_styled_line, print_wrapped_lines, reject_simulation_journal, require_configured_node, select_cluster,
+    print_styled_line, print_wrapped_lines, reject_simulation_journal, report_usage_error, require_configured_node,
+    select_cluster,
 };
 use crate::daemon::{self, DaemonError};
 
@@ -202,10 +203,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
 
 /// Validates the arguments. Without a terminal, they must include the operator's consent.
 fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playbook]) -> Result<(), CliExit> {
-    let usage_error = |text: String| {
-        print_error(&format!("defib: {text}"));
-        Err(CliExit::UsageError)
-    };
+    let usage_error = |text: String| Err(report_usage_error(&text));
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     if let Some(name) = args.playbook.as_deref()
         && !names.contains(&name)

@@ -29,7 +29,7 @@ use verdict::RehearsalVerdict;
 
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, init_logging, print_error, print_error_chain, print_json,
-    print_styled_line, shell_quote,
+    print_styled_line, report_usage_error, shell_quote,
 };
 use crate::daemon::rehearsal::{self, RehearsalConfig, RehearsalEvent, RehearsalResult};
 use crate::{config_file_checks, engine_settings_from_config};
@@ -172,8 +172,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
     if let Some(address) = args.listen
         && !address.ip().is_loopback()
     {
-        print_error(&format!("defib: {address} is not a loopback address; use --listen 127.0.0.1:PORT"));
-        return CliExit::UsageError;
+        return report_usage_error(&format!("{address} is not a loopback address; use --listen 127.0.0.1:PORT"));
     }
     let notification_receivers = match notify_receivers(args, config_file) {
         Ok(notification_receivers) => notification_receivers,
@@ -188,10 +187,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
     let allowed: Vec<_> = playbooks.iter().filter(is_allowed).map(|playbook| playbook.name.clone()).collect();
     let dir = match RehearsalDir::create(args, &allowed) {
         Ok(dir) => dir,
-        Err(reason) => {
-            print_error(&format!("defib: {reason}"));
-            return CliExit::UsageError;
-        }
+        Err(reason) => return report_usage_error(&reason),
     };
     let free_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let dashboard_address = if args.keep { args.listen.or(Some(free_port)) } else { args.listen };
@@ -459,8 +455,7 @@ impl RehearsalPrinter {
             let line = format!("{}  {actor:<7}  {text}", format_elapsed(at));
             wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
         } else if self.lines.len() < MAX_JSON_LINES {
-            let since = rehearsal::since_first_scenario_event(at);
-            let after_ms = since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+            let after_ms = rehearsal::since_first_scenario_event(at).map(verdict::to_millis);
             self.lines.push(json!({"after_ms": after_ms, "who": source, "text": text}));
         }
     }

@@ -16,7 +16,8 @@ use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
 
 use super::{
-    CliExit, build_tokio_runtime, print_error, print_error_chain, print_line, require_configured_node, select_cluster,
+    CliExit, build_tokio_runtime, print_error, print_error_chain, print_line, report_usage_error,
+    require_configured_node, select_cluster,
 };
 
 #[derive(Debug, clap::Args)]
@@ -55,24 +56,21 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
         return exit;
     }
     if !cluster.has_etcd() {
-        print_error(&format!(
-            "defib: cannot save a snapshot because cluster \"{}\" has no etcd that defib can reach",
+        return report_usage_error(&format!(
+            "cannot save a snapshot because cluster \"{}\" has no etcd that defib can reach",
             cluster.name
         ));
-        return CliExit::UsageError;
     }
     if let Some(node) =
         cluster.nodes.iter().find(|node| Some(&node.name) == args.node.as_ref() && !cluster.runs_etcd(node))
     {
-        print_error(&format!("defib: {} does not run etcd; choose a node with the role `etcd`", node.name));
-        return CliExit::UsageError;
+        return report_usage_error(&format!("{} does not run etcd; choose a node with the role `etcd`", node.name));
     }
     let Some(credential) = &cluster.etcd_credential else {
-        print_error(&format!(
-            "defib: a snapshot requires an etcd client certificate; add the `etcd` key to cluster \"{}\"",
+        return report_usage_error(&format!(
+            "a snapshot requires an etcd client certificate; add the `etcd` key to cluster \"{}\"",
             cluster.name
         ));
-        return CliExit::UsageError;
     };
     let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(credential)));
     match build_tokio_runtime() {

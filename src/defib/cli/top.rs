@@ -32,7 +32,7 @@ use super::daemon_client::{DaemonClient, DaemonClientError};
 use super::discovered_config::DiscoveredConfig;
 use super::kubeconfig_args::KubeconfigArgs;
 use super::{
-    CliExit, build_tokio_runtime, defib_command_prefix, output, print_error, print_error_chain,
+    CliExit, build_tokio_runtime, defib_command_prefix, output, print_error, print_error_chain, report_usage_error,
     require_configured_cluster,
 };
 use crate::daemon::{InProcessMonitor, listen_for_signals};
@@ -93,8 +93,7 @@ fn require_terminal(alternative: &str, command_prefix: &str) -> Result<(), CliEx
         return Ok(());
     }
     let alternative = substitute_cli_invocation(alternative, command_prefix);
-    print_error(&format!("defib: top requires a terminal. Over SSH, use `ssh -t`. Otherwise, run {alternative}"));
-    Err(CliExit::UsageError)
+    Err(report_usage_error(&format!("top requires a terminal. Over SSH, use `ssh -t`. Otherwise, run {alternative}")))
 }
 
 /// Shows the `updates` that `poll` sends.

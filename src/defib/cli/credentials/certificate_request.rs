@@ -10,7 +10,7 @@ use defib_clusters::credential_setup::signing_request::{CertificateOptions, SIGN
 use defib_clusters::credential_setup::verification::VerificationReport;
 use defib_transport::tls::PemSource;
 
-use super::super::{CliExit, format_error_chain, parse_duration, print_error};
+use super::super::{CliExit, format_error_chain, parse_duration, print_error, report_usage_error};
 
 /// Kubernetes' own roles let this group read the health endpoints and the metrics.
 pub(super) const MONITORING_GROUP: &str = "system:monitoring";
@@ -62,12 +62,6 @@ impl CertificateArgs {
             self.describe_validity()
         )
     }
-}
-
-/// Prints the message, and returns the exit code of a usage error.
-pub(in crate::cli) fn report_usage_error(message: &str) -> CliExit {
-    print_error(&format!("defib: {message}"));
-    CliExit::UsageError
 }
 
 /// Returns the CA certificates of the kubeconfig's cluster, in PEM.

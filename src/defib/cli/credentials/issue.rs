@@ -17,7 +17,7 @@ use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
 use defib_system::private_files;
 use defib_transport::tls::PemSource;
 
-use super::super::{CliExit, format_error_chain, print_error, print_line};
+use super::super::{CliExit, format_error_chain, print_error, print_line, report_usage_error};
 use super::certificate_request::MONITORING_GROUP;
 
 #[derive(Debug, Args)]
@@ -120,10 +120,7 @@ pub(super) fn main(args: &IssueCredentialsArgs) -> CliExit {
             lines.iter().for_each(|line| print_line(line));
             CliExit::Success
         }
-        Err(reason) => {
-            print_error(&format!("defib: {reason}"));
-            CliExit::UsageError
-        }
+        Err(reason) => report_usage_error(&reason),
     }
 }
 

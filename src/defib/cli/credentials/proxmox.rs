@@ -6,18 +6,17 @@
 use defib_clusters::hypervisor::proxmox::api::{ProxmoxRole, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
 use defib_config::{Config, HypervisorConfig, NodeConfig, ProxmoxCertificateTrust, ProxmoxTokenConfig};
 
-use super::super::{CliExit, print_error, print_line};
+use super::super::{CliExit, print_line, report_usage_error};
 
 /// The Proxmox superuser, which needs no role.
 const ROOT_USER: &str = "root@pam";
 
 pub(super) fn main(config: &Config) -> CliExit {
     if config.hypervisors.is_empty() {
-        print_error(&format!(
-            "defib: no hypervisor is configured in {}. Add one under `hypervisors` first (see docs/proxmox.md)",
+        return report_usage_error(&format!(
+            "no hypervisor is configured in {}. Add one under `hypervisors` first (see docs/proxmox.md)",
             config.file.display()
         ));
-        return CliExit::UsageError;
     }
     for (index, hypervisor) in config.hypervisors.iter().enumerate() {
         if index > 0 {

@@ -17,11 +17,10 @@ use defib_transport::tls::{PemSource, TlsCredentialError};
 
 use super::super::{
     CliExit, SYSTEM_CONFIG_PATH, build_tokio_runtime, defib_command_prefix, format_error_chain, print_error,
-    print_line, print_wrapped_text, select_cluster,
+    print_line, print_wrapped_text, report_usage_error, select_cluster,
 };
 use super::certificate_request::{
     CertificateArgs, MONITORING_GROUP, print_verification_failures, read_server_ca, report_credential_setup_error,
-    report_usage_error,
 };
 
 #[derive(Debug, clap::Args)]

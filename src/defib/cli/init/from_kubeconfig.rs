@@ -21,12 +21,13 @@ use defib_system::timeout_clock::StallAwareInstant;
 
 use super::super::confirmation::{ask_to_continue, can_ask};
 use super::super::credentials::certificate_request::{
-    print_verification_failures, read_server_ca, report_credential_setup_error, report_usage_error,
+    print_verification_failures, read_server_ca, report_credential_setup_error,
 };
 use super::super::invocation::program_name;
 use super::super::kubeconfig_args::KubeconfigArgs;
 use super::super::{
-    CliExit, DEFAULT_CONFIG_FILE, build_tokio_runtime, print_error, print_line, print_wrapped_text, shell_quote,
+    CliExit, DEFAULT_CONFIG_FILE, build_tokio_runtime, print_error, print_line, print_wrapped_text, report_usage_error,
+    shell_quote,
 };
 use super::setup_files::SetupFiles;
 use super::{InitArgs, SCHEMA_FILE, write_schema};

@@ -15,11 +15,10 @@ use defib_config::{ClusterConfig, Config, NodeConfig, PemFilePaths, SshConfig};
 use defib_system::private_files::{chown_to_dir_owner, create_private_dir_all, parent_dir};
 use rustix::fs::{Mode, OFlags};
 
-use super::super::credentials::certificate_request::report_usage_error;
 use super::super::credentials::staged_file::StagedFile;
 use super::super::{
     CliExit, build_tokio_runtime, defib_command_prefix, format_error_chain, print_error, print_line,
-    print_wrapped_text, shell_quote,
+    print_wrapped_text, report_usage_error, shell_quote,
 };
 use super::{InstallArgs, config_edit, describe_nodes, run_on_each_node};
 

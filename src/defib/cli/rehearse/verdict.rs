@@ -135,7 +135,7 @@ fn format_seconds(ms: u64) -> String {
 /// A smaller speedup counts as no difference.
 const MIN_SIGNIFICANT_SPEEDUP: f64 = 1.05;
 
-fn to_millis(duration: Duration) -> u64 {
+pub(super) fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
