@@ -231,11 +231,8 @@ mod tests {
             raft_term: 2,
             raft_index: applied_index,
             raft_applied_index: applied_index,
-            db_size_bytes: 0,
-            db_in_use_bytes: 0,
-            is_learner: false,
-            errors: Vec::new(),
             version: "3.6.0".to_owned(),
+            ..EtcdStatus::default()
         }
     }
 

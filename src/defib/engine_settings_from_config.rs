@@ -308,6 +308,10 @@ mod tests {
 
     const CLUSTER_YAML: &str = "clusters:\n  - name: lab\n    nodes: [{ name: cp1, address: 192.0.2.1 }]\n";
 
+    fn load_with_builtin_playbooks(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
+        load_config_and_playbooks(file, |dir| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir))
+    }
+
     /// The test cluster, with these lines added.
     fn config_with(lines: &str) -> String {
         format!("{CLUSTER_YAML}{lines}\n")
@@ -323,8 +327,7 @@ mod tests {
         }
         let file = dir.path().join("defib.yaml");
         std::fs::write(&file, format!("playbooks: mine\n{CLUSTER_YAML}{lines}\n")).unwrap();
-        let load = |dir: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir);
-        let (config, playbooks) = load_config_and_playbooks(&file, load).unwrap();
+        let (config, playbooks) = load_with_builtin_playbooks(&file).unwrap();
         let names = allowed_playbooks(&config.clusters[0], &playbooks).map(|entry| entry.name.clone()).collect();
         (names, disallowed_playbook_warnings(&config, &playbooks))
     }
@@ -336,10 +339,7 @@ mod tests {
         std::fs::write(&file, include_str!("../../deploy/defib.example.yaml")).unwrap();
         // The example names a playbook directory that the user must create.
         std::fs::create_dir(dir.path().join("playbooks")).unwrap();
-        let (config, playbooks) = load_config_and_playbooks(&file, |custom| {
-            defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, custom)
-        })
-        .unwrap();
+        let (config, playbooks) = load_with_builtin_playbooks(&file).unwrap();
         assert_eq!(config_warnings(&config, &playbooks), [""; 0]);
     }
 
@@ -403,9 +403,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("defib.yaml");
         std::fs::write(&file, config_with("    arm: [restart-kubelet, replace-removed-member]")).unwrap();
-        let problems =
-            load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))
-                .unwrap_err();
+        let problems = load_with_builtin_playbooks(&file).unwrap_err();
         assert_eq!(problems.0.len(), 1);
         let text = &problems.0[0].message;
         assert!(
@@ -430,17 +428,13 @@ mod tests {
         assert!(problems.0[0].message.ends_with("; did you mean `restart-kubelet`?"), "{problems}");
         // All mistakes are reported at once, each with its line: the directory, the mode, and the unknown playbook.
         std::fs::write(&file, config_with("    arm: [restart-kubelett]\nplaybooks: gone\nmode: atc")).unwrap();
-        let problems =
-            load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))
-                .unwrap_err();
+        let problems = load_with_builtin_playbooks(&file).unwrap_err();
         let lines: Vec<usize> = problems.0.iter().map(|problem| problem.line).collect();
         assert_eq!(lines, [4, 5, 6], "{problems}");
         let unreadable = format!("cannot read directory {}", dir.path().join("gone").display());
         assert!(problems.0[1].message.contains(&unreadable), "{problems}");
         std::fs::write(&file, config_with("    arm: [restart-kubelet]")).unwrap();
-        let (config, playbooks) =
-            load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))
-                .unwrap();
+        let (config, playbooks) = load_with_builtin_playbooks(&file).unwrap();
         assert_eq!(
             (config.clusters[0].allowed_playbooks[0].as_str(), playbooks.len()),
             ("restart-kubelet", playbook::BUILTIN_PLAYBOOKS.len())
@@ -451,13 +445,12 @@ mod tests {
     fn rejects_threshold_longer_than_the_verify_timeout() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("defib.yaml");
-        let load = |path: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path);
         std::fs::write(
             &file,
             config_with("    arm: [restart-kubelet]\n    thresholds: { apiserver-down: { closes-after: 30m } }"),
         )
         .unwrap();
-        let problems = load_config_and_playbooks(&file, load).unwrap_err();
+        let problems = load_with_builtin_playbooks(&file).unwrap_err();
         assert_eq!(problems.0.len(), 1, "{problems}");
         assert!(
             problems.0[0]
@@ -470,6 +463,6 @@ mod tests {
             config_with("    arm: [restart-kubelet]\n    thresholds: { apiserver-down: { closes-after: 10s } }"),
         )
         .unwrap();
-        assert!(load_config_and_playbooks(&file, load).is_ok());
+        assert!(load_with_builtin_playbooks(&file).is_ok());
     }
 }

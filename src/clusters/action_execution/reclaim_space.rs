@@ -144,10 +144,8 @@ mod tests {
             raft_index: 9,
             raft_applied_index: 9,
             db_size_bytes: member_id * MIB,
-            db_in_use_bytes: 0,
-            is_learner: false,
-            errors: Vec::new(),
             version: "3.6.0".to_owned(),
+            ..EtcdStatus::default()
         }
     }
 

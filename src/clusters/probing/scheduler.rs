@@ -269,6 +269,10 @@ mod tests {
         (ProbeTarget::Node("home".to_owned(), "cp1".to_owned()), kind)
     }
 
+    fn finished_probe(index: usize, apiserver_running: Option<bool>) -> FinishedProbe {
+        FinishedProbe { index, apiserver_running, used_cache: false }
+    }
+
     /// Index 0 is the container probe and index 1 the kubelet log. The first runs are over.
     fn test_scheduler() -> ProbeScheduler {
         let probes = vec![probe(ProbeKind::NodeContainers), probe(ProbeKind::KubeletLog)];
@@ -283,32 +287,16 @@ mod tests {
     fn kubelet_log_is_probed_only_while_apiserver_is_down() {
         let mut scheduler = test_scheduler();
         assert!(!scheduler.try_start_due(1));
-        assert_eq!(
-            scheduler.on_finished(
-                FinishedProbe { index: 0, apiserver_running: None, used_cache: false },
-                MonotonicTime(1_100)
-            ),
-            None
-        );
+        assert_eq!(scheduler.on_finished(finished_probe(0, None), MonotonicTime(1_100)), None);
         assert!(scheduler.states[1].paused);
-        scheduler.on_finished(
-            FinishedProbe { index: 0, apiserver_running: Some(false), used_cache: false },
-            MonotonicTime(1_200),
-        );
+        scheduler.on_finished(finished_probe(0, Some(false)), MonotonicTime(1_200));
         assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_200)), Some(1));
         assert!(scheduler.try_start_due(1));
-        scheduler
-            .on_finished(FinishedProbe { index: 1, apiserver_running: None, used_cache: false }, MonotonicTime(1_300));
+        scheduler.on_finished(finished_probe(1, None), MonotonicTime(1_300));
         // The container is still gone: the schedule of the log does not change.
-        scheduler.on_finished(
-            FinishedProbe { index: 0, apiserver_running: Some(false), used_cache: false },
-            MonotonicTime(1_400),
-        );
+        scheduler.on_finished(finished_probe(0, Some(false)), MonotonicTime(1_400));
         assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_400)), None);
-        scheduler.on_finished(
-            FinishedProbe { index: 0, apiserver_running: Some(true), used_cache: false },
-            MonotonicTime(1_500),
-        );
+        scheduler.on_finished(finished_probe(0, Some(true)), MonotonicTime(1_500));
         assert!(!scheduler.try_start_due(1));
     }
 
@@ -331,16 +319,8 @@ mod tests {
         assert_eq!(scheduler.try_start_requested(&log), Some(1));
         assert_eq!(scheduler.try_start_requested(&log), None);
         assert_eq!(scheduler.try_start_requested(&log), None);
-        assert_eq!(
-            scheduler
-                .on_finished(FinishedProbe { index: 1, apiserver_running: None, used_cache: false }, MonotonicTime(0)),
-            Some(1)
-        );
-        assert_eq!(
-            scheduler
-                .on_finished(FinishedProbe { index: 1, apiserver_running: None, used_cache: false }, MonotonicTime(0)),
-            None
-        );
+        assert_eq!(scheduler.on_finished(finished_probe(1, None), MonotonicTime(0)), Some(1));
+        assert_eq!(scheduler.on_finished(finished_probe(1, None), MonotonicTime(0)), None);
         assert_eq!(scheduler.try_start_requested(&probe(ProbeKind::Vip)), None);
     }
 

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use defib_config::PemFilePaths;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
 use defib_transport::tls::PemCredentialLoader;
@@ -35,15 +36,16 @@ impl ChannelFixture {
     }
 
     fn member(&self, address: SocketAddr) -> EtcdMemberClient {
-        EtcdMemberClient::new(
-            Arc::new(CredentialCache::new(PemCredentialLoader::new(&self.ca.write_client_credential(self.dir.path())))),
-            address,
-        )
+        etcd_member(&self.ca.write_client_credential(self.dir.path()), address)
     }
 
     async fn status_error(&self, server: &LoopbackServer) -> ProbeError {
         self.member(server.address).status(TIMEOUT).await.unwrap_err()
     }
+}
+
+fn etcd_member(credential: &PemFilePaths, address: SocketAddr) -> EtcdMemberClient {
+    EtcdMemberClient::new(Arc::new(CredentialCache::new(PemCredentialLoader::new(credential))), address)
 }
 
 async fn hang<T>(_stream: T) {
@@ -176,9 +178,7 @@ async fn rejected_client_certificate_leaves_state_unknown() {
     let credential = other_ca.write_client_credential(fixture.dir.path());
     // The server's CA is correct, and the client certificate comes from another CA.
     std::fs::write(&credential.ca_file, &fixture.ca.certificate_pem).unwrap();
-    let member =
-        EtcdMemberClient::new(Arc::new(CredentialCache::new(PemCredentialLoader::new(&credential))), server.address);
-    let error = member.status(TIMEOUT).await.unwrap_err();
+    let error = etcd_member(&credential, server.address).status(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))), "{error:?}");
 }
 
@@ -187,11 +187,7 @@ async fn unreadable_credential_is_local_error() {
     let fixture = ChannelFixture::new();
     let credential = fixture.ca.write_client_credential(fixture.dir.path());
     std::fs::remove_file(&credential.key_file).unwrap();
-    let member = EtcdMemberClient::new(
-        Arc::new(CredentialCache::new(PemCredentialLoader::new(&credential))),
-        (LOOPBACK, 9).into(),
-    );
-    let error = member.status(TIMEOUT).await.unwrap_err();
+    let error = etcd_member(&credential, (LOOPBACK, 9).into()).status(TIMEOUT).await.unwrap_err();
     assert!(
         matches!(
             &error,

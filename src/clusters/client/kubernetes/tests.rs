@@ -11,7 +11,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -63,10 +63,8 @@ impl TlsFixture {
     }
 
     fn client(&self, address: SocketAddr) -> ApiServerClient {
-        ApiServerClient::new(
-            address,
-            Arc::new(CredentialCache::new(PemCredentialLoader::new(&self.client_pem_paths()))),
-        )
+        let credential = CredentialCache::new(PemCredentialLoader::new(&self.client_pem_paths()));
+        ApiServerClient::new(address, Arc::new(credential))
     }
 
     /// Returns a control plane endpoint with `address` as a floating VIP.
@@ -143,7 +141,7 @@ async fn serve_tls<F: Future<Output = ()> + Send>(
 }
 
 /// Reads until the end of a request's head.
-async fn read_request_head(stream: &mut TlsStream<TcpStream>) -> Option<String> {
+pub(crate) async fn read_request_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?);
@@ -157,6 +155,20 @@ async fn respond_to_all(mut stream: TlsStream<TcpStream>, response: &[u8]) {
             return;
         }
     }
+}
+
+async fn respond_ok(stream: TlsStream<TcpStream>) {
+    respond_to_all(stream, OK_RESPONSE).await;
+}
+
+async fn never_respond(mut stream: TlsStream<TcpStream>) {
+    while stream.read_u8().await.is_ok() {}
+}
+
+async fn assert_live_but_not_ready(client: &ApiServerClient, timeouts: ProbeTimeouts) {
+    let outcome = probe_apiserver(client, ProbeKind::Apiserver, timeouts).await;
+    let ProbeOutcome::Healthy(ProbeData::Apiserver(health)) = outcome else { panic!("{outcome:?}") };
+    assert!(health.is_live && !health.is_ready, "{health:?}");
 }
 
 async fn expect_failure(client: &ApiServerClient, timeout: Duration) -> ProbeFailure {
@@ -225,7 +237,7 @@ async fn timeout_reports_its_stage() {
         ProbeFailure::Timeout(TimeoutStage::Handshake)
     );
 
-    let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
+    let (address, _) = fixture.serve(never_respond).await;
     assert_eq!(
         expect_failure(&fixture.client(address), SHORT_TIMEOUT).await,
         ProbeFailure::Timeout(TimeoutStage::Response)
@@ -323,7 +335,7 @@ async fn distinguishes_certificate_errors() {
         (TlsFixture::new().acceptor(loopback_params(), None), "the server certificate is signed by an unknown CA"),
     ];
     for (acceptor, expected) in cases {
-        let (address, _) = serve_tls(acceptor, async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+        let (address, _) = serve_tls(acceptor, respond_ok).await;
         match expect_failure(&fixture.client(address), LONG_TIMEOUT).await {
             ProbeFailure::Tls { detail, .. } => assert!(detail.starts_with(expected), "{detail}"),
             unexpected => panic!("{expected}: {unexpected}"),
@@ -341,10 +353,7 @@ async fn rejected_credential_leaves_server_state_unknown() {
     assert!(is_unauthorized(fixture.client(address).get("/livez", long_deadline()).await));
 
     // Only clients of another CA are accepted. With TLS 1.3 the refusal comes after the handshake.
-    let (address, _) = serve_tls(fixture.acceptor(loopback_params(), Some(&TlsFixture::new())), async |stream| {
-        respond_to_all(stream, OK_RESPONSE).await
-    })
-    .await;
+    let (address, _) = serve_tls(fixture.acceptor(loopback_params(), Some(&TlsFixture::new())), respond_ok).await;
     let response = fixture.client(address).get("/livez", long_deadline()).await;
     assert!(is_unauthorized(response.clone()), "{response:?}");
 }
@@ -352,7 +361,7 @@ async fn rejected_credential_leaves_server_state_unknown() {
 #[tokio::test]
 async fn unreadable_credential_is_local_error_until_fixed() {
     let fixture = TlsFixture::new();
-    let (address, _) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (address, _) = fixture.serve(respond_ok).await;
     let client = fixture.client(address);
     let key = fixture.directory.path().join("key.pem");
     let moved_key = fixture.directory.path().join("away.pem");
@@ -384,7 +393,7 @@ async fn unreadable_credential_is_local_error_until_fixed() {
 #[tokio::test]
 async fn reuses_connection_and_reconnects_after_close() {
     let fixture = TlsFixture::new();
-    let (address, connections) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (address, connections) = fixture.serve(respond_ok).await;
     let client = fixture.client(address);
     for _ in 0..3 {
         let response = client.get("/livez", long_deadline()).await.unwrap();
@@ -464,7 +473,7 @@ async fn reports_live_but_unready_api_server() {
 #[tokio::test]
 async fn vip_probe_uses_new_connection_and_identifies_server() {
     let fixture = TlsFixture::new();
-    let (address, connections) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (address, connections) = fixture.serve(respond_ok).await;
     let mut fingerprints = Vec::new();
     for _ in 0..2 {
         match probe_control_plane_endpoint(
@@ -549,7 +558,7 @@ async fn does_not_report_announced_or_local_close() {
     }
     assert_eq!(disconnects.load(Ordering::SeqCst), 0);
 
-    let (address, connections) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (address, connections) = fixture.serve(respond_ok).await;
     let (client, disconnects) = client_counting_disconnects(&fixture, address);
     assert_eq!(client.get("/readyz", long_deadline()).await.unwrap().status, 200);
     drop(client);
@@ -583,14 +592,9 @@ async fn hung_readyz_means_not_ready_and_hung_livez_fails_at_first_response_time
     let fixture = TlsFixture::new();
     let timeouts = ProbeTimeouts { first_response: Duration::from_millis(900), total: Duration::from_millis(1_200) };
     let (address, _) = fixture.serve(serve_livez_only).await;
-    match probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(health)) => {
-            assert!(health.is_live && !health.is_ready, "{health:?}")
-        }
-        unexpected => panic!("{unexpected:?}"),
-    }
+    assert_live_but_not_ready(&fixture.client(address), timeouts).await;
 
-    let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
+    let (address, _) = fixture.serve(never_respond).await;
     let timeouts = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
     let started_at = StallAwareInstant::now();
     let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
@@ -621,12 +625,7 @@ async fn server_that_hangs_during_etcd_wait_is_reported_before_deadline() {
 
     let (address, _) = fixture.serve(serve_livez_counted).await;
     let timeouts = ProbeTimeouts { first_response, total: first_response * 5 };
-    match probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(health)) => {
-            assert!(health.is_live && !health.is_ready, "{health:?}")
-        }
-        unexpected => panic!("{unexpected:?}"),
-    }
+    assert_live_but_not_ready(&fixture.client(address), timeouts).await;
     assert!(LIVEZ_RESPONSES.load(Ordering::SeqCst) > 2, "/livez is polled repeatedly");
     assert_eq!(HANDSHAKES.load(Ordering::SeqCst), 2, "one connection for /livez and one for /readyz");
 }
@@ -665,7 +664,7 @@ async fn retries_closed_cached_connection_but_reports_timeout() {
     assert!(cached.is_some());
     assert_eq!(connections.load(Ordering::SeqCst), 2);
 
-    let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
+    let (address, _) = fixture.serve(never_respond).await;
     let mut cached = None;
     let response = fixture
         .client(address)
@@ -680,8 +679,7 @@ async fn cached_connection_does_not_hide_expired_certificate() {
     let fixture = TlsFixture::new();
     let mut params = loopback_params();
     params.not_after = (std::time::SystemTime::now() + Duration::from_secs(4)).into();
-    let (address, _) =
-        serve_tls(fixture.acceptor(params, None), async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (address, _) = serve_tls(fixture.acceptor(params, None), respond_ok).await;
     let client = fixture.client(address);
     crate::client::connection_age::tests::wait_for_certificate_expiry(async || {
         client.get("/readyz", long_deadline()).await.err()

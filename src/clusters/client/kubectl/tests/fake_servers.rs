@@ -15,6 +15,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
+use crate::client::kubernetes::tests::read_request_head;
+
 const NODE_TABLE: &str =
     r#"{"columnDefinitions":[{"name":"Name"},{"name":"Status"}],"rows":[{"cells":["n","Ready"]}]}"#;
 
@@ -35,14 +37,6 @@ impl RecordingServer {
     pub(super) fn last_request(&self) -> String {
         self.requests().pop().unwrap()
     }
-}
-
-async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        head.push(stream.read_u8().await.ok()?);
-    }
-    String::from_utf8(head).ok()
 }
 
 async fn read_bytes(stream: &mut (impl AsyncRead + Unpin), len: usize) -> Option<Vec<u8>> {
@@ -74,7 +68,7 @@ async fn serve_api(acceptor: TlsAcceptor, stream: TcpStream, requests: Arc<Mutex
         session.peer_certificates().is_some()
     );
     loop {
-        let head = read_head(&mut stream).await?;
+        let head = read_request_head(&mut stream).await?;
         let header = |prefix: &str| head.lines().find_map(|line| line.strip_prefix(prefix));
         let body = read_bytes(&mut stream, header("content-length: ").map_or(0, |len| len.parse().unwrap())).await?;
         requests.lock().unwrap().push(format!("{peer} {head}{}", String::from_utf8_lossy(&body)));
@@ -138,7 +132,7 @@ pub(super) async fn start_proxy(scheme: &'static str, ca: &TestCa, backend: Sock
 }
 
 async fn accept_connect(stream: &mut BoxedStream) -> Option<String> {
-    let head = read_head(stream).await?;
+    let head = read_request_head(stream).await?;
     if !head.contains(&format!("Proxy-Authorization: Basic {}\r\n", STANDARD.encode("user:s3cret@"))) {
         stream.write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n").await.ok()?;
         return None;
