@@ -53,7 +53,7 @@ use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::record_body::{ProcessStartBody, TextBody};
-use defib_journal::{JournalError, RecordBody, UnsavedRecord, WriteBatch};
+use defib_journal::{JournalError, RecordBody, UnnumberedRecord, WriteBatch};
 use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::status_hub::{QueuedCommand, StatusHub};
 use defib_presentation::web::WebServerSetup;
@@ -134,7 +134,7 @@ pub enum DaemonExit {
 pub async fn run(
     config: Config,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&UnsavedRecord) + Send + 'static,
+    print: impl FnMut(&UnnumberedRecord) + Send + 'static,
 ) -> Result<DaemonExit, DaemonError> {
     let clock = Clock::start();
     let signals = listen_for_signals()?;
@@ -162,7 +162,7 @@ pub async fn run_for_recover_command(
     mut config: Config,
     cluster: &str,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&UnsavedRecord) + Send + 'static,
+    print: impl FnMut(&UnnumberedRecord) + Send + 'static,
     signals: SignalReceiver,
 ) -> Result<(), DaemonError> {
     let clock = Clock::start();
@@ -179,7 +179,7 @@ pub async fn run_for_recover_command(
 async fn run_loop(
     config: Config,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&UnsavedRecord) + Send + 'static,
+    print: impl FnMut(&UnnumberedRecord) + Send + 'static,
     mut startup: DaemonStartupState,
     fallbacks: ApiFallbackProxies,
     web_server: Option<WebServerSetup>,

@@ -57,7 +57,9 @@ pub use notification::{
 };
 pub use reader::{JournalReader, RecordFilter, RowPage, UnreadableRows};
 pub use record_body::RecordBody;
-pub use row::{RECORD_VERSION, RecordRow, StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};
+pub use row::{
+    RECORD_VERSION, RecordRow, StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnnumberedRecord, WriteBatch,
+};
 pub use startup_state::JournalStartupState;
 pub use store::{Journal, OpenedJournal};
 

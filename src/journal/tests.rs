@@ -65,8 +65,8 @@ fn step_outcome_batch(step: &str) -> WriteBatch {
 }
 
 /// Returns a record whose cluster and kind vary with `number`.
-fn test_record(number: usize, at_ms: i64) -> UnsavedRecord {
-    UnsavedRecord {
+fn test_record(number: usize, at_ms: i64) -> UnnumberedRecord {
+    UnnumberedRecord {
         at_ms,
         cluster: if number.is_multiple_of(2) { "lab" } else { "home" }.to_owned(),
         body: raw_body(
@@ -81,7 +81,7 @@ fn raw_body(kind: &str, body: Value) -> RecordBody {
     RecordBody::Unrecognized { kind: kind.to_owned(), body }
 }
 
-fn record_batch(rows: Vec<UnsavedRecord>) -> WriteBatch {
+fn record_batch(rows: Vec<UnnumberedRecord>) -> WriteBatch {
     WriteBatch { records: rows, ..WriteBatch::default() }
 }
 

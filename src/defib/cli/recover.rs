@@ -19,7 +19,7 @@ use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml::suggest_or_list_candidates;
-use defib_journal::{JournalError, RecordBody, UnsavedRecord};
+use defib_journal::{JournalError, RecordBody, UnnumberedRecord};
 use defib_presentation::api;
 use defib_presentation::api::{
     ClusterStateJson, OnDemandPlanJson, OperatorCommandRequest, RELOAD_CONFIG_HINT, UnblockCategory,
@@ -315,7 +315,7 @@ async fn recover_in_process(
 }
 
 /// After an interrupt, prints what the shutdown waits for, and its result.
-fn print_shutdown_progress(record: &UnsavedRecord) {
+fn print_shutdown_progress(record: &UnnumberedRecord) {
     if let RecordBody::ShuttingDown(shutdown) = &record.body {
         print_error(&format!("defib: {}", shutdown.text));
     }

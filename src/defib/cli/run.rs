@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use defib_config::Config;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_journal::{JournalError, UnsavedRecord};
+use defib_journal::{JournalError, UnnumberedRecord};
 use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -38,7 +38,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         [cluster] => Some(cluster.name.clone()),
         _ => None,
     };
-    let print_record = move |record: &UnsavedRecord| {
+    let print_record = move |record: &UnnumberedRecord| {
         if let Some(line) = journal_record_line::render_record_line(&record.body) {
             // A reload may add other clusters.
             let show_cluster =

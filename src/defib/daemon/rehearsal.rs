@@ -31,7 +31,7 @@ use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_journal::record_body::ProcessStartBody;
-use defib_journal::{Journal, UnsavedRecord, vm_metrics};
+use defib_journal::{Journal, UnnumberedRecord, vm_metrics};
 use defib_presentation::api::{ClusterHeadline, MonitoredClusterInfo};
 use defib_presentation::status_hub::{QueuedCommand, StatusHub, StatusHubSettings};
 use defib_presentation::web::WebServerSetup;
@@ -96,7 +96,7 @@ pub enum RehearsalEvent<'a> {
     /// The state of the simulated cluster changed.
     SimulatedClusterChanged(&'a ModelEvent),
     /// defib wrote this record.
-    RecordWritten(&'a UnsavedRecord),
+    RecordWritten(&'a UnnumberedRecord),
     /// This run waits for an operator's approval. Its record follows.
     RunProposed(&'a str),
     /// The scenario is over.
@@ -123,7 +123,7 @@ pub struct RehearsalResult {
     /// Transitions of API availability, timed from the first scenario event. The API is available before the first one.
     pub api_availability_changes: Vec<(Duration, bool)>,
     /// All records, up to a limit.
-    pub records: Vec<UnsavedRecord>,
+    pub records: Vec<UnnumberedRecord>,
     /// The cluster's state at the end, as defib reports it. `None`: a signal ended the rehearsal.
     pub final_headline: Option<ClusterHeadline>,
     /// How to prevent a recurrence, with the command to run. `None` if no risk existed before the scenario began.
@@ -246,7 +246,7 @@ struct SimulationLoop<'a> {
     commands: mpsc::Receiver<QueuedCommand>,
     journal_acks: mpsc::Receiver<EngineEvent>,
     acks_received: u64,
-    printer_rx: Receiver<UnsavedRecord>,
+    printer_rx: Receiver<UnnumberedRecord>,
     next_pause_file_check_at: MonotonicTime,
 }
 

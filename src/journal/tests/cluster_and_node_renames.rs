@@ -47,7 +47,7 @@ impl JournalFixture {
     }
 
     fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
-        self.write(record_batch(vec![UnsavedRecord {
+        self.write(record_batch(vec![UnnumberedRecord {
             at_ms: NOW.0,
             cluster: cluster.to_owned(),
             body: raw_body(kind, body),

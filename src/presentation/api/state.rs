@@ -9,7 +9,7 @@ use defib_engine::safety::action_ledger::RateLimitUsage;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::record_body::PauseEntry;
-use defib_journal::{HeadlineTextParts, NotificationAck, RECORD_VERSION, RecordBody, UnsavedRecord, record_body};
+use defib_journal::{HeadlineTextParts, NotificationAck, RECORD_VERSION, RecordBody, UnnumberedRecord, record_body};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -573,7 +573,7 @@ fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJso
 }
 
 /// Converts a journal record for clients that follow the event stream.
-pub fn record_to_json(revision: u64, record: &UnsavedRecord) -> EventRecordJson {
+pub fn record_to_json(revision: u64, record: &UnnumberedRecord) -> EventRecordJson {
     EventRecordJson {
         revision,
         at_ms: record.at_ms,

@@ -7,7 +7,7 @@ use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::reason::UnknownVerdictReason;
 use defib_engine::time::MonotonicTime;
-use defib_journal::UnsavedRecord;
+use defib_journal::UnnumberedRecord;
 use defib_simulator::model_events::{ModelChangeDetector, ModelEvent};
 use defib_simulator::scenario::{Scenario, ScenarioEvent};
 use defib_simulator::{ClusterModel, MODEL_TIME_STEP};
@@ -49,7 +49,7 @@ pub(super) struct RehearsalProgress {
     available_since: Option<MonotonicTime>,
     /// How long the API must be available before the rehearsal ends.
     steady_period: Duration,
-    records: Vec<UnsavedRecord>,
+    records: Vec<UnnumberedRecord>,
     pub(super) is_finished: bool,
 }
 
@@ -182,7 +182,7 @@ impl RehearsalProgress {
         applied
     }
 
-    pub(super) fn push_record(&mut self, record: UnsavedRecord) {
+    pub(super) fn push_record(&mut self, record: UnnumberedRecord) {
         if self.records.len() < MAX_RECORDS {
             self.records.push(record);
         }

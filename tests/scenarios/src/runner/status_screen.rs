@@ -3,7 +3,7 @@
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::observation::{ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::platform::Platform;
-use defib_journal::{RecordRow, UnsavedRecord};
+use defib_journal::{RecordRow, UnnumberedRecord};
 use defib_presentation::api;
 use defib_presentation::api::{ClusterStateContext, MonitoredClusterInfo};
 use defib_presentation::journal_replay::JournalHistory;
@@ -24,7 +24,7 @@ impl ScenarioRunner {
             ),
             self.status(),
         );
-        let as_stored = |(seq, row): (i64, &UnsavedRecord)| RecordRow {
+        let as_stored = |(seq, row): (i64, &UnnumberedRecord)| RecordRow {
             seq,
             at_ms: row.at_ms,
             cluster: row.cluster.clone(),

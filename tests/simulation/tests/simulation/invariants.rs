@@ -355,8 +355,9 @@ impl InvariantChecker {
     ) -> Option<InvariantViolation> {
         // A custom playbook may be triggered by a mere risk on a working machine; a built-in one may not.
         let is_builtin = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
-        let healthy = node.healthy_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG);
-        let healthy = if is_builtin { observable } else { healthy };
+        let is_fault_free =
+            node.fault_free_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG);
+        let must_be_left_alone = if is_builtin { observable } else { is_fault_free };
         let is_stably_running = |process: ProcessState| match process {
             ProcessState::RunningSince(since) => now.duration_since(since) > MAX_DETECTION_LAG,
             _ => false,
@@ -384,7 +385,7 @@ impl InvariantChecker {
             }
         } else if !raises_cpu_weight(step)
             && has_lasted_long_enough_to_detect(node.apiserver_ready_since, now)
-            && healthy
+            && must_be_left_alone
             && is_stably_running(node.kubelet_state)
             && is_stably_running(node.etcd_state)
             && is_runtime_stable

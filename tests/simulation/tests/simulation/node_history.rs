@@ -15,7 +15,7 @@ pub(crate) struct NodeHistory {
     pub(crate) etcd_not_serving_since: Option<MonotonicTime>,
     pub(crate) etcd_serving_since: Option<MonotonicTime>,
     pub(crate) upgrading_since: Option<MonotonicTime>,
-    pub(crate) healthy_since: Option<MonotonicTime>,
+    pub(crate) fault_free_since: Option<MonotonicTime>,
     pub(crate) kubelet_state: ProcessState,
     /// The client disconnected during a kubelet restart, so Talos left the kubelet stopped.
     pub(crate) is_kubelet_left_stopped: bool,
@@ -66,9 +66,9 @@ impl NodeHistory {
                 node.faults.upgrading && node.is_userspace_running(),
                 earlier.and_then(|earlier| earlier.upgrading_since),
             ),
-            healthy_since: true_since(
+            fault_free_since: true_since(
                 is_functional && node.faults == NodeFaults::default(),
-                earlier.and_then(|earlier| earlier.healthy_since),
+                earlier.and_then(|earlier| earlier.fault_free_since),
             ),
             kubelet_state: node.kubelet,
             is_kubelet_left_stopped: node.faults.kubelet_restart_interrupted,
