@@ -24,7 +24,7 @@ mod workers;
 pub use causal_map::{Component, FailureMode};
 pub use placeholders::TemplateVars;
 pub use platform_steps::{ClusterEnvironment, DatastoreLocation, RestoreStep};
-pub use rule::{DiagnosisRule, OutageImpact, RuleTag};
+pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag};
 pub use workers::worker_placeholder_values;
 
 /// Every rule, from the lowest layer up. Within one [`Component`], a finding can explain those listed after it.

@@ -34,7 +34,7 @@ fn evaluate_rule(
     if !is_rule_applicable(view, rule, subject) {
         return RuleVerdict::ConditionAbsent;
     }
-    let verdict = (rule.assess)(view, subject, finding_was_open);
+    let verdict = rule.assess(view, subject, finding_was_open);
     let layer = rule.layer();
     let lacks_credential = || {
         let applies = layer == StackLayer::Etcd
@@ -67,7 +67,7 @@ fn evidence_from_forwarded_logs(
         return None;
     }
     let node = subject.node()?;
-    view.with_unauthenticated_kernel_log(node, |view| match (rule.assess)(view, subject, false) {
+    view.with_unauthenticated_kernel_log(node, |view| match rule.assess(view, subject, false) {
         RuleVerdict::Raised(evidence) => {
             Some(Evidence { text: format!("{} (from a forwarded log line, unverified)", evidence.text), ..evidence })
         }

@@ -24,7 +24,7 @@ use crate::time::MonotonicTime;
 /// Returns every finding that is possible with these settings, from the lowest layer up.
 pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, &'static DiagnosisRule)> {
     let keys = |rule: &'static DiagnosisRule| {
-        let subjects = match rule.scope {
+        let subjects = match rule.scope() {
             RuleScope::Cluster => vec![FindingSubject::Cluster],
             RuleScope::Node => settings.nodes.iter().cloned().map(FindingSubject::Node).collect(),
         };

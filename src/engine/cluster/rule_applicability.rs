@@ -74,7 +74,7 @@ mod tests {
             let actual = (applies(name, NodeRoles::ApiserverOnly), applies(name, NodeRoles::EtcdOnly));
             assert_eq!(actual, (on_apiserver_node, on_etcd_machine), "{name}");
         }
-        let mut node_rules = ALL_RULES.iter().filter(|rule| rule.scope == RuleScope::Node);
+        let mut node_rules = ALL_RULES.iter().filter(|rule| rule.scope() == RuleScope::Node);
         assert!(node_rules.all(|rule| applies_to_roles(rule, NodeRoles::Stacked)));
     }
 }

@@ -24,18 +24,17 @@ pub(super) mod vm_stopped;
 pub(crate) mod vm_under_maintenance;
 pub(super) mod voters_share_host;
 
-use crate::finding::{FindingSubject, RuleVerdict};
-use crate::observation::{FromProbeData, ProbeKind, VirtualMachine, VmState};
+use crate::finding::RuleVerdict;
+use crate::observation::{FromProbeData, NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 
 /// Evaluates a node by what its hypervisor reports. The verdict is unknown without a report.
 fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
     view: &ClusterView<'a>,
-    subject: &FindingSubject,
+    node: &NodeName,
     evaluate: impl FnOnce(&'a T) -> RuleVerdict,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<T>(node) {
         Ok(report) => evaluate(report),
         Err(reason) => RuleVerdict::Unknown(reason),

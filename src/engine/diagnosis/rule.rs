@@ -32,14 +32,19 @@ pub struct DiagnosisRule {
     pub failure_mode: FailureMode,
     pub severity: Severity,
     pub tags: &'static [RuleTag],
-    /// Whether the rule is evaluated per node or per cluster.
-    pub scope: RuleScope,
     pub probe_kinds: &'static [ProbeKind],
     /// The default delays before the finding opens and closes.
     pub debounce_timing: DebounceTiming,
     pub thresholds: &'static [&'static Threshold],
-    /// Evaluates the rule. Stateless; the last argument tells whether the finding is open, for threshold hysteresis.
-    pub assess: fn(&ClusterView<'_>, &FindingSubject, bool) -> RuleVerdict,
+    pub assessor: Assessor,
+}
+
+/// The stateless function that evaluates a rule, for each node or once for the cluster. Its last argument tells whether
+/// the finding is open, for threshold hysteresis.
+#[derive(Clone, Copy, Debug)]
+pub enum Assessor {
+    Node(fn(&ClusterView<'_>, &NodeName, bool) -> RuleVerdict),
+    Cluster(fn(&ClusterView<'_>, bool) -> RuleVerdict),
 }
 
 /// A property that only a few rules have.
@@ -93,6 +98,22 @@ pub enum OutageImpact {
 }
 
 impl DiagnosisRule {
+    pub fn scope(&self) -> RuleScope {
+        match self.assessor {
+            Assessor::Node(_) => RuleScope::Node,
+            Assessor::Cluster(_) => RuleScope::Cluster,
+        }
+    }
+
+    /// Evaluates the rule. The condition of a node rule is absent for the cluster.
+    pub fn assess(&self, view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+        match (self.assessor, subject) {
+            (Assessor::Node(assess), FindingSubject::Node(node)) => assess(view, node, finding_was_open),
+            (Assessor::Node(_), FindingSubject::Cluster) => RuleVerdict::ConditionAbsent,
+            (Assessor::Cluster(assess), _) => assess(view, finding_was_open),
+        }
+    }
+
     pub fn has_tag(&self, tag: RuleTag) -> bool {
         self.tags.contains(&tag)
     }
@@ -137,7 +158,7 @@ impl DiagnosisRule {
 
     /// Returns the key of this rule's finding for the node, or for the cluster if the rule is cluster-scoped.
     pub fn finding_key(&self, node: &NodeName) -> FindingKey {
-        let subject = match self.scope {
+        let subject = match self.scope() {
             RuleScope::Node => FindingSubject::Node(node.clone()),
             RuleScope::Cluster => FindingSubject::Cluster,
         };
@@ -146,7 +167,7 @@ impl DiagnosisRule {
 
     /// Returns the probes that the rule reads for this node: those of the node, of the cluster, or of every node.
     pub fn required_probes(&self, view: &ClusterView<'_>, node: &NodeName) -> Vec<(ProbeTarget, ProbeKind)> {
-        let nodes = match self.scope {
+        let nodes = match self.scope() {
             RuleScope::Node => std::slice::from_ref(node),
             RuleScope::Cluster => view.nodes(),
         };

@@ -119,8 +119,7 @@ fn check_candidate<'a>(
     // Assessing a finding as already open applies its stricter, closing threshold.
     let finding_was_open = true;
     for rule in DISQUALIFYING_FINDINGS.iter().filter_map(|name| diagnosis::find_rule(name)) {
-        if let RuleVerdict::Raised(evidence) =
-            (rule.assess)(view, &FindingSubject::Node(node.clone()), finding_was_open)
+        if let RuleVerdict::Raised(evidence) = rule.assess(view, &FindingSubject::Node(node.clone()), finding_was_open)
         {
             return Err(reason!("{finding}, {evidence}", finding = rule.name, evidence = evidence.text));
         }

@@ -59,7 +59,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     };
     let subject = FindingSubject::Node(target_node.clone());
     let finding_was_open = true;
-    if !matches!((cpu_starved_by_host::RULE.assess)(view, &subject, finding_was_open), RuleVerdict::Raised(_)) {
+    if !matches!(cpu_starved_by_host::RULE.assess(view, &subject, finding_was_open), RuleVerdict::Raised(_)) {
         return CHECK.fail_with_blocker(
             reason!("{patient} has enough CPU time", patient = target_node),
             UnblockCondition::ClusterStateChange,

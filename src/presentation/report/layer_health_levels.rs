@@ -119,7 +119,7 @@ mod tests {
             cells(node_finding_key("host-starved", "cp3"), false, StackLayer::Host),
             ["✓ ok", "! was root cause"]
         );
-        for rule in defib_engine::diagnosis::ALL_RULES.iter().filter(|rule| rule.scope == RuleScope::Node) {
+        for rule in defib_engine::diagnosis::ALL_RULES.iter().filter(|rule| rule.scope() == RuleScope::Node) {
             for is_root_open in [true, false] {
                 let [_, root_cell] = cells(node_finding_key(rule.name, "cp3"), is_root_open, rule.layer());
                 assert!(!root_cell.starts_with('✓'), "{}", rule.name);

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::apiserver_failures::ApiserverFailure;
@@ -33,11 +33,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 /// An API server that has lost its etcd is killed by its next liveness probes.
@@ -55,7 +54,7 @@ fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> 
     liveness.machine_unreachable_since.or(liveness.unresponsive_since)
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let lost_nodes = view.nodes().iter().filter_map(|node| Some((node, lost_since(view, node)?)));
     let Some((lost_node, lost_at)) = lost_nodes.min_by_key(|(_, lost_at)| *lost_at) else {
         return RuleVerdict::ConditionAbsent;

@@ -4,9 +4,9 @@
 
 use super::apiserver_failed_etcd_check;
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_etcd_access_failures::MIN_ETCD_ACCESS_FAILURE_DURATION;
 use crate::state::view::ClusterView;
@@ -32,15 +32,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API servers on {node} cannot connect to etcd, although etcd is healthy")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let failed_etcd_check = apiserver_failed_etcd_check(view, node);
     if view.observations.etcd_access_failures.last_failure_age(node, view.now).is_some() {
         let evidence = if view.runs_etcd(node) {

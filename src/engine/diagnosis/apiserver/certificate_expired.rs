@@ -1,8 +1,8 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_CERTS_ON_ALL_NODES_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, tls_endpoints};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, tls_endpoints};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -29,14 +29,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::ClientsRejectApiServers, "the API server certificates have expired")],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::Credentials],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if let Some(when) = tls_endpoints::APISERVER.describe_ca_expiry(view) {
         return RuleVerdict::raised(format!("the Kubernetes CA expired {when}"));
     }

@@ -7,10 +7,12 @@
 
 use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, ProbeKind, ServerCertificate, TlsServer, certificate_renewal_margin};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{
+    ApiserverStatus, NodeName, ProbeKind, ServerCertificate, TlsServer, certificate_renewal_margin,
+};
 use crate::state::view::ClusterView;
 use crate::time::UnixMs;
 use crate::time::debounce::DebounceTiming;
@@ -33,12 +35,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::AppliesToAllNodeRoles,
         RuleTag::PluralTitle("certificates on {node} are about to expire or have expired"),
     ],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[&EXPIRY_WARNING_PERIOD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
@@ -52,8 +53,7 @@ pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
     default_value_source: "the kubernetes-mixin alert KubeClientCertificateExpiration fires at 7 days",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     // Of the expired certificates, only etcd's is reported here. The API server's has a finding of its own.
     if tls_endpoints::ETCD.has_expired_certificate(view, node) {
         return RuleVerdict::raised(format!(

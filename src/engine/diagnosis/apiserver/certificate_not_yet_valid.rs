@@ -4,9 +4,9 @@
 //! so the rule also requires a successful TLS connection to some other server in the cluster.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TlsFault};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, TlsFault};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -30,15 +30,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API server certificates on {node} are not yet valid")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let Some((TlsFault::NotYetValid(_), detail)) = tls_endpoints::APISERVER.tls_fault(view, node) else {
         return RuleVerdict::ConditionAbsent;
     };

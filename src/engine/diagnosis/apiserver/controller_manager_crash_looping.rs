@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use super::mirror_pods::{MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
 use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER_POD_NAME, PodContainer, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, NodeName, PodContainer, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -32,13 +32,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, finding_was_open| {
-        assess_crash_loop(view, subject, finding_was_open, CONTROLLER_MANAGER_POD_NAME)
-    },
+    assessor: Assessor::Node(|view, node, finding_was_open| {
+        assess_crash_loop(view, node, finding_was_open, CONTROLLER_MANAGER_POD_NAME)
+    }),
 };
 
 pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(0).close_after_ms(5_000);
@@ -50,11 +49,10 @@ const START_WINDOW: Duration = Duration::from_secs(600);
 /// Raises if the static pod with this name is crash-looping on the node.
 pub(super) fn assess_crash_loop(
     view: &ClusterView<'_>,
-    subject: &FindingSubject,
+    node: &NodeName,
     finding_was_open: bool,
     name: &str,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if let Some(pods) = current_mirror_pods(view, node) {
         return match pods.iter().find(|pod| pod.name == name && is_crash_looping(pod, finding_was_open)) {
             Some(pod) => RuleVerdict::raised(describe_pod(pod)),

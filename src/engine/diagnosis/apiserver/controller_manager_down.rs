@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_pod};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_KUBELET_LOG_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{
     CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, PodContainer, ProbeKind,
 };
@@ -42,13 +42,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::MayFlap],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, _: &FindingSubject, finding_was_open| {
+    assessor: Assessor::Cluster(|view, finding_was_open| {
         assess_pod_down_on_all_nodes(view, CONTROLLER_MANAGER_POD_NAME, finding_was_open)
-    },
+    }),
 };
 
 pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(60_000).close_after_ms(5_000);

@@ -8,10 +8,10 @@
 
 use super::down::{describe_exit_cause, has_non_resource_cause};
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{APISERVER_POD_NAME, ProbeKind};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{APISERVER_POD_NAME, NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -38,11 +38,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API servers on {node} are in CrashLoopBackOff")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(3_000),
     thresholds: &[&START_COUNT_THRESHOLD, &START_COUNT_WINDOW],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static START_COUNT_THRESHOLD: Threshold = Threshold {
@@ -67,8 +66,7 @@ pub(crate) static START_COUNT_WINDOW: Threshold = Threshold {
     default_value_source: "the restart backoff reaches its maximum of 5m after six starts (KEP-4603)",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if lookup.has_target_process_responded() {
         return RuleVerdict::ConditionAbsent;

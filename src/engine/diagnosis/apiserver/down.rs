@@ -2,8 +2,8 @@
 
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_APISERVER_LOG_STEP};
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{ExitCause, NodeName, PodStartFailureKind, ProbeFailure, ProbeKind};
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
@@ -28,16 +28,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API servers on {node} are not running")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers],
     // A crash-looping API server runs briefly. It counts as down until it has run for 3 s.
     debounce_timing: DebounceTiming::open_after_ms(300).close_after_ms(3_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if lookup.has_target_process_responded() || lookup.is_port_open_without_credential() {
         return RuleVerdict::ConditionAbsent;

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -31,19 +31,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API servers on {node} are unresponsive")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // By then defib has probed twice, because the first timeout starts a burst of more frequent probes.
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// A healthy server responds long before the probe timeout, so a hang is at least this old when it is detected.
 const MIN_HANG_AGE: Duration = Duration::from_secs(2);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     match lookup.failure() {
         Some(failure) if failure.is_process_unresponsive() => {

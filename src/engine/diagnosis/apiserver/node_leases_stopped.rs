@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use super::mirror_pods::control_plane_objects;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
@@ -39,12 +39,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot renew their node leases")],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // No delay is needed, because a lease counts as stale only after 45 s.
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 /// A kubelet that reaches an API server again renews its lease within this time.
@@ -53,7 +52,7 @@ const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
 /// A kubelet renews its lease every 10 s, so on average it last did this long before its fault.
 const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if !view.settings.enabled_probes.contains(&ProbeKind::EtcdNodeLeases) && leases_from_api(view).is_none() {
         if finding_was_open {
             return RuleVerdict::Unknown(reason!("no API server is reporting the node leases").into());

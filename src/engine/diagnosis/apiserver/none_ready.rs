@@ -7,8 +7,8 @@
 //!
 //! In the steps, `{any}` is the address of any node.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
@@ -32,15 +32,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         OutageImpact::NoApiServer,
         "the API servers cannot connect to etcd, although etcd has quorum",
     )],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     // Same as `apiserver-not-ready`, so that both open together and form one incident.
     debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let mut without_etcd = Vec::new();
     let mut unknown = Vec::new();
     for node in view.apiserver_nodes() {

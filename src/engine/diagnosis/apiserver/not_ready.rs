@@ -1,8 +1,8 @@
 //! An API server that runs, and reports that it is not ready.
 
 use super::down::has_non_resource_cause;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::interface::settings::Datastore;
 use crate::observation::{ApiserverStatus, NodeName, ProbeKind};
 use crate::platform::Platform;
@@ -24,12 +24,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API servers on {node} are not ready"), RuleTag::MayFlap],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // An API server that starts is not ready for about 3 s.
     debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// Whether the API server's etcd check is all that defib knows about the etcd member on the same node. kubeadm
@@ -39,8 +38,7 @@ fn is_only_sign_of_local_etcd(view: &ClusterView<'_>, node: &NodeName) -> bool {
         && view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential()
 }
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(status) if status.is_ready => RuleVerdict::ConditionAbsent,
         Ok(status) if status.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use super::mirror_pods::current_mirror_pods;
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, etcd};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, etcd};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{APISERVER_POD_NAME, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{APISERVER_POD_NAME, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -56,13 +56,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the API servers on {node} were OOM-killed")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&OOM_KILL_WINDOW],
-    assess: |view, subject, _| {
-        assess_oom_kills(view, subject, APISERVER_POD_NAME, view.threshold_duration(&OOM_KILL_WINDOW))
-    },
+    assessor: Assessor::Node(|view, node, _| {
+        assess_oom_kills(view, node, APISERVER_POD_NAME, view.threshold_duration(&OOM_KILL_WINDOW))
+    }),
 };
 
 pub(crate) static OOM_KILL_WINDOW: Threshold = Threshold {
@@ -84,11 +83,10 @@ pub(crate) fn longest_oom_kill_lookback(view: &ClusterView<'_>) -> Duration {
 /// Raises if this process was OOM-killed on the node within `window`.
 pub(crate) fn assess_oom_kills(
     view: &ClusterView<'_>,
-    subject: &FindingSubject,
+    node: &NodeName,
     process: &str,
     window: Duration,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if let Some(pods) = current_mirror_pods(view, node) {
         let last_exit = pods.iter().find(|pod| pod.name == process).and_then(|pod| pod.last_exit.as_ref());
         return match last_exit.filter(|exit| exit.reason == OOM_KILLED_REASON && exit.age < window) {

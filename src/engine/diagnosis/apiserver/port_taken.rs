@@ -3,10 +3,10 @@
 //! Usually that is the old API server, which keeps responding with its old settings (rancher/rke2 1962), so `/readyz`
 //! may show nothing.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{
-    ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, apiserver_runs_without_port_conflict,
+    ContainerExit, ExitCause, KubeletLog, NodeName, PodContainer, ProbeKind, apiserver_runs_without_port_conflict,
 };
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -29,16 +29,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the API server ports on {node} are in use by other processes")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     // An old API server may take a few seconds to exit.
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let containers = view.node_probe_data::<Vec<PodContainer>>(node);
     if containers.as_ref().is_ok_and(|containers| apiserver_runs_without_port_conflict(containers)) {
         return RuleVerdict::ConditionAbsent;

@@ -1,9 +1,9 @@
 //! An API server, or a proxy in front of it, that responds with an error: it is overloaded, it has no backend, or the
 //! request timed out. The server is still responding, so a restart would only interrupt what still works.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeFailure, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
 
@@ -24,15 +24,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API servers on {node} are rejecting requests")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     assess_readyz_rejection(view.lookup_node_probe(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
 }
 

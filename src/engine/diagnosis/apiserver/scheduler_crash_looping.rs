@@ -2,8 +2,8 @@
 
 use super::controller_manager_crash_looping::{DEBOUNCE_TIMING, assess_crash_loop};
 use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{NodeImpact, RuleScope, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{NodeImpact, Severity};
 use crate::observation::{ProbeKind, SCHEDULER_POD_NAME};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -22,9 +22,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, finding_was_open| assess_crash_loop(view, subject, finding_was_open, SCHEDULER_POD_NAME),
+    assessor: Assessor::Node(|view, node, finding_was_open| {
+        assess_crash_loop(view, node, finding_was_open, SCHEDULER_POD_NAME)
+    }),
 };

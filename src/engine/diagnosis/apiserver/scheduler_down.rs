@@ -5,8 +5,8 @@
 
 use super::controller_manager_down::{DEBOUNCE_TIMING, assess_pod_down_on_all_nodes};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_KUBELET_LOG_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::Severity;
 use crate::observation::{ProbeKind, SCHEDULER_POD_NAME};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -28,11 +28,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::MayFlap],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, _: &FindingSubject, finding_was_open| {
+    assessor: Assessor::Cluster(|view, finding_was_open| {
         assess_pod_down_on_all_nodes(view, SCHEDULER_POD_NAME, finding_was_open)
-    },
+    }),
 };

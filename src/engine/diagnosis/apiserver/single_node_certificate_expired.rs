@@ -1,9 +1,9 @@
 //! One API server whose certificate has expired, while others still serve.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -17,16 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the API server certificates on {node} have expired")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if tls_endpoints::APISERVER.has_expired_certificate(view, node) {
         let date = tls_endpoints::APISERVER.expiry_date_suffix(view, node);

@@ -4,9 +4,9 @@
 //! Kubernetes SLO for a single-object request (SIG Scalability, API call latency). A healthy server answers
 //! `/readyz` within milliseconds.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -26,11 +26,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the API servers on {node} are responding slowly")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(10_000),
     thresholds: &[&READYZ_LATENCY_THRESHOLD, &READYZ_LATENCY_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static READYZ_LATENCY_THRESHOLD: Threshold = Threshold {
@@ -55,8 +54,7 @@ pub(crate) static READYZ_LATENCY_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "half of the threshold that opens the finding",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let apiserver_status = match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(apiserver_status) => apiserver_status,
         Err(reason) => return RuleVerdict::Unknown(reason),

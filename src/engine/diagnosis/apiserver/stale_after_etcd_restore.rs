@@ -3,9 +3,9 @@
 //!
 //! A restore is detected by a lower raft index or a different cluster ID on most members.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{APISERVER_POD_NAME, EtcdStatus, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{APISERVER_POD_NAME, EtcdStatus, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -29,15 +29,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the API servers on {node} have stale caches because etcd was rolled back")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(10_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let probe_history = &view.observations.sample_windows;
     let membership = &view.observations.etcd_membership;
     let rolled_back: Vec<_> = view

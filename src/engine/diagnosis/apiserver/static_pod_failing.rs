@@ -7,9 +7,9 @@
 use super::mirror_pods::{
     CRASH_LOOP_BACK_OFF, MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping,
 };
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER_POD_NAME, MirrorPod, ProbeKind, SCHEDULER_POD_NAME};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, MirrorPod, NodeName, ProbeKind, SCHEDULER_POD_NAME};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -31,19 +31,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("control plane pods on {node} are failing")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::ControlPlaneObjects, ProbeKind::Apiserver],
     // Two probes in a row must agree.
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// The waiting reasons of a normal start, and the one that the crash loop rules report.
 const IGNORED_WAITING_REASONS: [&str; 3] = ["ContainerCreating", "PodInitializing", CRASH_LOOP_BACK_OFF];
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let Some(pods) = current_mirror_pods(view, node) else {
         if finding_was_open {
             return RuleVerdict::Unknown(reason!("the kubelet is not reporting the status of its pods").into());

@@ -4,8 +4,8 @@
 //! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Does not cover snapshots, which
 //! have their own findings.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeData, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -27,15 +27,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // A message is retried three times within 10 s, and a listener restarts faster after a reload.
     debounce_timing: DebounceTiming::open_after_ms(10_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_cluster_probe(PROBE_KIND);
     match lookup.probe_data() {
         Some(ProbeData::DefibSubsystems(health)) if health.problems.is_empty() => RuleVerdict::ConditionAbsent,

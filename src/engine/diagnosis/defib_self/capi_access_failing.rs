@@ -1,7 +1,7 @@
 //! defib cannot read Cluster API, or finds no Machine for a node. Repairs still run, so this warns the operator.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeData, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -24,15 +24,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // The management cluster's API server may restart.
     debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let mut nodes_without_machine = Vec::new();
     for node in view.nodes() {
         let lookup = view.lookup_node_probe(node, PROBE_KIND);

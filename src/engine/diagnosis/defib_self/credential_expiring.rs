@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS_STEP, RENEW_KUBERNETES_CREDENTIAL_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind, certificate_renewal_margin};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
@@ -38,11 +38,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&EXPIRY_WARNING_PERIOD],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
@@ -56,7 +55,7 @@ pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
     default_value_source: "kubernetes-mixin, KubeClientCertificateExpiration: 7 days",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -5,8 +5,8 @@
 //! permissions, because `/readyz` and `/livez` are public.
 
 use super::credential_expiring::is_certificate_unread;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
@@ -30,17 +30,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 /// The administrator role or group of each system.
 const ADMIN_GROUPS: [(&str, &str); 2] = [("talos", "os:admin"), ("kubernetes", "system:masters")];
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -2,8 +2,8 @@
 //! role was revoked. The servers run, but report nothing to defib.
 
 use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS_STEP, RENEW_KUBERNETES_CREDENTIAL_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{RuleVerdict, Severity};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -30,15 +30,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PreventsObservingCluster],
-    scope: RuleScope::Cluster,
     probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
     // An API server that starts refuses every client until it has read its roles.
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(15_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let refused: Vec<String> =
         tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
     if refused.is_empty() {

@@ -3,9 +3,9 @@
 //! The limit is two intervals, so a single postponed (by an outage or an active run) or failed snapshot opens no
 //! finding. The etcd and Talos guides give no number, only "regularly".
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -25,12 +25,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Snapshots],
     // The first snapshot of a new schedule is taken within this time.
     debounce_timing: DebounceTiming::open_after_ms(5 * 60_000),
     thresholds: &[&MAX_AGE_INTERVALS],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static MAX_AGE_INTERVALS: Threshold = Threshold {
@@ -44,7 +43,7 @@ pub(crate) static MAX_AGE_INTERVALS: Threshold = Threshold {
     default_value_source: "an outage may postpone one snapshot",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let snapshots = match view.etcd_snapshot_status() {
         Ok(snapshots) => snapshots,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -2,8 +2,8 @@
 //! node's VM is not found. Tokens expire and certificates are renewed between outages, and nothing else would report
 //! that before a repair fails.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{
     HypervisorHost, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause, VmPermissions,
 };
@@ -32,15 +32,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PreventsObservingCluster],
-    scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // A migrating VM is briefly on no host.
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let nodes = || view.nodes().iter();
     if let Some(message) = nodes().find_map(|node| access_problem(view, node)) {
         return RuleVerdict::raised(message);

@@ -3,8 +3,8 @@
 //! Any response disproves that, including an error: from a target of any cluster, or from a connectivity test
 //! address (a configured address outside the clusters).
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{Observation, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget, UnknownStateCause};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -24,14 +24,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NetworkCheck],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(3_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     // A timeout on an open connection counts as a response here, because a frozen node causes that too.
     let may_be_connected = recent_observations(view).any(|observation| observation.outcome.has_responded());
     if view.fleet.has_any_external_target_responded || may_be_connected {

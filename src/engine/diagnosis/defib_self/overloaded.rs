@@ -3,9 +3,9 @@
 //! Raised when defib's timers lag by [`TIMER_LAG_OPEN_THRESHOLD`], clears below [`TIMER_LAG_CLEAR_THRESHOLD`]. The
 //! limit is a third of the shortest probe timeout, 1.5 s.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -23,11 +23,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(10_000),
     thresholds: &[&TIMER_LAG_OPEN_THRESHOLD, &TIMER_LAG_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static TIMER_LAG_OPEN_THRESHOLD: Threshold = Threshold {
@@ -52,7 +51,7 @@ pub(crate) static TIMER_LAG_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "less than half the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     // `fleet` holds the state that all monitored clusters share.
     let lag = view.fleet.timer_lag;
     let threshold = if finding_was_open { &TIMER_LAG_CLEAR_THRESHOLD } else { &TIMER_LAG_OPEN_THRESHOLD };

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use crate::diagnosis::tls_endpoints::TlsEndpoint;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::TlsFault;
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
@@ -31,14 +31,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PreventsObservingCluster],
-    scope: RuleScope::Cluster,
     probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if let Some(servers) = tls_endpoints::wrong_local_clock_evidence(view) {
         return RuleVerdict::raised(format!(
             "the certificates of {servers} are from unrelated CAs and all outside their validity period, so the \

@@ -3,8 +3,8 @@
 //! Talos's own documentation warns of that: the VIP needs etcd, and Talos's API must work without it. defib connects to
 //! each machine directly, whatever the file says. People and scripts that use the same file do not.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
@@ -20,14 +20,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::RequiresTalos],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -1,8 +1,8 @@
 //! The certificates of etcd have expired. It serves clients that are connected, but no new connection. So API servers
 //! fail one after the other, at their next start at the latest. Whether etcd has quorum is unknown.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsServer};
 use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
@@ -30,14 +30,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Certificates, ProbeKind::Credentials],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if let Some(when) = tls_endpoints::ETCD.describe_ca_expiry(view) {
         return RuleVerdict::raised(format!("the etcd CA expired {when}"));
     }

@@ -5,8 +5,8 @@
 
 use crate::diagnosis::apiserver::apiserver_failed_etcd_check;
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsFault};
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
@@ -31,16 +31,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::PluralTitle("the API servers on {node} reject the local etcd certificate")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::Certificates],
     // Same as `apiserver-not-ready`.
     debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let is_failing_client = |client: &NodeName| {
         apiserver_failed_etcd_check(view, client) && view.etcd_nodes_used_by(client).any(|member| member == node)
     };

@@ -4,8 +4,8 @@
 //! which data is right.
 
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{RuleScope, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::Severity;
 use crate::observation::ProbeKind;
 use crate::time::debounce::DebounceTiming;
 
@@ -27,9 +27,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd detected data corruption")],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
-    assess: |view, _, _| super::assess_alarm(view, "CORRUPT"),
+    assessor: Assessor::Cluster(|view, _| super::assess_alarm(view, "CORRUPT")),
 };

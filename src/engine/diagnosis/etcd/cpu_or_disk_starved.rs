@@ -6,10 +6,10 @@
 //! heartbeat on time; took too long, leader is overloaded likely from slow disk". Source: incident A (see
 //! `docs/incidents`).
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -30,11 +30,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(20_000),
     thresholds: &[&LATE_HEARTBEATS],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static LATE_HEARTBEATS: Threshold = Threshold {
@@ -48,8 +47,7 @@ pub(crate) static LATE_HEARTBEATS: Threshold = Threshold {
     default_value_source: "based on incident A; counted over 1 minute with no peer send failures",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let window = match view.etcd_metrics_window(node) {
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -6,10 +6,10 @@
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::memory::MIB;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -30,11 +30,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::PluralTitle("the etcd databases on {node} are fragmented")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),
     thresholds: &[&IN_USE_PERCENT_OPEN_THRESHOLD, &IN_USE_PERCENT_CLEAR_THRESHOLD, &MIN_DB_SIZE_MIB],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static IN_USE_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
@@ -70,8 +69,7 @@ pub(crate) static MIN_DB_SIZE_MIB: Threshold = Threshold {
     default_value_source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio uses 100 MiB",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let status = match view.node_probe_data::<EtcdStatus>(node) {
         Ok(status) => status,
         Err(reason) => return RuleVerdict::Unknown(reason),

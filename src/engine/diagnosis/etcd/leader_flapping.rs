@@ -4,9 +4,9 @@
 //! `etcdHighNumberOfLeaderChanges`, and clears below [`ELECTIONS_CLEAR_THRESHOLD`]. defib counts by the raft term,
 //! which every election increments. With pre-vote, the default, an isolated member does not increment it.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::sample_windows::ETCD_ELECTION_WINDOW;
 use crate::state::view::ClusterView;
@@ -24,11 +24,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&ELECTIONS_OPEN_THRESHOLD, &ELECTIONS_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static ELECTIONS_OPEN_THRESHOLD: Threshold = Threshold {
@@ -53,7 +52,7 @@ pub(crate) static ELECTIONS_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "half of the threshold that opens the finding",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let elections = view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
     let open_threshold = view.threshold_as_integer(&ELECTIONS_OPEN_THRESHOLD);
     let active_threshold =

@@ -8,8 +8,8 @@
 use super::etcd_service;
 use super::voter_state::proof_etcd_is_not_running;
 use crate::diagnosis::kubeadm_steps::{READ_ETCD_LOG_STEP, SET_UP_ETCDCTL_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ServiceState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -37,15 +37,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the etcd members on {node} are stuck as learners")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(600_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     match view.node_probe_data::<EtcdStatus>(node) {
         Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot_check => RuleVerdict::raised(
             "the etcd member list contains a learner that is not running, so Talos cannot join the node to etcd"

@@ -6,9 +6,9 @@ use super::etcd_service;
 use super::voter_state::{indirect_evidence_etcd_is_down, port_refused_reason};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeFailure, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -29,15 +29,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(300).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     if lookup.probe_data().is_some() {
         return RuleVerdict::ConditionAbsent;

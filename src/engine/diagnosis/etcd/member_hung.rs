@@ -7,8 +7,8 @@
 use super::etcd_service;
 use super::voter_state::{is_awaiting_first_response, proof_etcd_is_not_running};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -33,16 +33,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::MayFlap],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // By then defib has probed twice, because the first timeout starts a burst of rapid probes.
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {
         // A member that is not running is not hung, although it also times out through Talos.

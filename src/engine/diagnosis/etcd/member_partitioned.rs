@@ -12,8 +12,8 @@
 use super::is_etcd_learner;
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
@@ -40,20 +40,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // An election takes up to two election timeouts of 1 s, and a read that began in it another 2.5 s.
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// Large reads can keep a member so busy that it looks the same (Obmondo/KubeAid 249).
 const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long\", the member is overloaded rather \
     than partitioned. The logs identify the slow requests.";
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     if is_etcd_learner(view, node) {
         return RuleVerdict::ConditionAbsent;
     }

@@ -5,9 +5,9 @@
 
 use super::etcd_service;
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdMember, EtcdMembers, ProbeFailure, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{EtcdMember, EtcdMembers, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -30,16 +30,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::NotEtcdMember, RuleTag::PluralTitle("{node} are no longer etcd members")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     // The lists are read every ten seconds.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     let etcd = etcd_service(view, node);
     // Talos itself removes a member before a reset, and prepares one that is joining.

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
@@ -34,14 +34,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let statuses: Vec<_> = view
         .etcd_nodes()
         .filter_map(|node| Some((node.as_str(), view.node_probe_data::<EtcdStatus>(node).ok()?)))

@@ -4,9 +4,9 @@
 //! Talos 1.13 and earlier serve the metrics on etcd's client port. Later versions use a separate port, which
 //! `etcd-metrics` names in the configuration. If the configuration does not ask for metrics, this rule reports nothing.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -30,15 +30,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics, ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdMetrics);
     let Some(failure) = lookup.failure() else {
         return match lookup.unknown_reason(ProbeKind::EtcdMetrics) {

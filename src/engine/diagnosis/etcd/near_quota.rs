@@ -5,10 +5,10 @@
 
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdMetrics, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{EtcdMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -34,11 +34,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the etcd databases on {node} are close to their space quota")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(10_000),
     thresholds: &[&QUOTA_USAGE_OPEN_THRESHOLD, &QUOTA_USAGE_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static QUOTA_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
@@ -65,8 +64,7 @@ pub(crate) static QUOTA_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let metrics = match view.node_probe_data::<EtcdMetrics>(node) {
         Ok(metrics) => metrics,
         Err(reason) => return RuleVerdict::Unknown(reason),

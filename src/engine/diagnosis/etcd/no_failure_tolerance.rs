@@ -9,8 +9,8 @@
 
 use super::voter_state::{EtcdVoterState, voter_state};
 use super::{is_etcd_learner, reports_etcd_leader};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -29,16 +29,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 const MIN_VOTERS: usize = 3;
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let voters = view.voter_count();
     let quorum = view.quorum_size();
     if voters < MIN_VOTERS {

@@ -4,8 +4,8 @@
 //! In the steps, `{any}` is any node's address and `{other}` is another node's address.
 
 use super::voter_state;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -28,15 +28,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has no leader")],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     // An election takes one to two election timeouts of 1 s.
     debounce_timing: DebounceTiming::open_after_ms(2_500).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let voters = || {
         view.etcd_nodes()
             .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())

@@ -5,8 +5,8 @@
 //! playbook `reclaim-space` does that.
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{RuleScope, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::Severity;
 use crate::observation::ProbeKind;
 use crate::time::debounce::DebounceTiming;
 
@@ -33,9 +33,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd exceeded its space quota (NOSPACE)")],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
-    assess: |view, _, _| super::assess_alarm(view, "NOSPACE"),
+    assessor: Assessor::Cluster(|view, _| super::assess_alarm(view, "NOSPACE")),
 };

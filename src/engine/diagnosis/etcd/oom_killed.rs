@@ -5,9 +5,9 @@
 
 use crate::diagnosis::apiserver::oom_killed::{ADD_NODE_MEMORY_STEP, RESIZE_VM_STEP, assess_oom_kills};
 use crate::diagnosis::memory::ETCD_PROCESS_NAME;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::Severity;
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{RuleScope, Severity};
 use crate::observation::ProbeKind;
 use crate::time::debounce::DebounceTiming;
 
@@ -29,13 +29,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&OOM_KILL_WINDOW],
-    assess: |view, subject, _| {
-        assess_oom_kills(view, subject, ETCD_PROCESS_NAME, view.threshold_duration(&OOM_KILL_WINDOW))
-    },
+    assessor: Assessor::Node(|view, node, _| {
+        assess_oom_kills(view, node, ETCD_PROCESS_NAME, view.threshold_duration(&OOM_KILL_WINDOW))
+    }),
 };
 
 pub(crate) static OOM_KILL_WINDOW: Threshold = Threshold {

@@ -6,8 +6,8 @@
 use core::net::{IpAddr, SocketAddr};
 
 use super::reports_etcd_leader;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -28,14 +28,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if view.etcd_nodes().any(|node| view.observations.etcd_member_liveness.get(node).has_ever_served_read) {
         return RuleVerdict::ConditionAbsent;
     }

@@ -8,8 +8,8 @@
 
 use super::voter_state::{EtcdVoterState, VoterTally, tally_voters, voter_state};
 use crate::diagnosis::apiserver::{apiserver_failed_etcd_check, is_vip_ready};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -28,14 +28,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has lost quorum"), RuleTag::MayFlap],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     debounce_timing: DebounceTiming::open_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let Some(VoterTally { responding_voters, unknown_reason, has_too_few_for_quorum, .. }) = tally_voters(view) else {
         return RuleVerdict::ConditionAbsent;
     };

@@ -3,8 +3,8 @@
 //! A controller removes members one by one when it scales a control plane down, or when it cannot match them to its
 //! Machines. This rule reports nothing for a cluster that is configured with one node.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -23,15 +23,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers],
     // The lists are read every ten seconds.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(10_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let node_count = view.etcd_nodes().count();
     let kind = ProbeKind::EtcdMembers;
     // A removed member keeps its old list, and serves no reads.

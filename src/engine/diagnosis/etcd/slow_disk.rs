@@ -5,10 +5,10 @@
 //! its mixin alerts at 500 ms and 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat
 //! (100 ms), so that is the limit here.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit, describe_crossed_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -30,11 +30,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::open_after_ms(20_000).close_after_ms(20_000),
     thresholds: &[&FSYNC_LATENCY_THRESHOLD, &COMMIT_LATENCY_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static FSYNC_LATENCY_THRESHOLD: Threshold = Threshold {
@@ -65,8 +64,7 @@ const SEVERE_FACTOR: u32 = 5;
 /// Lower I/O wait is normal on a node that writes, and is not reported.
 const MIN_IOWAIT_PERCENT: f64 = 20.0;
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let window = match view.etcd_metrics_window(node) {
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -11,10 +11,10 @@
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{HypervisorHost, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{HypervisorHost, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -34,7 +34,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::TitleIsAboutHypervisorHost],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[
@@ -43,7 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         &MEMORY_USAGE_OPEN_THRESHOLD,
         &MEMORY_USAGE_CLEAR_THRESHOLD,
     ],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static CPU_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
@@ -90,8 +89,8 @@ pub(crate) static MEMORY_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "slightly below the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |host: &HypervisorHost| {
         let exceeds = |percent: f64, open_threshold: &Threshold, clear_threshold: &Threshold| {
             if finding_was_open {
                 percent >= view.threshold_value(clear_threshold)

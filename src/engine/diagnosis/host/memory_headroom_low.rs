@@ -9,10 +9,10 @@
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{HypervisorHost, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{HypervisorHost, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -32,11 +32,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::TitleIsAboutHypervisorHost],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[&ALLOCATED_PERCENT_OPEN_THRESHOLD, &ALLOCATED_PERCENT_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static ALLOCATED_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
@@ -61,8 +60,8 @@ pub(crate) static ALLOCATED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "20% headroom, the upper end of that proposal",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |host: &HypervisorHost| {
         let Some(allocated) = host.memory_allocated_percent() else {
             return RuleVerdict::Unknown(incomplete_guest_list_reason(host));
         };

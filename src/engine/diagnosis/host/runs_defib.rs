@@ -5,8 +5,8 @@
 //!
 //! In the steps, `{defib-host}` is that host and `{prioritise-defib}` is the command that raises defib's CPU weight.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{DefibLocation, HypervisorHost, ProbeKind};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
@@ -27,14 +27,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let mut host_and_location = None;
     let mut colocated_nodes = Vec::new();
     let mut unknown_reason = None;

@@ -8,9 +8,9 @@
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::memory::MIB;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -30,15 +30,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
         (Some(balloon_min), Some(memory)) if balloon_min < memory => {
             let host = &vm.host;
             let reclaimable = (memory - balloon_min) / MIB;

@@ -7,9 +7,9 @@
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{absent_if_vm_state_known, assess_hypervisor_report};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine, VmState};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -27,15 +27,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the VMs of {node} crashed")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match &vm.state {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| match &vm.state {
         VmState::Crashed(_) => RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state)),
         _ => absent_if_vm_state_known(vm),
     })

@@ -4,9 +4,9 @@
 //! (ionos-cloud/cluster-api-provider-proxmox 856).
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine, VmState, VmStopInitiator};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmState, VmStopInitiator};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -24,17 +24,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the VMs of {node} were destroyed")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // A VM that migrates is on no host for a moment.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
         let stop_note = match &vm.stopped_by {
             Some(initiator @ VmStopInitiator::User(_)) => format!("; the VM had been stopped by {initiator}"),
             _ => String::new(),

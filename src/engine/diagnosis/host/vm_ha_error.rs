@@ -2,9 +2,9 @@
 //! disables the resource and enables it again.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{HA_STATE_ERROR, ProbeKind, VirtualMachine};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{HA_STATE_ERROR, NodeName, ProbeKind, VirtualMachine};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -23,15 +23,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the VMs of {node} are in the Proxmox HA error state")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match vm.ha_state.as_deref() {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| match vm.ha_state.as_deref() {
         Some(HA_STATE_ERROR) => {
             RuleVerdict::raised(format!("the HA state of VM {} on {} is {HA_STATE_ERROR}", vm.id, vm.host))
         }

@@ -6,9 +6,9 @@
 //! In the troubleshooting steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine, VmState};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -28,16 +28,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the QEMU processes for {node} are unresponsive")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // One response may be late while a snapshot is taken; the next probe is ten seconds later.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
         if vm.state != VmState::Running {
             return RuleVerdict::ConditionAbsent;
         }

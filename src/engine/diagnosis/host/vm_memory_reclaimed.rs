@@ -6,10 +6,10 @@
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -28,11 +28,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(30_000),
     thresholds: &[&RECLAIMED_PERCENT_OPEN_THRESHOLD, &RECLAIMED_PERCENT_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static RECLAIMED_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
@@ -60,8 +59,8 @@ pub(crate) static RECLAIMED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
 const GIB: f64 = (1_u64 << 30) as f64;
 
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
         // Without a balloon, the host reports nothing about one.
         let (Some(reclaimed), Some(total)) = (vm.balloon_reclaimed_bytes, vm.memory_bytes) else {
             return RuleVerdict::ConditionAbsent;

@@ -7,10 +7,10 @@
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::memory::MIB;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -32,11 +32,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::PluralTitle("the VMs of {node} have too little memory for control plane nodes")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[&MIN_MEMORY_MIB],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static MIN_MEMORY_MIB: Threshold = Threshold {
@@ -50,8 +49,8 @@ pub(crate) static MIN_MEMORY_MIB: Threshold = Threshold {
     default_value_source: "the Talos recommendation for control plane nodes; 3 GiB was not enough in incident B",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
         let Some(memory) = vm.memory_bytes.map(|bytes| bytes / MIB) else {
             let reason = reason!("{host} does not report the VM's memory size", host = &vm.host);
             return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason));

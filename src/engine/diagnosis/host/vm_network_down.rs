@@ -8,8 +8,8 @@
 use super::assess_hypervisor_report;
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, NodeImpact, RuleVerdict, Severity};
 use crate::observation::{LifecycleStage, NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -30,16 +30,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the VMs of {node} are running but have no network connectivity")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.
     debounce_timing: DebounceTiming::open_after_ms(90_000).close_after_ms(2_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     // A machine that shuts down closes its ports before it leaves the network.
     let port_closed_after_last_ready = view
         .observations
@@ -50,12 +48,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         .last_known_lifecycle_stage(node)
         .map_or(!port_closed_after_last_ready, |stage| *stage == LifecycleStage::Running);
     // This finding refines `machine-unreachable`, for a node that was not shutting down.
-    match (unreachable::RULE.assess)(view, subject, finding_was_open) {
+    match unreachable::RULE.assess(view, &FindingSubject::Node(node.clone()), finding_was_open) {
         RuleVerdict::Raised(_) if was_running => {}
         RuleVerdict::Unknown(reason) if finding_was_open => return RuleVerdict::Unknown(reason),
         _ => return RuleVerdict::ConditionAbsent,
     }
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
         let is_vm_healthy =
             vm.state == VmState::Running && vm.describe_problem().is_none() && vm.is_qemu_responding != Some(false);
         let Some(cpu_percent) = vm.nonzero_cpu_percent() else { return RuleVerdict::ConditionAbsent };

@@ -6,9 +6,9 @@
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{absent_if_vm_state_known, assess_hypervisor_report};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine, VmStopInitiator};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmStopInitiator};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -22,18 +22,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the VMs of {node} are stopped")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// The HA states of a VM that should run but is not running yet.
 const HA_STARTING_STATES: [&str; 4] = ["started", "request_start", "fence", "recovery"];
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
         if !vm.state.is_off() {
             return absent_if_vm_state_known(vm);
         }

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine, VmActivity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmActivity};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -26,18 +26,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the VMs of {node} are locked by a backup, migration or other task")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// A task may have begun at any time since the last probe, and stalls the guest immediately.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
         let Some(task) = vm.active_operations().next() else { return RuleVerdict::ConditionAbsent };
         let activity = match task {
             VmActivity::Lock(lock) => format!("is locked for {lock}"),

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use crate::diagnosis::etcd::is_etcd_learner;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
@@ -28,14 +28,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut unknown_reason = None;
     for node in view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)) {

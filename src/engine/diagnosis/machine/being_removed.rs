@@ -3,9 +3,9 @@
 //! The control plane's controller drains the node, removes its member from etcd, and deletes its machine
 //! (kubernetes-sigs/cluster-api, `controlplane/kubeadm`).
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{MachineReplacement, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{MachineReplacement, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -24,19 +24,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::ClusterApi],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    match subject
-        .node()
-        .and_then(|node| view.cluster_api_state(node))
-        .and_then(|(cluster_api_state, _)| cluster_api_state.replacement_reason)
-    {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    match view.cluster_api_state(node).and_then(|(cluster_api_state, _)| cluster_api_state.replacement_reason) {
         Some(MachineReplacement::Deleting) => RuleVerdict::raised("the node's Machine is being deleted".to_owned()),
         Some(MachineReplacement::Deleted) => RuleVerdict::raised("the node's Machine was deleted".to_owned()),
         _ => RuleVerdict::ConditionAbsent,

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::CHECK_CLOCK_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
@@ -33,11 +33,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the clocks on {node} are out of sync")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(15_000),
     thresholds: &[&SKEW_OPEN_THRESHOLD, &SKEW_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static SKEW_OPEN_THRESHOLD: Threshold = Threshold {
@@ -67,8 +66,7 @@ const CERTIFICATE_SKEW_LIMIT: Duration = Duration::from_secs(3_600);
 /// defib reads a node's clock every 30 s.
 const JUMP_DETECTION_WINDOW: Duration = Duration::from_secs(60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
 use crate::diagnosis::kubeadm_steps::CHECK_CLOCK_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{RuleScope, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::Severity;
 use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
 
@@ -26,11 +26,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the clock sources on {node} are unstable")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::UnstableClockSource], LOG_WINDOW),
+    assessor: Assessor::Node(|view, node, _| {
+        assess_kernel_log(view, node, &[KernelLogFaultKind::UnstableClockSource], LOG_WINDOW)
+    }),
 };
 
 const LOG_WINDOW: Duration = Duration::from_secs(3_600);

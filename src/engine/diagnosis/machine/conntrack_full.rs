@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{RuleScope, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::Severity;
 use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
 
@@ -25,11 +25,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the conntrack tables on {node} are full")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::ConntrackTableFull], LOG_WINDOW),
+    assessor: Assessor::Node(|view, node, _| {
+        assess_kernel_log(view, node, &[KernelLogFaultKind::ConntrackTableFull], LOG_WINDOW)
+    }),
 };
 
 /// The kernel repeats the message every few seconds while the table is full.

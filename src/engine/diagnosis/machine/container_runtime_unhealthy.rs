@@ -9,9 +9,9 @@
 
 use crate::diagnosis::kubeadm_steps::READ_SERVICE_LOGS_STEP;
 use crate::diagnosis::service_evidence::{describe_service_fault, describe_service_fault_and_cause};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeService, NodeServices, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -34,18 +34,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::PluralTitle("the container runtimes on {node} are unhealthy")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// Opens after four Talos health checks, and closes after two.
 pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(16_000).close_after_ms(6_000);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -16,9 +16,9 @@
 use std::time::Duration;
 
 use crate::diagnosis::host::resource_consumers::describe_cpu_consumers;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
 use crate::reason::UnknownVerdictReason;
 use crate::state::sample_windows::CPU_STEAL_WINDOW;
@@ -41,7 +41,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(15_000),
     thresholds: &[
@@ -50,7 +49,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         &CPU_PRESSURE_OPEN_THRESHOLD,
         &CPU_PRESSURE_CLEAR_THRESHOLD,
     ],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static CPU_STEAL_OPEN_THRESHOLD: Threshold = Threshold {
@@ -175,8 +174,7 @@ pub(crate) fn cpu_starvation(view: &ClusterView<'_>, node: &NodeName) -> Result<
     }
 }
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let starvation = match cpu_starvation(view, node) {
         Ok(starvation) => starvation,
         Err(reason) => return RuleVerdict::Unknown(reason),

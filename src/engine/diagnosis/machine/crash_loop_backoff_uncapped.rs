@@ -5,9 +5,9 @@
 //! from `machine.kubelet.extraConfig`. Does not read the kubelet's configuration, which requires permission to proxy to
 //! nodes.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{KubeletLog, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -31,12 +31,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::KubeletLog],
     // Every crash loop begins with short back-offs, so the finding closes slowly.
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(600_000),
     thresholds: &[&MAX_BACK_OFF],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static MAX_BACK_OFF: Threshold = Threshold {
@@ -50,7 +49,7 @@ pub(crate) static MAX_BACK_OFF: Threshold = Threshold {
     default_value_source: "a restart backoff of up to a minute does not justify a kubelet restart",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let limit = view.threshold_duration(&MAX_BACK_OFF);
     let mut unknown = None;
     for node in view.nodes() {

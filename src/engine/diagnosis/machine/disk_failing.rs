@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -31,11 +31,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} have disk errors")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// The kernel waits this long for a disk before it reports a timeout.
@@ -43,8 +42,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process may exit on a failed write before the kernel logs the error, and the clock may be slightly off.
 const LOG_DELAY: Duration = Duration::from_secs(2);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     match view.disk_error(node) {
         Some((error, age)) => RuleVerdict::raised(format!(
             "the kernel logged an error on {} {} ago ({})",

@@ -6,10 +6,10 @@
 //! node can still write (see `machine-disk-full`).
 
 use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{FilesystemUsage, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{FilesystemUsage, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -27,11 +27,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("disks on {node} are almost full")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
     thresholds: &[&FREE_PERCENT_OPEN_THRESHOLD, &FREE_PERCENT_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static FREE_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
@@ -56,8 +55,7 @@ pub(crate) static FREE_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "the kubelet's threshold for reclaiming image space (imagefs.available)",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let filesystems = match view.filesystems(node) {
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),

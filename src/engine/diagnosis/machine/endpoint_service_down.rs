@@ -2,8 +2,8 @@
 //! kubeadm's guide to high availability.
 
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{MachineIdentity, NodeName, NodeService, NodeServices, ProbeKind, ServiceRole};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -26,11 +26,10 @@ pub(crate) static HAPROXY_RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::RequiresSsh],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, _| assess(view, subject, ServiceRole::Haproxy),
+    assessor: Assessor::Node(|view, node, _| assess(view, node, ServiceRole::Haproxy)),
 };
 
 pub(crate) static KEEPALIVED_RULE: DiagnosisRule = DiagnosisRule {
@@ -48,15 +47,13 @@ pub(crate) static KEEPALIVED_RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::RequiresSsh],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, _| assess(view, subject, ServiceRole::Keepalived),
+    assessor: Assessor::Node(|view, node, _| assess(view, node, ServiceRole::Keepalived)),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, role: ServiceRole) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> RuleVerdict {
     match view.node_probe_data::<NodeServices>(node).map(|services| services.with_role(role)) {
         Ok(Some(service)) if !service.is_running() => RuleVerdict::raised(describe_service_fault_and_cause(service))
             .mark_cause_identified_if(!service.has_failed())

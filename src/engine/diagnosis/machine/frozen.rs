@@ -8,9 +8,9 @@
 //! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM and `{cores}`
 //! is its suggested CPU limit.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{join_with_and, reason};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -35,11 +35,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::RequiresStackedEtcd, RuleTag::PluralTitle("{node} accept TCP connections but are unresponsive")],
-    scope: RuleScope::Node,
     probe_kinds: PROCESS_PROBES,
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(2_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// One probe per process: Talos or SSH, etcd and the API server.
@@ -56,8 +55,7 @@ fn process_name(kind: ProbeKind) -> &'static str {
     }
 }
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let mut unresponsive = Vec::new();
     let mut unknown = None;
     for &kind in PROCESS_PROBES {

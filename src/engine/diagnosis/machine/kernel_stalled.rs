@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{KernelLogFaultKind, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{KernelLogFaultKind, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -28,13 +28,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the kernels on {node} report hung tasks or CPU lockups")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess: |view, subject, _| {
-        assess_kernel_log(view, subject, &[KernelLogFaultKind::CpuLockup, KernelLogFaultKind::HungTask], LOG_WINDOW)
-    },
+    assessor: Assessor::Node(|view, node, _| {
+        assess_kernel_log(view, node, &[KernelLogFaultKind::CpuLockup, KernelLogFaultKind::HungTask], LOG_WINDOW)
+    }),
 };
 
 /// The kernel repeats the message every two minutes during a stall, at most ten times.
@@ -43,11 +42,10 @@ const LOG_WINDOW: Duration = Duration::from_secs(600);
 /// Raises the finding with the newest kernel log line of one of `kinds`, if it is younger than `window`.
 pub(super) fn assess_kernel_log(
     view: &ClusterView<'_>,
-    subject: &FindingSubject,
+    node: &NodeName,
     kinds: &[KernelLogFaultKind],
     window: Duration,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let Some(faults) = view.kernel_log_faults(node) else {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };

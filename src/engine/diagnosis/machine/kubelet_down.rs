@@ -2,9 +2,9 @@
 
 use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeServices, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -25,16 +25,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::PluralTitle("the kubelets on {node} are not running")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     // Talos restarts an exited kubelet after 5 s; a manual restart finishes sooner.
     debounce_timing: DebounceTiming::open_after_ms(4_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),

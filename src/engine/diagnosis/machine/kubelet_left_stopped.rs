@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use crate::action::RestartableService;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::safety::action_ledger::InterruptedRestart;
@@ -35,16 +35,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::RequiresTalos,
         RuleTag::PluralTitle("interrupted restarts by defib left the kubelets on {node} stopped"),
     ],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::MachineMetrics],
     // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.
     debounce_timing: DebounceTiming::open_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let service = RestartableService::Kubelet;
     match find_interrupted_restart(view, node, service) {
         Err(reason) => RuleVerdict::Unknown(reason),

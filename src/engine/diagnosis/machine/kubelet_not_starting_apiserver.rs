@@ -8,9 +8,9 @@
 
 use super::container_runtime_unhealthy::find_unhealthy_runtime;
 use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{LifecycleStage, ManualChange, NodeService, NodeServices, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{LifecycleStage, ManualChange, NodeName, NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -32,15 +32,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::RequiresNodeAccess,
         RuleTag::PluralTitle("the kubelets on {node} are running but not starting the API servers"),
     ],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(180_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     if view.lookup_node_probe(node, ProbeKind::Apiserver).has_target_process_responded()
         || view.is_apiserver_running(node) == Some(true)
     {

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, TimeoutStage};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{ApiserverStatus, EtcdStatus, NodeName, ProbeFailure, ProbeKind, TimeoutStage};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
 
@@ -26,18 +26,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::EtcdMetrics, ProbeKind::NodeServices],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(10_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// A machine that responds within this time is not short of resources.
 const FAST_RESPONSE: Duration = Duration::from_millis(100);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let is_fast = match view.node_probe_data::<EtcdStatus>(node).and(view.node_probe_data::<ApiserverStatus>(node)) {
         Ok(apiserver) => apiserver.readyz_latency < FAST_RESPONSE,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -4,10 +4,10 @@
 //! destinations in `machine.logging`. defib cannot read that setting, because the machine configuration contains
 //! secrets, so it listens for the log lines instead.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -28,11 +28,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are not sending logs")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Logs],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&MAX_LOG_GAP],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
@@ -46,8 +45,7 @@ pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
     default_value_source: "two compaction intervals; even on an idle node, etcd logs a compaction every 5 minutes",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let (gap, ever_received) = match view.time_since_last_log(node) {
         Ok(known) => known,
         Err(reason) => return RuleVerdict::Unknown(reason),

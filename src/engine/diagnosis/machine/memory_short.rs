@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use crate::diagnosis::apiserver::oom_killed::{RAISE_MEMORY_REQUEST_STEP, RESIZE_VM_STEP};
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{MachineMetrics, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -38,11 +38,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} are low on memory")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
     thresholds: &[&AVAILABLE_OPEN_THRESHOLD, &AVAILABLE_CLEAR_THRESHOLD],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static AVAILABLE_OPEN_THRESHOLD: Threshold = Threshold {
@@ -67,8 +66,7 @@ pub(crate) static AVAILABLE_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "1.5 times the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),

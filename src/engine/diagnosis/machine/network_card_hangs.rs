@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
 use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{RuleScope, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::Severity;
 use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
 
@@ -27,11 +27,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("NICs on {node} are hanging")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::NetworkCard], LOG_WINDOW),
+    assessor: Assessor::Node(|view, node, _| {
+        assess_kernel_log(view, node, &[KernelLogFaultKind::NetworkCard], LOG_WINDOW)
+    }),
 };
 
 /// Such a card hangs repeatedly, minutes apart.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::diagnosis::apiserver::mirror_pods::{kubelet_report, lookup_control_plane_objects};
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{KubeletReport, NodeLeases, NodeName, NodeServices, ProbeKind, WorkerPool};
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
@@ -35,12 +35,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::PluralTitle("{node} are NotReady")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // defib lists the nodes every 10 s while one is NotReady, so a kubelet's restart is over before this opens.
     debounce_timing: DebounceTiming::open_after_ms(15_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 const NOT_READY_EVIDENCE: &str = "the Kubernetes API is up, but the kubelet is not reporting Ready";
@@ -53,8 +52,7 @@ const READY_CONDITION_RECOVERY_TIME: Duration = Duration::from_secs(3 * 60);
 /// this much older than the other stopped first.
 const EARLIER_STOP_MARGIN: Duration = Duration::from_secs(30);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     if let Some(report) = kubelet_report(view, node).filter(|report| report.lease_age.is_some()) {
         return assess_kubelet_report(view, node, report, finding_was_open);
     }

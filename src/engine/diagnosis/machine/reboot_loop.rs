@@ -5,10 +5,10 @@
 //! whose operators asked for watchdogs; a watchdog reset should be visible.
 
 use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{MachineMetrics, ProbeKind};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -25,11 +25,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} rebooted repeatedly in the last hour")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&BOOT_LIMIT, &BOOT_WINDOW],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 pub(crate) static BOOT_LIMIT: Threshold = Threshold {
@@ -54,8 +53,7 @@ pub(crate) static BOOT_WINDOW: Threshold = Threshold {
     default_value_source: "the watchdogs proposed after incident A trigger within minutes",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let window = view.threshold_duration(&BOOT_WINDOW);
     let boots = view.observations.sample_windows.boot_count_since(node, view.now - window);
     if boots as u64 >= view.threshold_as_integer(&BOOT_LIMIT) {

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{MachineMetrics, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, MonotonicTime};
@@ -26,11 +26,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} rebooted unexpectedly")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::LifecycleStage],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// Long enough for an operator to see the finding after the node is back.
@@ -40,8 +39,7 @@ const PLANNED_SHUTDOWN_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 /// A machine that defib has rebooted is back within this time.
 const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let last_boot_at = view.observations.sample_windows.last_boot_at(node);
     let Some(booted_at) = last_boot_at.filter(|at| view.now.duration_since(*at) < REPORTING_WINDOW) else {
         return match view.node_probe_data::<MachineMetrics>(node) {

@@ -3,9 +3,9 @@
 //!
 //! Does not cover a stopped etcd or kubelet: see `machine-starting` and their own findings.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{LifecycleStage, NodeService, NodeServices, ProbeKind};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{LifecycleStage, NodeName, NodeService, NodeServices, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -27,16 +27,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::RequiresTalos,
         RuleTag::PluralTitle("{node} have not finished booting and will reboot automatically"),
     ],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // Other services may still pull their images.
     debounce_timing: DebounceTiming::open_after_ms(600_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let services = match (view.lifecycle_stage(node), view.node_probe_data::<NodeServices>(node)) {
         (Ok(LifecycleStage::Booting), Ok(services)) => services,
         (Ok(LifecycleStage::Booting), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),

@@ -5,8 +5,8 @@
 //! such as time synchronization. A service that has failed during the boot has a finding of its own.
 
 use crate::diagnosis::etcd::voter_state::refuses_all_ports;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, ServiceState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -26,16 +26,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are taking too long to boot or reboot")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // A boot takes a minute or two, and an upgrade first drains the node.
     debounce_timing: DebounceTiming::open_after_ms(300_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return assess_stuck_after_shutdown(view, node).unwrap_or(RuleVerdict::Unknown(reason)),

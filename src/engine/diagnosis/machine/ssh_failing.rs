@@ -1,9 +1,9 @@
 //! defib cannot log in to a node over SSH, or cannot run the script that it installed there. The cluster is not
 //! affected.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{Observation, ProbeKind, ProbeOutcome, UnknownStateCause};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, Observation, ProbeKind, ProbeOutcome, UnknownStateCause};
 use crate::state::probe_lookup::ProbeLookup;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -23,16 +23,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::RequiresSsh],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
     // Longer than a reconnect after a reboot.
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     for kind in [ProbeKind::NodeServices, ProbeKind::NodeContainers] {
         if let ProbeLookup::Fresh(Observation { outcome, .. }) = view.lookup_node_probe(node, kind)
             && let ProbeOutcome::Unknown(cause @ (UnknownStateCause::SshSetup(_) | UnknownStateCause::LocalError(_))) =

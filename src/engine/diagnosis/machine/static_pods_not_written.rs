@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{KernelLogFault, KernelLogFaultKind, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -27,19 +27,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::RequiresTalos],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::NodeContainers],
     // A controller may fail once while the machine boots.
     debounce_timing: DebounceTiming::open_after_ms(60_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// Talos retries within minutes, so an older failure has been resolved.
 const LOG_WINDOW: Duration = Duration::from_secs(15 * 60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     if view.kernel_log_faults(node).is_none() && (finding_was_open || view.is_apiserver_running(node) == Some(false)) {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     }

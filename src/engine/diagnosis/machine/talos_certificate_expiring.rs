@@ -4,9 +4,9 @@
 //! relative to its lifetime. No restart is advised: the cluster is not affected, and a reboot would hide the reason.
 
 use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, ServerCertificate, TlsServer};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind, ServerCertificate, TlsServer};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -26,16 +26,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("the Talos API certificates on {node} are not being renewed")],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Certificates, ProbeKind::NodeServices],
     // Leaves time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     if tls_endpoints::TALOS.has_expired_certificate(view, node) {
         return RuleVerdict::raised("the certificate has expired".to_owned());
     }

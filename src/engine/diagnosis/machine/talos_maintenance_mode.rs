@@ -4,9 +4,9 @@
 //! reset, or if it finds its disk too late (siderolabs/talos 9927). defib does not query an untrusted server, so the
 //! first suggested step confirms the diagnosis.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeFailure, ProbeKind, TlsFault};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, TlsFault};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -29,15 +29,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::RequiresTalos,
         RuleTag::PluralTitle("{node} are in Talos maintenance mode without a machine configuration"),
     ],
-    scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(2_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let failure = |kind| view.lookup_node_probe(node, kind).failure();
     // Without an etcd credential, defib probes etcd through this Talos.
     let ports_closed = failure(ProbeKind::Apiserver) == Some(&ProbeFailure::ConnectionRefused)

@@ -2,9 +2,9 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{LifecycleStage, ProbeKind, ProbeOutcome};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
+use crate::observation::{LifecycleStage, NodeName, ProbeKind, ProbeOutcome};
 use crate::reason::reason;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -24,19 +24,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("{node} are unreachable")],
-    scope: RuleScope::Node,
     probe_kinds: DIRECT_PROBES,
     // Three protocols have failed by then: all are probed as soon as the first one fails.
     debounce_timing: DebounceTiming::open_after_ms(700).close_after_ms(2_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Node(assess),
 };
 
 /// The probes that dial the machine's own address.
 const DIRECT_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let mut failures = Vec::new();
     let mut unknown = None;
     for &kind in DIRECT_PROBES {

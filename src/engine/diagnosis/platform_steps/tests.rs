@@ -163,7 +163,7 @@ fn every_rule_has_one_to_three_steps() {
 
 #[test]
 fn a_step_about_one_node_replaces_only_a_step_about_one_node() {
-    for rule in ALL_RULES.iter().filter(|rule| rule.scope == crate::finding::RuleScope::Cluster) {
+    for rule in ALL_RULES.iter().filter(|rule| rule.scope() == crate::finding::RuleScope::Cluster) {
         let names_node = |platform| steps_of(rule.name, environment_on(platform)).contains("{node}");
         for platform in [Platform::K3s, Platform::Rke2, Platform::K0s, Platform::Other] {
             assert!(names_node(Platform::Kubeadm) || !names_node(platform), "{} on {platform:?}", rule.name);

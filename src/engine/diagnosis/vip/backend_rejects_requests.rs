@@ -3,8 +3,8 @@
 
 use crate::diagnosis::apiserver::rejects_requests::assess_readyz_rejection;
 use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -25,14 +25,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::Outage(OutageImpact::VipRequestsFail, "the server behind the VIP is rejecting requests"),
         RuleTag::MakesDefibBypassVip,
     ],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_vip_probe();
     assess_readyz_rejection(lookup, ProbeKind::Vip)
 }

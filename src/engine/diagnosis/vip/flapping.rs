@@ -4,9 +4,9 @@
 //! mixin counts leader changes in the same way. A repair that makes a node release the VIP only adds a move, so the
 //! `vip-settled` safety check blocks it.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -23,11 +23,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&VIP_MOVE_OPEN_THRESHOLD, &VIP_MOVE_CLEAR_THRESHOLD, &VIP_MOVE_WINDOW],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static VIP_MOVE_OPEN_THRESHOLD: Threshold = Threshold {
@@ -68,7 +67,7 @@ pub(crate) fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime
     view.observations.sample_windows.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
@@ -26,17 +26,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::MakesDefibBypassVip],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 /// A slower read may have waited for the election of another leader.
 const MAX_READ_LATENCY_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let Some((holder, peer)) = unreachable_holder_and_connected_peer(view) else { return RuleVerdict::ConditionAbsent };
     RuleVerdict::raised(format!(
         "defib gets no response from {holder}, but etcd on {peer} still receives traffic from that node"

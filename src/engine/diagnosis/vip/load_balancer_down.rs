@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -31,18 +31,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RuleTag::Outage(OutageImpact::VipRequestsFail, "the load balancer is failing"),
         RuleTag::MakesDefibBypassVip,
     ],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 /// A load balancer's health checks need this long to notice that an API server has become ready, or is no longer ready.
 /// HAProxy checks every 2 s by default, and needs two or three equal results.
 const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(10);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if !view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
@@ -59,7 +58,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     }
     let probe = view.lookup_vip_probe();
     // `vip-lost` has the same test for an endpoint that does not respond.
-    let vip_lost_verdict = (super::lost::RULE.assess)(view, subject, finding_was_open);
+    let vip_lost_verdict = super::lost::RULE.assess(view, &FindingSubject::Cluster, finding_was_open);
     let is_endpoint_unreachable = matches!(vip_lost_verdict, RuleVerdict::Raised(_));
     let fault = match (probe.probe_data(), probe.failure()) {
         (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.apiserver_nodes().all(has_stable_readiness) => {

@@ -1,8 +1,8 @@
 //! No API server responds at the VIP.
 
 use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, FIND_VIP_HOLDER_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, TimeoutStage};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -29,15 +29,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Outage,
     // The outage reason is empty because the impact already says it.
     tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::MakesDefibBypassVip],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],
     // The first missing response starts a probe burst, so defib probes again within this time.
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_vip_probe();
     if lookup.has_target_process_responded()
         || lookup.is_port_open_without_credential()

@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 
 use crate::diagnosis::kubeadm_steps::FIND_VIP_HOLDER_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -35,11 +35,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&CHANGES_OPEN_THRESHOLD, &CHANGES_CLEAR_THRESHOLD, &HOLDER_CHANGE_WINDOW],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static CHANGES_OPEN_THRESHOLD: Threshold = Threshold {
@@ -75,7 +74,7 @@ pub(crate) static HOLDER_CHANGE_WINDOW: Threshold = Threshold {
     default_value_source: "long enough to show a pattern at one probe per second",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }

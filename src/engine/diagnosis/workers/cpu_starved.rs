@@ -6,8 +6,8 @@
 
 use super::{assess_workers, format_worker_list};
 use crate::diagnosis::machine::cpu_starved_by_host::CPU_PRESSURE_OPEN_THRESHOLD;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -26,18 +26,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(30_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(super) fn cpu_pressure_percent(worker: &WorkerNode) -> Option<f64> {
     worker.vm.as_ref()?.pressure_cpu_percent
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let limit = view.threshold_value(&CPU_PRESSURE_OPEN_THRESHOLD);
     assess_workers(view, |workers| {
         let is_starved = |worker: &&WorkerNode| cpu_pressure_percent(worker).is_some_and(|percent| percent >= limit);

@@ -4,9 +4,9 @@
 //! version 178.
 
 use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode, WorkerPool};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -29,11 +29,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&READINESS_CHANGE_THRESHOLD],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(crate) static READINESS_CHANGE_THRESHOLD: Threshold = Threshold {
@@ -47,7 +46,7 @@ pub(crate) static READINESS_CHANGE_THRESHOLD: Threshold = Threshold {
     default_value_source: "a single reboot causes two transitions, so four indicate flapping",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let is_flapping = |worker: &&WorkerNode| {
             worker.readiness_change_count >= view.threshold_as_integer(&READINESS_CHANGE_THRESHOLD)

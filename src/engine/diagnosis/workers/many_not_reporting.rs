@@ -5,8 +5,8 @@
 
 use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -31,12 +31,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // After an outage, kubelets come back within seconds of each other.
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 /// A single lost worker among many is routine. `status` lists it.
@@ -44,7 +43,7 @@ const MIN_LOST_WORKERS: u64 = 2;
 /// At least one in this many workers must be lost.
 const MIN_LOST_FRACTION_DENOMINATOR: u64 = 5;
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
     let most_leases_stopped =
         matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped());

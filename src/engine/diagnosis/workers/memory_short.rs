@@ -6,8 +6,8 @@
 
 use super::{assess_workers, format_worker_list};
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{OomKill, OomReport, OomScope, ProbeKind, WorkerNode, WorkerPool, WorkerTalosReport};
 use crate::state::store::memory_history::has_memory_increased;
 use crate::state::view::ClusterView;
@@ -30,11 +30,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::RequiresTalos],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 /// Returns the newest OOM kill that shows a shortage at the machine's current size. Only one kill per process has a
@@ -61,7 +60,7 @@ pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
     })
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> =
             workers.lost_or_recently_flapped_workers().filter(|worker| is_low_on_memory(worker)).collect();

@@ -4,8 +4,8 @@
 //! Neither that nor a shutdown from inside the guest creates a Proxmox task, so only the host's log tells them apart.
 
 use super::{assess_workers, format_worker_list};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VmState, VmStopInitiator, WorkerNode};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -26,11 +26,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
-    scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess,
+    assessor: Assessor::Cluster(assess),
 };
 
 pub(super) fn vm_has_exited(worker: &WorkerNode) -> bool {
@@ -38,7 +37,7 @@ pub(super) fn vm_has_exited(worker: &WorkerNode) -> bool {
     vm.stopped_by == Some(VmStopInitiator::GuestOrCrash) || matches!(vm.state, VmState::Crashed(_))
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> = workers.lost_workers().filter(|worker| vm_has_exited(worker)).collect();
         if affected.is_empty() {
