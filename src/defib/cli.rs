@@ -68,7 +68,7 @@ const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(
                   defib recover     Show a repair plan and run it after confirmation\n\nWithout a cluster:\n  \
                   defib rehearse    Run a ten-second outage simulation\n\nUse \"defib help COMMAND\" for more \
                   information about a command.\n\nExit codes:\n  \
-                  0  healthy, at risk, recovered or done\n  \
+                  0  success, or the cluster is working (even if it is at risk)\n  \
                   1  outage, or an action did not fix the problem\n  \
                   2  usage or configuration error\n  \
                   3  blocked by a safety check\n  \
@@ -104,9 +104,9 @@ enum CliCommand {
     Audit(audit::AuditArgs),
     /// Start the daemon, which monitors the clusters, records events and runs the repairs that you allow
     ///
-    /// SIGTERM or Ctrl-C stops the daemon within 2 seconds. If Talos is restarting a service for defib at that moment,
-    /// defib waits for the restart to finish, because Talos would otherwise leave the service stopped. A second signal
-    /// forces an immediate exit.
+    /// SIGTERM or Ctrl-C stops the daemon within 2 seconds. If a repair is restarting a Talos service, defib first
+    /// waits for the restart to finish, because Talos would otherwise leave the service stopped. A second signal forces
+    /// an immediate exit.
     ///
     /// To apply configuration changes, run `defib reload` or send SIGHUP.
     ///
@@ -369,10 +369,10 @@ fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
         print_error(&format!(
             "defib: no configuration found (tried ./{DEFAULT_CONFIG_FILE} and {SYSTEM_CONFIG_PATH})."
         ));
-        print_error("To create one, see `defib init --help`.");
+        print_error("To create defib.yaml, see `defib init --help`.");
         print_error("`defib check`, `defib audit` and `defib top` also work with only a kubeconfig.");
         print_error("They read it from --kubeconfig, KUBECONFIG or ~/.kube/config.");
-        print_error(&format!("To use another file, pass --config FILE or set {CONFIG_ENV_VAR}."));
+        print_error(&format!("If defib.yaml is elsewhere, pass --config FILE or set {CONFIG_ENV_VAR}."));
         print_error("If defib runs on another host, run this command there.");
     } else {
         print_error(&problems.to_string());
@@ -475,7 +475,7 @@ fn reject_simulation_journal(config: &Config) -> Result<(), CliExit> {
     let file = config.file.display();
     let journal = config.journal_dir.display();
     Err(report_usage_error(&format!(
-        "this command needs a real cluster, so nothing was done.\nThe journal in {journal} belongs to a \
+        "this command needs a real cluster, so no changes were made.\nThe journal in {journal} belongs to a \
          rehearsal (SIMULATION).\nWhile it runs:       defib --config {file} status\nAfterward:           defib \
          --config {file} history\nTo keep it running:  defib rehearse NAME --keep"
     )))

@@ -264,17 +264,19 @@ impl FaultKind {
             FaultKind::GuestShutdown => "an operator shuts down the node from inside the VM",
             FaultKind::QemuHung => "QEMU hangs on storage I/O, which freezes the VM",
             FaultKind::BusyHostStallsVm => {
-                "other VMs use almost all of the host's CPU, and the node's VM has no CPU priority"
+                "other VMs use almost all of the Proxmox host's CPU, and the node's VM has no priority over them"
             }
-            FaultKind::HypervisorHostWithoutMetrics => "the host reports no metrics for itself or the VM",
+            FaultKind::HypervisorHostWithoutMetrics => "the Proxmox host reports no host or VM metrics",
             FaultKind::GuestBusyLoop => "the VM freezes; it accepts connections but no process responds",
             FaultKind::VmLockedByBackup => "a backup locks the VM",
-            FaultKind::HostDown => "the host goes down with all of its VMs",
-            FaultKind::BusyHostSlowsVm => "other VMs saturate the host's CPU, and the node's VM has no CPU priority",
+            FaultKind::HostDown => "the Proxmox host goes down with all of its VMs",
+            FaultKind::BusyHostSlowsVm => {
+                "other VMs saturate the Proxmox host's CPU, and the node's VM has no priority over them"
+            }
             FaultKind::SwapNodeAddresses => "the addresses of two nodes are swapped in defib.yaml",
             FaultKind::ApiserversRejectKubeletWrites => "the API servers report ready but reject writes from kubelets",
             FaultKind::CloseEtcdPeerPort => {
-                "etcd peer port 2380 is blocked, but the member still reports the correct leader"
+                "etcd peer port 2380 is blocked, but the member's status still looks healthy"
             }
             FaultKind::ApiserverCertExpired => "the API server certificate expires, so clients reject it",
             FaultKind::EtcdCertExpired => "the etcd certificate expires, so API servers cannot open new connections",

@@ -124,7 +124,7 @@ fn cpu_starvation_and_frozen_machine() -> Scenario {
                 0,
                 FaultKind::BusyHostStallsVm,
                 ALL_NODES,
-                "worker VMs saturate the host's CPU, starving cp1, cp2 and cp3",
+                "worker VMs saturate the Proxmox host's CPU, starving cp1, cp2 and cp3",
             ),
             inject_at(10, FaultKind::GuestBusyLoop, &["cp3"], "cp3 freezes; only its kernel still responds"),
             clear_at(420, FaultKind::BusyHostStallsVm, ALL_NODES, "the worker load drops, but cp3 stays frozen"),

@@ -148,7 +148,7 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
         count => format!("{count} recommendations"),
     };
     let level = report.state.headline.health_level;
-    let mut lines = vec![format!("{}: {summary}", report.state.cluster)];
+    let mut lines = vec![format!("Cluster \"{}\": {summary}", report.state.cluster)];
     if level.urgency_rank() > HealthLevel::Risk.urgency_rank() {
         let level = level.display_name().to_lowercase();
         lines.push(format!("  The cluster is not healthy ({level}). Run this first: {command_prefix} check"));

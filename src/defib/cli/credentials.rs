@@ -38,8 +38,10 @@ enum CredentialsSubcommand {
     /// Renew defib's Kubernetes certificate through the CertificateSigningRequest API
     ///
     /// This command generates a key and uses your kubeconfig to submit and approve a CSR. It replaces the key and
-    /// certificate configured in defib.yaml only after an API server has accepted the new ones. A running daemon loads
-    /// them within seconds; the systemd service needs a restart.
+    /// certificate configured in defib.yaml only after an API server has accepted the new ones.
+    ///
+    /// If defib runs under systemd, restart the service afterward. Otherwise, the daemon loads the new certificate
+    /// within seconds.
     #[command(after_help = "Examples:\n  \
                       # Use your default kubeconfig\n  \
                       defib credentials renew\n\n  \

@@ -279,8 +279,8 @@ pub(super) fn daemon_without_journal_message(config: &Config) -> String {
 fn report_locked_journal(config: &Config, pid: u32) -> CliExit {
     let journal = config.journal_dir.display();
     print_error(&format!(
-        "defib: process {pid} has locked {journal} but is not responding; nothing was done. It may still be loading \
-         a large journal, or it may have no socket. Check its log before you stop it"
+        "defib: process {pid} has locked {journal} but is not responding, so no changes were made. The process may \
+         still be loading a large journal, or it may have no socket. Check its log before you stop it"
     ));
     CliExit::Blocked
 }

@@ -27,7 +27,7 @@ use super::{
                   codes:\n  \
                   0  paused\n  \
                   2  usage error\n  \
-                  3  rejected\n  \
+                  3  the daemon rejected the request\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct PauseArgs {
     /// Reason for the pause, shown to other operators
@@ -51,9 +51,9 @@ pub(super) struct PauseArgs {
                   # Resume one cluster\n  \
                   defib resume --cluster prod\n\nIf defib was paused with a pause file, remove that file \
                   instead.\n\nExit codes:\n  \
-                  0  resumed, or not paused by `defib pause`\n  \
+                  0  resumed, or no `defib pause` was in effect\n  \
                   2  usage error\n  \
-                  3  rejected\n  \
+                  3  the daemon rejected the request\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct ResumeArgs {
     /// Limit to this cluster (default: all clusters)
@@ -73,7 +73,7 @@ pub(super) struct ResumeArgs {
                   it.\n\nExit codes:\n  \
                   0  reloaded or unchanged\n  \
                   2  invalid configuration\n  \
-                  3  rejected for another reason\n  \
+                  3  the daemon rejected the reload for another reason\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct ReloadArgs {
     /// Output format
@@ -89,7 +89,7 @@ pub(super) struct ReloadArgs {
                   defib ack --journal\n\nExit codes:\n  \
                   0  acknowledged, or nothing to acknowledge\n  \
                   2  usage error\n  \
-                  3  rejected\n  \
+                  3  the daemon rejected the request\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct AckArgs {
     /// Playbook that caused defib to disable repairs (`defib explain` prints the command to run)
@@ -98,8 +98,8 @@ pub(super) struct AckArgs {
     /// Node that the playbook ran on
     #[arg(long, value_name = "NODE", required_unless_present = "journal")]
     node: Option<String>,
-    /// Re-enable repairs after defib's journal was lost or restored from an older copy. Pauses, disabled repairs
-    /// and rate limit counters that were recorded only in the lost entries are reset
+    /// Re-enable repairs after defib's journal was lost or restored from an older copy. defib forgets what the
+    /// lost entries recorded, such as pauses, failed repairs and rate limit usage
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
     /// Cluster name (required if multiple clusters are configured)
@@ -116,8 +116,8 @@ pub(super) struct AckArgs {
                   defib dashboard\n\n  \
                   # Open the link in a browser\n  \
                   firefox \"$(defib dashboard)\"\n\nThe link can be used once and expires after five minutes. The \
-                  browser that opens it can pause, resume and recover on your behalf for twelve hours, or until the \
-                  daemon stops. Without the link, the dashboard is read-only.\n\nExit codes:\n  \
+                  browser session lasts twelve hours, or until the daemon stops, and lets you pause defib, resume it \
+                  and run repairs. Without the link, the dashboard is read-only.\n\nExit codes:\n  \
                   0  link printed\n  \
                   3  the daemon is not serving a dashboard\n  \
                   4  the daemon did not respond in time")]

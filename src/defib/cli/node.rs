@@ -19,9 +19,9 @@ use super::{
 #[command(after_help = "Examples:\n  \
     # Let defib read the nodes' services and logs\n  \
     defib node install\n\n  \
-    # Also add what repairs need, logging in as ubuntu\n  \
+    # Also grant access for repairs and etcd checks (SSH user: ubuntu)\n  \
     defib node install --operator --etcd --user ubuntu\n\nExit codes:\n  \
-    0  done\n  \
+    0  success\n  \
     2  usage or configuration error\n  \
     3  canceled\n  \
     4  failed on at least one node")]
@@ -32,12 +32,12 @@ pub(super) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
-    /// Install or upgrade defib's script, user and keys on every node
+    /// Set up or update defib's SSH access on every node (a user, SSH keys and a helper script)
     ///
     /// This command logs in with your own SSH access, as root or as a user with passwordless sudo. It shows the changes
     /// and asks for confirmation. Then it adds the keys to defib.yaml. You can run it again at any time.
     Install(InstallArgs),
-    /// Remove defib's script, user and keys from every node
+    /// Remove defib's SSH access from every node (the user, SSH keys and helper script)
     Uninstall(NodeSetupArgs),
 }
 

@@ -12,6 +12,7 @@ use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
 use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
 use serde_json::{Value, json};
 
+use super::recover::plan_display::describe_risk_level;
 use super::{CliExit, DEFAULT_CONFIG_FILE, OutputFormat, print_error, print_json, print_line, report_usage_error};
 use crate::engine_settings_from_config;
 
@@ -179,14 +180,14 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
         let playbook = &source.playbook;
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
         let trigger = &playbook.trigger;
-        let risk_class = playbook.risk_level();
-        print_line(&format!("{} (risk class: {risk_class})", playbook.name));
+        print_line(&playbook.name);
         print_row(format!(
             "  trigger    {} for {}",
             trigger.rule.name,
             HumanDuration(trigger.min_finding_open_duration)
         ));
         print_row(format!("  steps      {}", steps.join(", then ")));
+        print_row(format!("  risk       {}", describe_risk_level(playbook.risk_level().name())));
         print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
         let allowed = allowed_clusters(playbook);
         let allowed = match (config, allowed.is_empty()) {

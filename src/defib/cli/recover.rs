@@ -64,8 +64,8 @@ const IN_PROCESS_BLOCKER_WAIT: Duration = Duration::from_secs(45);
                   1  the action did not fix the problem, or the outage continues\n  \
                   2  usage error\n  \
                   3  blocked\n  \
-                  4  unknown\n\nAfter an action in an interactive session or with --until-well, the exit code \
-                  reflects the cluster state (0 healthy or at risk, 1 outage, 4 unknown, 5 degraded). With \
+                  4  unknown\n\nIn interactive mode and with --until-well, the exit code reflects the cluster \
+                  state once an action has run (0 healthy or at risk, 1 outage, 4 unknown, 5 degraded). With \
                   --dry-run, 0 means that the plan is not blocked or that there is nothing to do.")]
 pub(super) struct RecoverArgs {
     /// Cluster name (required if multiple clusters are configured)
@@ -306,7 +306,7 @@ async fn recover_in_process(
             Some(exit)
         }
         Ok(()) if interrupted => {
-            print_error("defib: interrupted; nothing was done");
+            print_error("defib: interrupted; no changes were made");
             Some(CliExit::Blocked)
         }
         Ok(()) => Some(exit),
@@ -330,7 +330,7 @@ fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
             let consequence = if let DaemonError::OpenJournal(_) = error {
                 "no action can run without a journal"
             } else {
-                "nothing was done"
+                "no changes were made"
             };
             print_error(&format!("defib: {consequence}. `defib check` still works and shows the manual steps"));
             Some(CliExit::Blocked)
@@ -549,7 +549,7 @@ impl<'a> RecoverSession<'a> {
             };
             return print_json(&json).max(outcome.exit_code);
         }
-        print_wrapped_lines(std::iter::once(format!("{}: {}", self.cluster, outcome.message)));
+        print_wrapped_lines(std::iter::once(format!("Cluster \"{}\": {}", self.cluster, outcome.message)));
         if let Some(after) = &outcome.state_after_run {
             print_styled_line("");
             status_screen::render_status_header(

@@ -53,9 +53,13 @@ pub(super) struct ReplayArgs {
     /// Directory of additional playbooks; these override recorded playbooks with the same name
     #[arg(long, value_name = "DIR")]
     playbooks: Option<PathBuf>,
-    /// Override a setting. NAME is a playbook (keys: for, per-node, per-cluster, cooldown, veto), a finding (keys:
-    /// opens-after, closes-after or a threshold) or `disruptive`, the rate limit for taking nodes offline (keys:
-    /// per-node, per-fleet). Values follow the same rules as in the YAML files
+    /// Override a setting, using the same value syntax as the YAML files
+    ///
+    /// If NAME is a playbook, KEY is `for`, `per-node`, `per-cluster`, `cooldown` or `veto`.
+    ///
+    /// If NAME is a finding, KEY is `opens-after`, `closes-after` or the name of a threshold.
+    ///
+    /// If NAME is `disruptive` (the rate limit for taking nodes offline), KEY is `per-node` or `per-fleet`.
     #[arg(long, value_name = "NAME.KEY=VALUE")]
     set: Vec<String>,
     /// Override the recorded mode

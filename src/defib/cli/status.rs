@@ -301,7 +301,7 @@ fn render_clusters(
     [header, lines, last_action, footer].concat()
 }
 
-/// `LAST  restart-kubelet on cp1 succeeded (2026-02-17T00:11:55Z)`.
+/// `Last repair: restart-kubelet on cp1 succeeded (2026-02-17T00:11:55Z)`.
 fn last_action_line(history: &JournalHistory) -> Option<String> {
     let (cluster, (row, body)) = history.last_action.as_ref()?;
     let summary = if let Some(run) = history.cluster(cluster).runs.last()
@@ -312,10 +312,9 @@ fn last_action_line(history: &JournalHistory) -> Option<String> {
         let (_, run_start) = &run.decision;
         format!("{} on {} succeeded", run_start.playbook, run_start.node)
     } else {
-        let line = journal_record_line::render_record_line(body)?;
-        format!("{} {}", line.label, line.text)
+        journal_record_line::render_record_line(body)?.text
     };
-    Some(format!("LAST  {summary} ({})", wall_clock::format_utc_date_time(row.at_ms)))
+    Some(format!("Last repair: {summary} ({})", wall_clock::format_utc_date_time(row.at_ms)))
 }
 
 fn fetch_status(config: &Config) -> LiveStatus {
@@ -455,11 +454,12 @@ mod tests {
     fn vip_bypass_persists_until_reverted() {
         let route = |bypasses_vip| json!({"direct": bypasses_vip, "ready": ["cp2"], "text": "direct to cp2: lost"});
         let mut rows = vec![row(3, "start", json!({"mode": "observe"})), row(2, "route", route(true))];
-        assert!(rendered(&rows, Platform::Talos).contains("route the API is reachable at cp2"));
+        assert!(rendered(&rows, Platform::Talos).contains("access the API is reachable at cp2"));
         rows.insert(0, row(4, "route", route(false)));
         assert!(
             rendered(&rows, Platform::Talos).starts_with(NOTHING_OPEN)
-                && !rendered(&rows, Platform::Talos).contains("route")
+                && !rendered(&rows, Platform::Talos).contains("access the")
+                && !rendered(&rows, Platform::Talos).contains("access no")
         );
     }
 

@@ -204,11 +204,8 @@ impl RecoverSession<'_> {
             return Ok(());
         }
         if !is_interactive(args) {
-            let level = &plan.risk_level;
             let node = &plan.node;
-            return Err(format!(
-                "this action has risk class `{level}` and must be confirmed with the node name (add --confirm {node})"
-            ));
+            return Err(format!("this action must be confirmed with the node name (add --confirm {node})"));
         }
         let prompt = format!("Run {} on {} in cluster \"{}\"", plan.playbook, plan.node, self.cluster);
         let (question, accepted) = if needs_name && args.confirm.is_none() {

@@ -73,11 +73,11 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
             .vip_bypassed_since_ms
             .map_or(String::new(), |since| format!(" (since {})", wall_clock::format_utc_time_of_day(since)));
         lines.push(if state.vip_holder.is_some() {
-            "  route   the VIP is working again".to_owned()
+            "  access  the VIP is working again".to_owned()
         } else if let Some(address) = state.api_route.describe_apiserver_access() {
-            format!("  route   the API is reachable at {address} but not through the VIP{since}")
+            format!("  access  the API is reachable at {address} but not through the VIP{since}")
         } else {
-            format!("  route   no API server is ready{since}")
+            format!("  access  no API server is ready{since}")
         });
     }
     lines
@@ -87,6 +87,18 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
 pub(crate) const SIMULATION_ONLY_PLAYBOOK_WARNING: &str =
     "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet or API server";
 
+/// Describes the risk level with this name. A name that only a newer daemon knows is returned unchanged.
+pub(crate) fn describe_risk_level(name: &str) -> &str {
+    match ActionRiskLevel::from_name(name) {
+        Some(ActionRiskLevel::ReadOnly) => "none (read-only)",
+        Some(ActionRiskLevel::AffectsOneService) => "low (does not take the node offline)",
+        Some(ActionRiskLevel::ModifiesEtcdData) => "moderate (etcd may pause briefly)",
+        Some(ActionRiskLevel::InterruptsMachine) => "high (affects the whole node)",
+        Some(ActionRiskLevel::ErasesMachine) => "destructive (erases the node's data)",
+        None => name,
+    }
+}
+
 /// Renders a plan with every check.
 pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
     let trigger = match &plan.trigger_finding {
@@ -94,8 +106,7 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
         None => "not triggered by any open finding".to_owned(),
     };
     let label = if plan.is_runnable { "PLAN" } else { "BLOCKED" };
-    let mut lines =
-        vec![format!("{label}  {} on {}, {trigger} (risk class: {})", plan.playbook, plan.node, plan.risk_level)];
+    let mut lines = vec![format!("{label}  playbook {} on {}, {trigger}", plan.playbook, plan.node)];
     if plan.is_only_tested_in_simulation {
         lines.push(SIMULATION_ONLY_PLAYBOOK_WARNING.to_owned());
     }
@@ -112,6 +123,7 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
     for passed in &plan.passed_checks {
         lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
     }
+    lines.push(format!("    risk: {}", describe_risk_level(&plan.risk_level)));
     lines.push(format!("    limits: {}", plan.remaining_runs_text));
     lines.push(format!("    verification: {}", plan.verification_text));
     lines
@@ -215,13 +227,13 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
         }
         ([], HealthLevel::Unknown) => {
             let text = format!(
-                "the cluster state is unknown because {} could not run; nothing was done",
+                "the cluster state is unknown because {} could not run; no changes were made",
                 pluralize(state.unevaluated_findings.len(), "check")
             );
             RecoverOutcome::unknown(text)
         }
         ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::blocked(
-            "no playbook can repair this problem, so operator action is required; nothing was done",
+            "no playbook can repair this problem, so operator action is required; no changes were made",
         ),
         // The operator named these plans, but no open finding calls for them.
         (plans, HealthLevel::Healthy | HealthLevel::Risk)
@@ -241,7 +253,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
 fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
     let nearest =
         plans.iter().min_by_key(|plan| (!would_help_if_unblocked(plan), count_blockers_by_category(&plan.blockers)));
-    let Some(plan) = nearest else { return "nothing was done".to_owned() };
+    let Some(plan) = nearest else { return "no changes were made".to_owned() };
     let blocking = distinct_blockers(&plan.blockers);
     let reason = blocking.first().map_or("", |blocker| blocker.text.as_str());
     let blocked_only_by = |check: &str| {
@@ -254,7 +266,7 @@ fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
         (_, true) => ". To override the rate limit, add --pass-limits",
         _ => "",
     };
-    format!("nothing was done. {} on {} is blocked because {reason}{hint}", plan.playbook, plan.node)
+    format!("no changes were made. Playbook {} on {} is blocked because {reason}{hint}", plan.playbook, plan.node)
 }
 
 /// Returns the progress message. It has no countdown, so that it does not change every second. `is_warmed_up` is false
@@ -297,6 +309,13 @@ mod tests {
     use defib_presentation::api::{ClusterStateContext, MonitoredClusterInfo, build_cluster_state};
 
     use super::*;
+
+    #[test]
+    fn risk_levels_are_described_and_unknown_names_are_kept() {
+        assert_eq!(describe_risk_level("harmless"), "none (read-only)");
+        assert_eq!(describe_risk_level("erasing"), "destructive (erases the node's data)");
+        assert_eq!(describe_risk_level("novel"), "novel");
+    }
 
     #[test]
     fn reports_unresponsive_journal_only_after_evaluation() {

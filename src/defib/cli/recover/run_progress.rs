@@ -127,7 +127,7 @@ impl RecoverSession<'_> {
             Err(_) => None,
         };
         let reason = reason.unwrap_or_else(|| "a safety check failed on fresh probe results".to_owned());
-        RecoverOutcome::blocked(format!("{run} was not started ({reason}); nothing was done"))
+        RecoverOutcome::blocked(format!("{run} was not started ({reason}); no changes were made"))
     }
 }
 
@@ -144,7 +144,7 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
     let run_intents: Vec<_> =
         intents.iter().filter(|intent| intent.cluster == cluster && intent.run_id == run).collect();
     let Some(intent) = run_intents.first() else {
-        let text = format!("defib restarted before {run} started any action; nothing was done");
+        let text = format!("defib restarted before {run} started any action; no changes were made");
         return RecoverOutcome::blocked(text);
     };
     let (verb, past_tense, object) =

@@ -64,7 +64,7 @@ impl RecoverProgress {
         RecoverOutcome::new(
             exit,
             result,
-            format!("{reason}; nothing{} was done", if self.run_ids.is_empty() { "" } else { " more" }),
+            format!("{reason}; no{} changes were made", if self.run_ids.is_empty() { "" } else { " further" }),
         )
     }
 }
@@ -123,14 +123,13 @@ impl RecoverSession<'_> {
         }
         if self.args.dry_run {
             let OnDemandPlanJson { playbook, node, .. } = &plan;
-            let text = format!(
-                "all safety checks passed, so defib would run {playbook} on {node} (dry run; nothing was changed)"
-            );
+            let text =
+                format!("all safety checks passed, so defib would run the {playbook} playbook on {node} (dry run)");
             return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Success, RESULT_DRY_RUN, text)));
         }
         // --yes applied to the earlier plan, so only a prompt can confirm the changed one.
         if plan_changed && (self.args.yes || !is_interactive(self.args)) {
-            let text = "the plan changed after it was selected, so nothing was done; run the command again";
+            let text = "the plan changed after it was selected, so no changes were made; run the command again";
             return Ok(RecoverStep::Finish(RecoverOutcome::blocked(text)));
         }
         let follow_up_count = consented_plans.len();

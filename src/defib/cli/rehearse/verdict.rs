@@ -287,7 +287,8 @@ impl RehearsalVerdict {
         rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
         if let Some(after_ms) = self.time_to_vip_bypass_ms {
             let after = format_seconds(after_ms);
-            rows.push(("defib", format!("found a working API server at {after}, while the VIP was down")));
+            let text = format!("detected at {after} that the API was reachable directly, but not through the VIP");
+            rows.push(("defib", text));
         }
         if self.actions.is_empty() && self.time_to_vip_bypass_ms.is_none() {
             let reason = match (self.mode.as_str(), self.api_failed, self.api_recovery_ms) {
@@ -314,7 +315,7 @@ impl RehearsalVerdict {
                 || headline.health_level.urgency_rank() > HealthLevel::Risk.urgency_rank())
             && let Some(step) = headline.next_steps.first()
         {
-            rows.push(("you", substitute_cli_invocation(step, command_prefix)));
+            rows.push(("next", substitute_cli_invocation(step, command_prefix)));
         }
         if let Some(step) = &self.prevention_advice {
             rows.push(("prevention", substitute_cli_invocation(step, command_prefix)));
@@ -381,6 +382,7 @@ impl RehearsalVerdict {
                 Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
             let without_defib = match (self.recovery_without_defib_ms.map(format_seconds), self.recovery_speedup) {
+                (None, _) if self.downtime_without_defib_ms == 0 => "without defib, it never went down".to_owned(),
                 (None, _) => "without defib, it did not recover".to_owned(),
                 (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_SPEEDUP => {
                     format!("without defib, it took {baseline} ({ratio:.1} times as long)")
@@ -416,7 +418,7 @@ impl RehearsalVerdict {
             (_, true, _) => {
                 let activity = match self.actions.len() {
                     0 if self.time_to_vip_bypass_ms.is_some() => {
-                        ". During the outage, defib found a working API server".to_owned()
+                        ". While the VIP was down, defib detected that the API was still reachable directly".to_owned()
                     }
                     0 if self.mode == "observe" => "; defib only reported what it would do".to_owned(),
                     0 => "; defib took no action".to_owned(),
@@ -543,6 +545,18 @@ mod tests {
         let text = verdict.render("defib").join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
         let cause = format!("cause {} defib ran", finding_title("vip-lost", &[]));
         assert!(text.contains("(10.0 times as long)") && text.contains(&cause), "{text}");
+    }
+
+    #[test]
+    fn baseline_without_downtime_is_not_reported_as_unrecovered() {
+        let scenario = scenario::find_scenario("kill-etcd").unwrap();
+        let result = rehearsal_result(RehearsalEndReason::Recovered, &[(40, false), (44, true)], Vec::new());
+        let api_row = |transitions: Vec<(Duration, bool)>| {
+            let verdict = RehearsalVerdict::new(&scenario, OperatingMode::Act, &result, &(transitions, SECOND * 500));
+            verdict.availability_rows().remove(0).1
+        };
+        assert!(api_row(Vec::new()).ends_with("without defib, it never went down"));
+        assert!(api_row(vec![(SECOND, false)]).ends_with("without defib, it did not recover"));
     }
 
     #[test]

@@ -108,7 +108,10 @@ impl ClusterRenderer<'_> {
                 BOLD_REVERSED_STYLE.patch(health_level_style(level)),
             ),
             styled_line(format!(" {}", self.cluster_state.cluster), BOLD),
-            styled_line(duration.map(|duration| format!(" ({})", format_seconds(duration))).unwrap_or_default(), BOLD),
+            styled_line(
+                duration.map(|duration| format!(" (for {})", format_seconds(duration))).unwrap_or_default(),
+                BOLD,
+            ),
         ]);
         let sentence = wrap_paragraph(
             &substitute_cli_invocation(sentence, self.command_prefix),
@@ -148,7 +151,7 @@ impl ClusterRenderer<'_> {
         }
         for (index, step) in next_steps.iter().enumerate() {
             let label = concat_lines([
-                styled_line(if index == 0 { " you " } else { "     " }, DIM),
+                styled_line(if index == 0 { " next" } else { "     " }, DIM),
                 styled_line(format!("{:>2}.", index + 1), BOLD),
             ]);
             lines.extend(side_by_side(
@@ -162,7 +165,7 @@ impl ClusterRenderer<'_> {
             ));
         }
         lines.extend(other_problems.iter().flat_map(|text| self.labeled_text("also", text)));
-        lines.extend(recent_changes.iter().flat_map(|text| self.labeled_text("changed", text)));
+        lines.extend(recent_changes.iter().flat_map(|text| self.labeled_text("change", text)));
         if *health_level != HealthLevel::Healthy {
             if let Some(text) = owner_contact {
                 lines.extend(self.labeled_text("owner", text));

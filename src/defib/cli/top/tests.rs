@@ -140,10 +140,10 @@ fn assert_in_order(screen: &str, texts: &[&str]) {
 fn outage_fits_80_by_24_with_steps_below_the_cause() {
     let screen = TopHarness::new(vec![outage("prod")]).render_text(80, 24);
     let steps = " why     likely cause: the disk is slow\n \
-                 you  1. Stop the scrub: zpool scrub -p tank.\n      \
+                 next 1. Stop the scrub: zpool scrub -p tank.\n      \
                  2. Then defib -c x recover.\n";
     let top =
-        ["live 00:01:40Z", "✗ OUTAGE  prod (1m04s)", "▀█  ▄ █▀█ █ █\n", "Nothing can be written.", "Running pods"];
+        ["live 00:01:40Z", "✗ OUTAGE  prod (for 1m04s)", "▀█  ▄ █▀█ █ █\n", "Nothing can be written.", "Running pods"];
     let rest = [steps, "cp1 rebooted", "Ann", "wiki.example", "about to run", "■■□□ restart-kubelet cp1: 1 of 2 in 1h"];
     let nodes =
         ["machine", "etcd", "apiserver", "fsync p99", "/readyz", "cp1", "▼ hung", "▇ 900ms", "▁ 2.0ms", "·     ?"];
@@ -157,10 +157,10 @@ fn stale_data_freezes_duration_and_removes_color() {
         harness.render_buffer(80, 24).content[3 * 80..].iter().any(|cell| cell.fg != Color::Reset)
     };
     harness.now += SECOND * 2;
-    assert!(harness.render_text(80, 24).contains("(1m06s)") && has_color(&mut harness));
+    assert!(harness.render_text(80, 24).contains("(for 1m06s)") && has_color(&mut harness));
     harness.now += SECOND * 10;
     let screen = harness.render_text(80, 24);
-    assert_in_order(&screen, &["STALE: last updated 12s ago", "is not responding", "defib -c x check", "(1m04s)"]);
+    assert_in_order(&screen, &["STALE: last updated 12s ago", "is not responding", "defib -c x check", "(for 1m04s)"]);
     assert!(!screen.contains("live") && !has_color(&mut harness), "{screen}");
     harness.daemon_data.apply_response(vec![healthy("prod")], &[], harness.now);
     assert_in_order(&harness.render_text(80, 24), &["live", "✓ HEALTHY", "█············▂ 2.0ms"]);
