@@ -35,7 +35,7 @@ use crate::state::view::ClusterView;
 /// Raises if any member reports this etcd alarm, such as `NOSPACE`.
 fn assess_alarm(view: &ClusterView<'_>, alarm: &str) -> RuleVerdict {
     match view.describe_etcd_alarm(alarm) {
-        Some(members) => RuleVerdict::raised(format!("etcd raised the alarm for {members}")),
+        Some(members) => RuleVerdict::raised(format!("the {alarm} alarm is active on {members}")),
         None => absent_if_any_member_responds(view),
     }
 }

@@ -21,10 +21,10 @@ pub(super) const END_CRASH_LOOP_BACK_OFF_STEP: &str = "If the pod stays in Crash
 pub(super) const RENEW_CERTS_ON_ALL_NODES_STEP: &str =
     "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
 pub(super) const RENEW_NODE_CERTS_STEP: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. \
-    If the CA has also expired, replace the CA first.";
-pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates, restart the control plane static \
-    pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
-    '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
+    If the CA has expired, replace the CA first.";
+pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates on a node, restart its control plane \
+    static pods: `crictl stop --timeout 30 $(crictl ps -q --name \
+    '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.";
 /// Applies with or without Talos.
 pub(super) const BYPASS_VIP_STEP: &str =
     "As a workaround, connect directly to a control plane node: `kubectl -s https://{ready}:{port} get nodes`.";

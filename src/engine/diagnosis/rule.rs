@@ -71,9 +71,8 @@ pub enum RuleTag {
     /// The rule covers etcd as well as the API server, so it applies to a node that runs either.
     AppliesToAllNodeRoles,
     /// The title for several nodes. Every rule whose title is about the node, or a part that each node has, needs it.
+    /// A title about the nodes' hosts must be true whether or not they share one.
     PluralTitle(&'static str),
-    /// The title is about the node's host. Several nodes may or may not share it, so the others follow in parentheses.
-    TitleIsAboutHypervisorHost,
 }
 
 /// What users cannot do during an outage, with the most noticeable first.
@@ -139,14 +138,9 @@ impl DiagnosisRule {
 
     /// Renders the title for the first node, or for all nodes if there are several.
     pub fn render_title(&self, nodes: &[&str]) -> String {
-        let first = nodes.first().copied();
-        let others = nodes.get(1..).unwrap_or_default();
         let render = |node: Option<&str>, title: &str| TemplateVars { node, ..TemplateVars::default() }.render(title);
-        if others.is_empty() {
-            return render(first, self.title);
-        }
-        if self.has_tag(RuleTag::TitleIsAboutHypervisorHost) {
-            return format!("{} (also {})", render(first, self.title), join_with_and(others));
+        if nodes.len() <= 1 {
+            return render(nodes.first().copied(), self.title);
         }
         render(Some(&join_with_and(nodes)), self.plural_title().unwrap_or(self.title))
     }

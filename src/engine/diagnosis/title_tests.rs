@@ -1,17 +1,20 @@
 //! Tests the titles of findings that are open on several nodes.
 
-use crate::diagnosis::{ALL_RULES, RuleTag, etcd, host, machine};
+use crate::diagnosis::{ALL_RULES, etcd, host, machine};
 
 #[test]
 fn titles_name_all_nodes_with_the_matching_verb() {
     let nodes = ["cp1", "cp2", "cp3"];
     assert_eq!(machine::unreachable::RULE.render_title(&nodes[..1]), "cp1 is unreachable");
     assert_eq!(machine::unreachable::RULE.render_title(&nodes), "cp1, cp2 and cp3 are unreachable");
-    assert_eq!(host::vm_stopped::RULE.render_title(&nodes[..2]), "the VMs of cp1 and cp2 are stopped");
+    assert_eq!(host::vm_stopped::RULE.render_title(&nodes[..2]), "the VMs for cp1 and cp2 are stopped");
     assert_eq!(host::vm_stopped::RULE.render_title(&nodes[..1]), "cp1's VM is stopped");
     assert_eq!(machine::clock_skewed::RULE.render_title(&nodes), "the clocks on cp1, cp2 and cp3 are out of sync");
     assert_eq!(etcd::member_down::RULE.render_title(&nodes[..2]), "etcd on cp1 and cp2 is not running");
-    assert_eq!(host::unreachable::RULE.render_title(&nodes[..2]), "the Proxmox host of cp1 is unreachable (also cp2)");
+    assert_eq!(
+        host::unreachable::RULE.render_title(&nodes[..2]),
+        "cp1 and cp2 each run on a Proxmox host that is unreachable"
+    );
 }
 
 #[test]
@@ -22,17 +25,9 @@ fn titles_with_a_singular_subject_have_a_plural() {
             assert!(rule.plural_title().is_some_and(starts_with_node), "{} needs a `PluralTitle`", rule.name);
         }
         let has_singular_subject = ["the ", "a ", "an ", "{node}'s "].iter().any(|start| rule.title.starts_with(start));
-        if has_singular_subject && rule.title.contains("{node}") && !rule.has_tag(RuleTag::TitleIsAboutHypervisorHost) {
+        if has_singular_subject && rule.title.contains("{node}") {
             let names_nodes = rule.plural_title().is_some_and(|title| title.contains("{node}"));
             assert!(names_nodes, "{} needs a `PluralTitle`", rule.name);
         }
-    }
-}
-
-#[test]
-fn titles_about_hosts_are_tagged() {
-    for rule in ALL_RULES {
-        let names_host = ["host of {node}", "hosts {node}"].iter().any(|words| rule.title.contains(words));
-        assert_eq!(rule.has_tag(RuleTag::TitleIsAboutHypervisorHost), names_host, "{}", rule.name);
     }
 }

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiservers-followed-node",
     description: "one node became unreachable and all other API servers failed within 2 minutes, although etcd on \
                   their nodes is healthy",
-    title: "all remaining API servers failed right after one node became unreachable",
+    title: "the API servers on all surviving nodes also failed",
     troubleshooting_steps: &[
         "Bring the unreachable node back online.",
         "If that is not possible, find the container ID of a failing API server: `talosctl -n {any} containers -k`. \
@@ -84,5 +84,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
         return RuleVerdict::ConditionAbsent;
     }
     let others = join_with_and(&Vec::from_iter(others));
-    RuleVerdict::raised(format!("{lost_node} became unreachable; etcd is still healthy on {others}"))
+    RuleVerdict::raised(format!(
+        "the API servers failed right after {lost_node} became unreachable, although etcd is still healthy on {others}"
+    ))
 }

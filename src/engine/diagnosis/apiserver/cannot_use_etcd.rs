@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-cannot-use-etcd",
     description: "the API server has been failing its etcd readiness check for 30 s (or was until it exited), while \
                   etcd on the same node responds to defib",
-    title: "the API server on {node} cannot connect to etcd, although etcd is healthy",
+    title: "the API server on {node} cannot use etcd",
     troubleshooting_steps: &[
         "On {node}, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules \
          for the etcd client port.",
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} cannot connect to etcd, although etcd is healthy")],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} cannot use etcd")],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],

@@ -21,20 +21,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-expiring",
     description: "the node's API server or etcd certificate has expired, or expires within 7 days (or a quarter of \
                   its lifetime, if that is shorter)",
-    title: "a certificate on {node} is about to expire or has expired",
+    title: "a certificate on {node} needs to be renewed",
     troubleshooting_steps: &[
         "Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`. Reboot only one node \
          at a time.",
-        "If the CA has also expired, replace the CA first.",
+        "If the CA has expired, replace it before you reboot.",
     ],
     kubeadm_steps_override: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[
-        RuleTag::AppliesToAllNodeRoles,
-        RuleTag::PluralTitle("certificates on {node} are about to expire or have expired"),
-    ],
+    tags: &[RuleTag::AppliesToAllNodeRoles, RuleTag::PluralTitle("certificates on {node} need to be renewed")],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000),

@@ -44,7 +44,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let details = describe_exit_cause(view, node);
     let verdict = match lookup.failure() {
         Some(failure) if failure.is_port_closed() => RuleVerdict::raised(match is_running {
-            Some(false) => format!("no container is running and the port is closed{details}"),
+            Some(false) => format!("there is no running kube-apiserver container and the port is closed{details}"),
             _ => format!("the port is closed{}", describe_last_failed_checks(view, node)),
         }),
         // A server presented a certificate, so one is running.
@@ -53,7 +53,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             if failure.proves_machine_up()
                 && (is_running == Some(false) || finding_was_open && is_running != Some(true)) =>
         {
-            RuleVerdict::raised(format!("no container is running ({failure}){details}"))
+            RuleVerdict::raised(format!("there is no running kube-apiserver container ({failure}){details}"))
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
@@ -76,7 +76,7 @@ fn describe_last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> Strin
     let checks =
         view.observations.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_non_etcd_readyz_checks);
     match checks {
-        Some(checks) => format!(". Before it exited, /readyz was failing ({checks})"),
+        Some(checks) => format!(". Before the API server on {node} exited, /readyz was failing ({checks})"),
         None => String::new(),
     }
 }

@@ -12,7 +12,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-isolated",
-    description: "defib cannot reach the cluster or the addresses that it uses to test its own network (`canaries`). \
+    description: "defib cannot reach the cluster or any of the outside addresses listed under `canaries`. \
                   The network on defib's host is probably down, and the cluster may be healthy",
     title: "defib has lost network connectivity",
     troubleshooting_steps: &[
@@ -52,13 +52,19 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if view.fleet.network_check_address_count > view.fleet.failed_network_check_count {
         return RuleVerdict::Unknown(reason!("defib has not finished testing its own network").into());
     }
+    let failure = describe_failed_probes(unanswered);
     RuleVerdict::raised(match view.fleet.network_check_address_count {
-        0 => format!(
-            "no probe got a response ({unanswered} sent), and defib has no addresses outside the cluster \
-             (`canaries`) to test its own network"
-        ),
-        _ => format!("no probe got a response ({unanswered} sent), and defib's own connectivity test failed too"),
+        0 => format!("{failure}, and defib cannot test its own network because `canaries` is not configured"),
+        _ => format!("{failure}, and defib's own connectivity test also failed"),
     })
+}
+
+fn describe_failed_probes(count: usize) -> String {
+    match count {
+        0 | 1 => "the cluster is unreachable".to_owned(),
+        2 => "both probes failed".to_owned(),
+        _ => format!("all {count} probes failed"),
+    }
 }
 
 /// Returns the recent results of network probes. Excludes infrequent probes, whose results stay valid for long and say
@@ -83,4 +89,16 @@ fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a O
 /// Returns how many recent network probes got a response.
 pub(crate) fn count_recent_probe_responses(view: &ClusterView<'_>) -> usize {
     recent_observations(view).filter(|observation| observation.outcome.proves_connectivity()).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::describe_failed_probes;
+
+    #[test]
+    fn only_several_failed_probes_are_counted() {
+        assert_eq!(describe_failed_probes(1), "the cluster is unreachable");
+        assert_eq!(describe_failed_probes(2), "both probes failed");
+        assert_eq!(describe_failed_probes(25), "all 25 probes failed");
+    }
 }

@@ -67,8 +67,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let plural = if late_count == 1.0 { "" } else { "s" };
     let threshold = if late_count >= limit { format!(" (threshold {limit})") } else { String::new() };
     RuleVerdict::raised(format!(
-        "etcd sent {late_count} heartbeat{plural} late in the last {}{threshold} and reported no network errors \
-         to its peers",
+        "etcd sent {late_count} heartbeat{plural} late in the last {}{threshold} and reported no peer network \
+         errors",
         HumanDuration(window.duration)
     ))
     // Only the leader sends heartbeats. It handles every write, so this fault affects etcd's clients on all nodes.

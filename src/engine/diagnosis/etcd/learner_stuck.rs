@@ -45,10 +45,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     match view.node_probe_data::<EtcdStatus>(node) {
-        Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot_check => RuleVerdict::raised(
-            "the etcd member list contains a learner that is not running, so Talos cannot join the node to etcd"
-                .to_owned(),
-        ),
+        Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot_check => RuleVerdict::raised(format!(
+            "{node} was added as a learner, but its etcd is not running, so Talos cannot finish the join"
+        )),
         // A learner that has exited has its own finding.
         Err(_) if proof_etcd_is_not_running(view, node).is_some() => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),

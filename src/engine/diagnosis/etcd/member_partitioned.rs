@@ -56,8 +56,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         return RuleVerdict::ConditionAbsent;
     }
     let symptom = match voter_state(view, node) {
-        EtcdVoterState::NoLeader(term) => format!("this etcd member has no leader (raft term {term})"),
-        EtcdVoterState::ReadsTimeOut => "reads from this etcd member time out".to_owned(),
+        EtcdVoterState::NoLeader(term) => format!("etcd on {node} has no leader (raft term {term})"),
+        EtcdVoterState::ReadsTimeOut => format!("reads from etcd on {node} time out"),
         EtcdVoterState::Unknown(reason) => return RuleVerdict::Unknown(reason),
         // Each has a finding of its own.
         EtcdVoterState::Serving
@@ -73,7 +73,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         }
         [] => RuleVerdict::ConditionAbsent,
         serving => RuleVerdict::raised(format!(
-            "{symptom}, while etcd is healthy on {} ({} of {} voting members; quorum requires {})",
+            "{symptom}, while etcd is currently healthy on {} ({} of {} voting members; quorum requires {})",
             join_with_and(serving),
             serving.len(),
             view.voter_count(),

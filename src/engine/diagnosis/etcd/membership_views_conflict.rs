@@ -18,7 +18,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-members-disagree",
     description: "etcd members report different cluster IDs, different member lists or two leaders in the same term",
-    title: "etcd may have a split brain because its members disagree about the cluster state",
+    title: "the etcd members disagree about the cluster state (possible split brain)",
     troubleshooting_steps: &[
         "Compare the members: `talosctl -n {addresses} etcd status`. The group with quorum and the highest raft term \
          and index has the current data.",

@@ -21,14 +21,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "If a node is joining, check that its address matches the new member's peer URL and that the other members \
          can reach it on port 2380.",
-        "If no node is joining, remove the unstarted member while etcd still has quorum: `talosctl -n {any} etcd \
+        "If no node is joining and etcd has quorum, remove the unstarted member: `talosctl -n {any} etcd \
          remove-member ID`.",
         "If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.",
     ],
     kubeadm_steps_override: &[
         SET_UP_ETCDCTL_STEP,
-        "Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member \
-         remove ID`.",
+        "Start etcd at the new member's peer URL. If etcd has quorum, you can remove the member instead: `etcdctl \
+         member remove ID`.",
         "If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the \
          flag. No data is lost because the new member has none.",
     ],

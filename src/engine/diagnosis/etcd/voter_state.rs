@@ -172,7 +172,7 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
         return Some("the etcd and API server ports are both closed, and another member reports no leader".to_owned());
     }
     view.leader_receiving_nothing_from(node)
-        .map(|peer| format!("the etcd port is closed and etcd on {peer} receives no traffic from this member"))
+        .map(|peer| format!("the etcd port is closed and etcd on {peer} receives no traffic from {node}"))
 }
 
 /// Whether the API server's port is closed too, on a node that is known to be an etcd member. This is a weak signal,

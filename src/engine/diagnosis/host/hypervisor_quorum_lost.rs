@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ProxmoxCluster,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[RuleTag::TitleIsAboutHypervisorHost],
+    tags: &[RuleTag::PluralTitle("the Proxmox cluster that hosts {node} has lost quorum")],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Host,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
-    tags: &[RuleTag::TitleIsAboutHypervisorHost],
+    tags: &[RuleTag::PluralTitle("{node} each run on a Proxmox host that is unreachable")],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(5_000),
     thresholds: &[],

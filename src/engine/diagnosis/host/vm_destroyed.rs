@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the VMs of {node} were destroyed")],
+    tags: &[RuleTag::PluralTitle("the VMs for {node} were destroyed")],
     probe_kinds: &[ProbeKind::HypervisorVm],
     // A VM that migrates is on no host for a moment.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(5_000),

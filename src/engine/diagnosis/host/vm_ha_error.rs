@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ProxmoxCluster,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the VMs of {node} are in the Proxmox HA error state")],
+    tags: &[RuleTag::PluralTitle("the VMs for {node} are in the Proxmox HA error state")],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("the VMs of {node} have too little memory for control plane nodes")],
+    tags: &[RuleTag::PluralTitle("{node} have less memory than recommended for a control plane node")],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[&MIN_MEMORY_MIB],

@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::VmNetwork,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the VMs of {node} are running but have no network connectivity")],
+    tags: &[RuleTag::PluralTitle("the VMs for {node} are running but have no network connectivity")],
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.
     debounce_timing: DebounceTiming::open_after_ms(90_000).close_after_ms(2_000),

@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostTask,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the VMs of {node} are locked by a backup, migration or other task")],
+    tags: &[RuleTag::PluralTitle("the VMs for {node} are locked by a backup, migration or other task")],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -69,7 +69,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             if is_filesystem_full(view, full) {
                 format!("threshold {}", view.threshold_as_integer(&FREE_MB_OPEN_THRESHOLD))
             } else {
-                format!("clears at {}", view.threshold_as_integer(&FREE_MB_CLEAR_THRESHOLD))
+                format!("the finding resolves at {}", view.threshold_as_integer(&FREE_MB_CLEAR_THRESHOLD))
             }
         ))
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))

@@ -15,6 +15,8 @@ use crate::time::debounce::DebounceTiming;
 
 /// Disk sizes are decimal, like the thresholds of `machine-disk-full`.
 pub(super) const MB: u64 = 1_000_000;
+const GB: u64 = 1_000 * MB;
+const TB: u64 = 1_000 * GB;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-disk-low",
@@ -67,7 +69,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             let threshold_text = if percent < limit {
                 format!("threshold {limit}")
             } else {
-                format!("clears at {}", view.threshold_as_integer(&FREE_PERCENT_CLEAR_THRESHOLD))
+                format!("the finding resolves at {}", view.threshold_as_integer(&FREE_PERCENT_CLEAR_THRESHOLD))
             };
             RuleVerdict::raised(format!("{} ({percent}%, {threshold_text}%)", describe_free_space(fullest)))
         }
@@ -86,7 +88,28 @@ pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, fi
 }
 
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
-    let available = fs.available_bytes / MB;
-    let size = fs.size_bytes / MB;
-    format!("{available} MB of {size} MB is free on {}", fs.mount_point)
+    let available = format_disk_size(fs.available_bytes);
+    let size = format_disk_size(fs.size_bytes);
+    format!("{available} of {size} is free on {}", fs.mount_point)
+}
+
+/// Formats a size in the largest unit that fits, from MB to TB. Rounds down, so that free space is never overstated.
+fn format_disk_size(bytes: u64) -> String {
+    let Some((unit, name)) = [(TB, "TB"), (GB, "GB")].into_iter().find(|(unit, _)| bytes >= *unit) else {
+        return format!("{} MB", bytes / MB);
+    };
+    let whole = bytes / unit;
+    let tenths = (bytes % unit) * 10 / unit;
+    if whole < 10 && tenths > 0 { format!("{whole}.{tenths} {name}") } else { format!("{whole} {name}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MB, format_disk_size};
+
+    #[test]
+    fn disk_sizes_use_the_largest_unit_that_fits() {
+        let sizes = [0, 999, 1_000, 1_590, 107_374, 2_500_000].map(|megabytes| format_disk_size(megabytes * MB));
+        assert_eq!(sizes, ["0 MB", "999 MB", "1 GB", "1.5 GB", "107 GB", "2.5 TB"]);
+    }
 }

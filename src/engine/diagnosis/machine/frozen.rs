@@ -25,11 +25,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          {cores}`. Then wait a minute.",
         "If {node} stays frozen, press its reset button or reset the VM on {own-host}: `qm reset {vm}`. Do not use \
          `talosctl reset`, which erases the node.",
-        "If the node freezes again, check its storage.",
+        "If {node} freezes again, check its storage.",
     ],
     kubeadm_steps_override: &[
         "Power-cycle {node} from its hypervisor or console.",
-        "If the node freezes again, check its storage.",
+        "If {node} freezes again, check its storage.",
     ],
     component: Component::Machine,
     failure_mode: FailureMode::Unresponsive,

@@ -87,7 +87,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let available_mib = available / MIB;
     let total_mib = total / MIB;
     let growth = memory::describe_memory_growth(view, node, Duration::ZERO);
-    let bound = if percent < limit { format!("threshold {limit}") } else { format!("clears at {active_limit}") };
+    let bound =
+        if percent < limit { format!("threshold {limit}") } else { format!("the finding resolves at {active_limit}") };
     RuleVerdict::raised(format!(
         "available memory is {available_mib} MiB of {total_mib} MiB ({percent}%, {bound}%){growth}"
     ))

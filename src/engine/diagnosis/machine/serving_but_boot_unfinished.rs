@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "boot-unfinished",
     description: "etcd and the kubelet have been running for 10 minutes, but Talos is still in the `booting` stage. \
                   Talos is waiting for another service and will reboot the node 70 minutes after the boot began",
-    title: "{node} has not finished booting and will reboot automatically",
+    title: "{node} is stuck booting and will be rebooted by Talos",
     troubleshooting_steps: &[
         "Find the service that is not up: `talosctl -n {address} services`.",
         "If the service belongs to a system extension, configure or remove the extension. Do not roll this image out \
@@ -23,10 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[
-        RuleTag::RequiresTalos,
-        RuleTag::PluralTitle("{node} have not finished booting and will reboot automatically"),
-    ],
+    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are stuck booting and will be rebooted by Talos")],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // Other services may still pull their images.
     debounce_timing: DebounceTiming::open_after_ms(600_000),
@@ -53,7 +50,9 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             RuleVerdict::ConditionAbsent
         }
         _ => RuleVerdict::raised(
-            "Talos is still in the booting stage, although etcd and the kubelet are running".to_owned(),
+            "Talos is still in the booting stage, although etcd and the kubelet are running. Talos reboots a \
+             node that is still booting after 70 minutes"
+                .to_owned(),
         ),
     }
 }

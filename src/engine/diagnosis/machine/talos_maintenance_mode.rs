@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Confirm with a command that only works in maintenance mode: `talosctl -n {address} get disks --insecure`.",
         "If the system disk is listed, reboot the node once. Talos may have detected the disk too late.",
-        "If the node boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
+        "If {node} boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
          apply-config --insecure -f controlplane.yaml`.",
     ],
     kubeadm_steps_override: &[],

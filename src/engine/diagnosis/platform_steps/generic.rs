@@ -45,7 +45,7 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::RenewNodeCertificates,
-        "Renew the certificates on {node} with your distribution's tools. If the CA has also expired, replace the CA \
+        "Renew the certificates on {node} with your distribution's tools. If the CA has expired, replace the CA \
          first.",
     ),
     (

@@ -68,7 +68,7 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
         (
             StepTopic::RenewNodeCertificates,
             "Restart k0s on {node}, which issues new certificates: `systemctl restart k0scontroller`. This restarts \
-             etcd and the API server, so restart only one node at a time. If the CA has also expired, replace the CA \
+             etcd and the API server, so restart only one node at a time. If the CA has expired, replace the CA \
              first.",
         ),
         (

@@ -65,7 +65,7 @@ const SHARED_STEPS: &[(StepTopic, &str)] = &[
     (
         StepTopic::RenewNodeCertificates,
         "Renew the certificates on {node}, as root, one node at a time: `systemctl stop {unit}; {binary} certificate \
-         rotate; systemctl start --no-block {unit}`. This restarts etcd and the API server. If the CA has also \
+         rotate; systemctl start --no-block {unit}`. This restarts etcd and the API server. If the CA has \
          expired, replace the CA first.",
     ),
     (

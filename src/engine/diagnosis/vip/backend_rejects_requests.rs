@@ -11,8 +11,8 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-refuses",
-    description: "the server behind the VIP responds to `/readyz` with an error such as 429, 503 or 504",
-    title: "the server behind the VIP is rejecting requests",
+    description: "the API server or proxy behind the VIP responds to `/readyz` with an error such as 429, 503 or 504",
+    title: "requests through the VIP are being rejected",
     troubleshooting_steps: &[
         BYPASS_VIP_STEP,
         "Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.",
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
     tags: &[
-        RuleTag::Outage(OutageImpact::VipRequestsFail, "the server behind the VIP is rejecting requests"),
+        RuleTag::Outage(OutageImpact::VipRequestsFail, "the API server or proxy behind the VIP is rejecting requests"),
         RuleTag::MakesDefibBypassVip,
     ],
     probe_kinds: &[ProbeKind::Vip],

@@ -15,8 +15,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         BYPASS_VIP_STEP,
         "Check which node holds the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
-        "If a node holds the VIP, check that node's network. If none does, check the logs of kube-vip or Talos: \
-         `talosctl -n {addresses} logs controller-runtime`.",
+        "If a node holds the VIP, check that node's network. If none does, check the kube-vip logs or, for the \
+         built-in Talos VIP, run `talosctl -n {addresses} logs controller-runtime`.",
     ],
     kubeadm_steps_override: &[
         BYPASS_VIP_STEP,
