@@ -1,4 +1,4 @@
-# Restart the kubelet to get its API server out of CrashLoopBackOff.
+# Restart the kubelet to get the kube-apiserver pod out of CrashLoopBackOff.
 #
 # Use when: the API server crashed repeatedly and the cause is resolved. The
 # restart backoff starts at 10s and doubles after each crash, up to 5 minutes.
@@ -8,13 +8,14 @@
 # container runtime's network is not ready. The playbook only runs if more than
 # 45s of backoff remain.
 #
-# If the API server was OOM-killed twice since the last restart, defib does not
-# restart the kubelet again within the hour. Add memory to the node instead.
+# If the API server is OOM-killed twice after defib restarts the kubelet, defib
+# does not repeat that restart for an hour. Add memory to the node instead.
 #
 # Kubernetes 1.35 and later can cap the backoff without defib. Set
 # `crashLoopBackOff: { maxContainerRestartPeriod: 60s }` in the kubelet
-# configuration (on Talos, under `machine.kubelet.extraConfig`, or from 1.14
-# under `config` in the `KubeletConfig` document).
+# configuration. Up to Talos 1.13, set it under `machine.kubelet.extraConfig`.
+# On Talos 1.14 and later, set it under `config` in the `KubeletConfig`
+# document.
 #
 # Why it is safe: on Talos and kubeadm, no etcd member is affected. On k3s and
 # RKE2, the restart can also stop etcd, so the playbook only runs if the other

@@ -12,8 +12,9 @@
 # members keep quorum. Containers keep running, although some kubelet versions
 # terminate pods that use devices (Kubernetes issues 124345, 133382 and 138446).
 # The API server on this node is already down. The playbook does not run if the
-# node is starved of CPU, because the kubelet is then only slow. It does not run
-# again if the API server was OOM-killed twice since the last restart.
+# node is starved of CPU, because the kubelet is then only slow. If the API
+# server is OOM-killed twice after defib restarts the kubelet, defib does not
+# repeat that restart for an hour.
 name: unwedge-kubelet
 when: { finding: kubelet-wedged, for: 30s }
 require: [ talos-reachable, not-starved, memory-suffices ]

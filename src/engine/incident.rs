@@ -680,7 +680,7 @@ mod tests {
             assert_eq!(harness.advance(80, &[]), ["I-1 closed: resolved after 20s"]);
         }
         harness.advance(20, &both);
-        assert_eq!(harness.advance(500, &both[..1]), ["I-1 open: machine-memory-short on cp1 no longer detected"]);
+        assert_eq!(harness.advance(500, &both[..1]), ["I-1 open: machine-memory-short on cp1 is no longer detected"]);
         assert_eq!(harness.roots(), ["machine-memory-short cp1"]);
         // It has not returned for long, so the finding that is still open is the root.
         let revised = "I-1 open: root cause changed from machine-memory-short on cp1 to apiserver-down on cp1";
@@ -721,5 +721,14 @@ mod tests {
         assert_eq!(harness.advance(20, &new), [""; 0]);
         assert_eq!(harness.roots(), [before, "apiserver-down cp2"], "the incidents stay separate after the run");
         assert_eq!(harness.advance(1, &[before, down]), ["I-2 closed: resolved after 29s"]);
+    }
+
+    #[test]
+    fn several_ended_findings_are_counted_before_they_are_listed() {
+        let keys = [key("apiserver-down cp1"), key("apiserver-down cp2")];
+        assert_eq!(
+            messages::describe_no_longer_detected(&[&keys[0], &keys[1]]).as_deref(),
+            Some("2 findings are no longer detected (apiserver-down on cp1, apiserver-down on cp2)")
+        );
     }
 }

@@ -196,7 +196,7 @@ pub enum UnknownStateCause {
 impl fmt::Display for UnknownStateCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected with \"{detail}\""),
+            UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected ({detail})"),
             UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host with \"{detail}\""),
             UnknownStateCause::NoCredential => f.write_str("the port is open but no credential is configured"),
             UnknownStateCause::UnsupportedStorageFormat(detail) | UnknownStateCause::SshSetup(detail) => {

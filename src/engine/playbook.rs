@@ -136,7 +136,7 @@ impl Verification {
         self.rules_to_clear.iter().map(|rule| rule.finding_key(node))
     }
 
-    /// Describes the state that a successful run reaches, such as `cp1 now has CPU priority`.
+    /// Describes the state that a successful run reaches, such as `cp1 now has CPU priority over other VMs`.
     pub fn describe_resolved_state(&self, node: &NodeName) -> String {
         verification_wording::describe_resolved(&self.rules_to_clear, node)
     }

@@ -85,7 +85,7 @@ impl fmt::Display for UnknownVerdictReason {
                 )
             }
             UnknownVerdictReason::DefibSideFailure { probe, cause } => {
-                write!(f, "cannot check {} because {cause}", probe.probed_subject_text())
+                write!(f, "defib cannot check {} because {cause}", probe.probed_subject_text())
             }
             UnknownVerdictReason::TargetFailed { probe, failure } => {
                 write!(f, "{failure} while checking {}", probe.probed_subject_text())
@@ -94,8 +94,11 @@ impl fmt::Display for UnknownVerdictReason {
                 write!(f, "defib needs a second sample of {}", probe.probed_subject_text())
             }
             UnknownVerdictReason::PendingDebounce(evidence) => write!(f, "{evidence}, but this is not confirmed yet"),
-            UnknownVerdictReason::OnNode(node, cause) => match **cause {
+            UnknownVerdictReason::OnNode(node, cause) => match &**cause {
                 UnknownVerdictReason::TargetFailed { .. } => write!(f, "{cause} on {node}"),
+                UnknownVerdictReason::DefibSideFailure { probe, cause } => {
+                    write!(f, "defib cannot check {} on {node} because {cause}", probe.probed_subject_text())
+                }
                 _ => write!(f, "on {node}, {cause}"),
             },
             UnknownVerdictReason::MissingData(_, reason) | UnknownVerdictReason::Inconclusive(reason) => reason.fmt(f),
@@ -328,6 +331,16 @@ mod tests {
         assert_eq!(values[3], ("why", &MessageValue::Unknown(cause)));
         let both = reason!("one view alone: {views}", views = vec![reason!("a"), reason!("b")]);
         assert_eq!(both.to_string(), "one view alone: a; b");
+    }
+
+    #[test]
+    fn failure_on_defibs_side_names_the_node_after_the_subject() {
+        let cause = UnknownStateCause::Unauthorized("status 401".to_owned());
+        let reason = UnknownVerdictReason::DefibSideFailure { probe: ProbeKind::Apiserver, cause };
+        assert_eq!(
+            reason.on_node(&"cp3".to_owned()).to_string(),
+            "defib cannot check the API server on cp3 because defib's credential was rejected (status 401)"
+        );
     }
 
     #[test]

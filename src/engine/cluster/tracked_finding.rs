@@ -126,7 +126,7 @@ impl TrackedFinding {
         // The debouncer closes only after the condition has been clear for a while.
         let is_clearing = self.is_open_ignoring_flapping() && !self.is_raised && self.last_unknown_reason.is_none();
         match self.flaps.as_ref().and_then(FlapTracker::describe_if_flapping) {
-            _ if is_clearing => format!("{}; now recovering", self.latest_evidence),
+            _ if is_clearing => format!("{}; this condition has since cleared", self.latest_evidence),
             Some(summary) => format!("{}; this happened {summary}", self.latest_evidence),
             None => self.latest_evidence.clone(),
         }

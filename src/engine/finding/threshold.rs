@@ -17,7 +17,11 @@ pub(crate) fn describe_crossed_threshold(
     threshold: impl fmt::Display,
     clear_threshold: impl fmt::Display,
 ) -> String {
-    if is_threshold_reached { format!("threshold {threshold}") } else { format!("clears below {clear_threshold}") }
+    if is_threshold_reached {
+        format!("threshold {threshold}")
+    } else {
+        format!("recovery threshold {clear_threshold}")
+    }
 }
 
 /// Like [`describe_crossed_threshold`], for percentages.

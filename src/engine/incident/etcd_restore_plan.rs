@@ -151,8 +151,8 @@ fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best:
     }
     let unresponsive = unresponsive.join(" and ");
     Err(format!(
-        "etcd on {unresponsive} may still be running and may have newer data. If no node can be repaired, power off \
-         {unresponsive} and restore from {best}"
+        "etcd on {unresponsive} may still be running and may have newer data. If you cannot regain quorum, power off \
+         {unresponsive}, then restore etcd from {best}"
     ))
 }
 

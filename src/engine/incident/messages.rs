@@ -99,14 +99,21 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
     // The root was named above.
     let detected =
         join_keys(current.open_findings.difference(&previous.open_findings).filter(|key| **key != current.root_cause));
-    let resolved = join_keys(previous.open_findings.difference(&current.open_findings));
+    let resolved: Vec<&FindingKey> = previous.open_findings.difference(&current.open_findings).collect();
     if !detected.is_empty() {
         parts.push(format!("detected {detected}"));
     }
-    if !resolved.is_empty() {
-        parts.push(format!("{resolved} no longer detected"));
-    }
+    parts.extend(describe_no_longer_detected(&resolved));
     parts.join("; ")
+}
+
+/// The verb precedes a list, which would otherwise read as a list of new findings until its last words.
+pub(super) fn describe_no_longer_detected(keys: &[&FindingKey]) -> Option<String> {
+    match keys {
+        [] => None,
+        [key] => Some(format!("{} is no longer detected", describe_key(key))),
+        _ => Some(format!("{} findings are no longer detected ({})", keys.len(), join_keys(keys.iter().copied()))),
+    }
 }
 
 fn join_keys<'a>(keys: impl Iterator<Item = &'a FindingKey>) -> String {

@@ -34,7 +34,11 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
     ("vip-on-sick-node", "the VIP is no longer stuck on an unhealthy node", "the VIP is still on an unhealthy node"),
     ("vm-paused", "{node}'s VM is running again", "{node}'s VM is still paused"),
     ("vm-stopped", "{node}'s VM is running again", "{node}'s VM is still stopped"),
-    ("vm-unprioritised", "{node} now has CPU priority", "{node} still has no CPU priority"),
+    (
+        "vm-unprioritised",
+        "{node} now has CPU priority over other VMs",
+        "{node} still has no CPU priority over other VMs",
+    ),
 ];
 
 /// Findings that prove more when all of them are resolved, and the clause that replaces theirs. No two rows share a
@@ -46,7 +50,7 @@ const COMBINED_RESOLVED_CLAUSES: &[(&[&str], &str)] = &[
     (&["vip-lost", "vip-on-sick-node"], "the VIP is reachable and no longer stuck on an unhealthy node"),
 ];
 
-/// States that these findings are resolved, such as `cp1 now has CPU priority`.
+/// States that these findings are resolved, such as `cp1 now has CPU priority over other VMs`.
 pub fn describe_resolved(rules: &[&DiagnosisRule], node: &str) -> String {
     let is_listed = |name: &&str| rules.iter().any(|rule| rule.name == *name);
     let clause = |rule: &&DiagnosisRule| {
@@ -109,7 +113,7 @@ mod tests {
 
     #[test]
     fn resolved_findings_are_stated_positively() {
-        assert_eq!(describe_resolved(&rules(&["vm-unprioritised"]), "cp1"), "cp1 now has CPU priority");
+        assert_eq!(describe_resolved(&rules(&["vm-unprioritised"]), "cp1"), "cp1 now has CPU priority over other VMs");
         assert_eq!(
             describe_resolved(&rules(&["apiserver-hung", "apiserver-down", "apiserver-not-ready"]), "cp1"),
             "the API server on cp1 is ready again"

@@ -91,15 +91,15 @@ impl UnblockCondition {
     pub fn describe(&self, now: MonotonicTime) -> String {
         match self {
             UnblockCondition::AtTime(time) => {
-                format!("the playbook is blocked for another {}", HumanDuration(time.duration_since(now)))
+                format!("the playbook must wait another {}", HumanDuration(time.duration_since(now)))
             }
             UnblockCondition::WhenFindingResolves(finding) => {
                 format!("the playbook is blocked until {finding} is resolved")
             }
             UnblockCondition::ProbeReturnsResult(_) => "defib will check again".to_owned(),
             UnblockCondition::ProbeConfigured(kind) => match kind.enabling_config_keys() {
-                Some(keys) => format!("this check requires {keys} in defib.yaml"),
-                None => "this version of defib does not support this check".to_owned(),
+                Some(keys) => format!("the playbook requires {keys} to be set in defib.yaml"),
+                None => "this version of defib cannot run a check that the playbook requires".to_owned(),
             },
             UnblockCondition::RunEnds => "defib is waiting for the other repair to finish".to_owned(),
             UnblockCondition::JournalWritable => "the playbook is blocked until the journal is writable".to_owned(),

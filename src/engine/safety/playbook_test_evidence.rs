@@ -57,8 +57,7 @@ impl fmt::Display for PlaybookTestEvidence {
             PlaybookTestEvidence::LabTested { test_name, success_rate, .. } => {
                 write!(
                     f,
-                    "repaired an injected fault on a real etcd, kubelet or API server; tested {success_rate} \
-                     ({test_name})"
+                    "repaired an injected fault on real control plane components; tested {success_rate} ({test_name})"
                 )
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),

@@ -46,13 +46,16 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let reason = match view.fleet.network_check_address_count {
         0 => reason!("no probe gets a response, so defib has probably lost network connectivity"),
-        canaries => {
-            reason!(
-                "defib has probably lost network connectivity (no node responds, and 0 of {canaries} connectivity \
-                 test addresses respond)",
-                canaries
-            )
-        }
+        1 => reason!(
+            "defib has probably lost network connectivity. No node responds, and the connectivity test failed \
+             ({canaries} address tried)",
+            canaries = 1_usize
+        ),
+        canaries => reason!(
+            "defib has probably lost network connectivity. No node responds, and the connectivity test failed \
+             ({canaries} addresses tried)",
+            canaries
+        ),
     };
     CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("observer-isolated"))
 }

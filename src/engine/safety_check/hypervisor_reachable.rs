@@ -50,7 +50,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match ctx.view.node_probe_data::<VirtualMachine>(ctx.target_node) {
         Ok(vm) => Ok(reason!("defib can query {node}'s VM on {host}", host = vm.host, node = ctx.target_node)),
         Err(cause) if cause.unconfigured_probe().is_some() => {
-            let reason = reason!("no hypervisor is configured for {node}", node = ctx.target_node);
+            let reason = reason!("defib has no access to {node}'s hypervisor", node = ctx.target_node);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
         Err(cause) => CHECK.fail_with_blocker(

@@ -27,7 +27,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Some(kubelet) if kubelet.is_running() => {}
         Some(kubelet) => {
             let reason = reason!(
-                "the kubelet on {node} is not running ({state}), so there is no restart backoff to skip",
+                "the playbook requires a running kubelet, but the kubelet on {node} is in the {state} state",
                 node = ctx.target_node,
                 state = kubelet.state_name
             );
@@ -40,33 +40,33 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     if ctx.view.is_apiserver_running(ctx.target_node) != Some(false) {
         return CHECK.fail_with_blocker(
-            reason!(
-                "the API server container on {node} may still be running, so there may be no restart backoff to skip",
-                node = ctx.target_node
-            ),
+            reason!("defib cannot confirm that the API server container on {node} has stopped", node = ctx.target_node),
             UnblockCondition::ClusterStateChange,
         );
     }
     let Some(back_off) = ctx.view.apiserver_back_off(ctx.target_node) else {
         let lookup = ctx.view.lookup_node_probe(ctx.target_node, ProbeKind::KubeletLog);
         let reason = match lookup.probe_data() {
-            Some(_) => reason!("the API server is not in CrashLoopBackOff"),
+            Some(_) => reason!(
+                "the playbook only runs if the API server on {node} is in CrashLoopBackOff",
+                node = ctx.target_node
+            ),
             None => lookup.missing_data_reason(ProbeKind::KubeletLog).into(),
         };
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::KubeletLog));
     };
     if back_off.remaining >= ctx.check_duration_argument {
         return Ok(reason!(
-            "the {length} restart backoff has {remaining} left",
+            "the API server's {length} restart backoff has {remaining} left",
             remaining = back_off.remaining,
             length = back_off.total_duration
         ));
     }
     let reason = if back_off.remaining.is_zero() {
-        reason!("the restart backoff has elapsed, so the kubelet is about to retry anyway")
+        reason!("the CrashLoopBackOff delay has expired, so the kubelet is about to restart the API server")
     } else {
         reason!(
-            "the kubelet will retry in {remaining} anyway (threshold {asked})",
+            "the kubelet will restart the API server in {remaining}, and defib only skips a wait of {asked} or more",
             remaining = back_off.remaining,
             asked = ctx.check_duration_argument
         )

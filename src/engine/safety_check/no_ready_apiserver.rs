@@ -28,7 +28,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     if is_vip_ready(view) {
-        let reason = reason!("another API server is ready and this repair is only for full outages");
+        let reason = reason!("the playbook only runs during a full API outage, but the API is up");
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     for node in view.nodes() {
@@ -52,7 +52,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 None => (reason!(""), UnblockCondition::ClusterStateChange),
             };
             let reason = reason!(
-                "the API server on {node} is ready and this repair is only for full outages{back}",
+                "the playbook only runs during a full API outage, but the API server on {node} is ready{back}",
                 node,
                 back = suffix
             );

@@ -147,8 +147,8 @@ fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker
         return Ok(());
     };
     let reason = reason!(
-        "Talos on {node} cannot write the static pod manifests ({said}). Talos logged this {ago} ago, and this repair \
-         would not help",
+        "Talos on {node} reported {ago} ago that it cannot write the static pod manifests ({said}). This repair would \
+         not help",
         node,
         ago,
         said = failure.log_line
@@ -165,7 +165,7 @@ fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let message = &problem.message;
     CHECK.fail_with_blocker(
         reason!(
-            "the kubelet on {node} {what} ({said}). The kubelet logged this {ago} ago, and this repair would not help",
+            "the kubelet on {node} reported {ago} ago that it {what} ({said}). This repair would not help",
             node = ctx.target_node,
             what = description,
             ago,
@@ -242,7 +242,7 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
         && cause.recurs_after_restart()
     {
         let reason = reason!(
-            "the API server on {node} {what} ({said}). The last crash was {ago} ago, and a restart would not help",
+            "the API server on {node} {what} ({said}). The last crash was {ago} ago. A restart would not help",
             node,
             what = cause.description(),
             ago,

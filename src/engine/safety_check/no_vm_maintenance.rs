@@ -83,7 +83,12 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
     let node = ctx.target_node;
     let host = &vm.host;
     let id = vm.id;
-    let block = |reason| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    // Every reason below advises starting the VM, which is impossible once it has been destroyed.
+    let is_destroyed = ctx.view.observations.nodes_with_destroyed_vm.contains(node);
+    let block = |reason| {
+        let reason = if is_destroyed { reason!("{node}'s VM on {host} was destroyed", node, host) } else { reason };
+        CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
+    };
     match (&vm.stopped_by, ctx.view.last_known_lifecycle_stage(node)) {
         (None, _) => {
             let reason = reason!("{host} does not report who stopped {node}'s VM", host, node);
@@ -122,8 +127,8 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
         }
         (Some(VmStopInitiator::GuestOrCrash), Some(stage)) if !stage.is_booting_or_running() => {
             return block(reason!(
-                "{node} was stopped intentionally (last stage \"{stage}\"). If the VM should be running, start \
-                 it on {host}",
+                "{node} appears to have been stopped intentionally (its last reported state was \"{stage}\"). If the \
+                 VM should be running, start it on {host}",
                 node,
                 stage,
                 host

@@ -9,6 +9,7 @@ use crate::observation::{
     APISERVER_POD_NAME, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog,
     LifecycleStage, MachineIdentity, MachineMetrics, NodeServices, Observation, OomKill, PodContainer,
     ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, TimeoutStage, TlsFault, VirtualMachine, VmState,
+    VmStopInitiator,
 };
 use crate::playbook::PlaybookTrigger;
 use crate::safety::action_ledger::{RepairStatus, StepReservation};
@@ -373,8 +374,8 @@ fn unhealthy_talos_service_counts_as_an_independent_source() {
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
-        let single_source = "only one does (the etcd.status probe failed with \"request timed out\"). Other results: \
-            the node reports no problem;";
+        let single_source = "only one does (the etcd.status probe failed with \"request timed out\"). However, \
+            the node itself reports no problem, and ";
         assert!(text.contains(single_source), "{text}");
     }
 }
@@ -808,7 +809,10 @@ fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
     let passes = "cp2's VM waits for CPU 80% of the time (cpuunits 100)";
     assert_eq!(evaluate(starved.clone()), Ok(passes.to_owned()));
     let blocked_cases = [
-        (VirtualMachine { pressure_cpu_percent: Some(0.0), ..starved.clone() }, "pve1 does not report CPU pressure"),
+        (
+            VirtualMachine { pressure_cpu_percent: Some(0.0), ..starved.clone() },
+            "the CPU pressure metric for cp2's VM on pve1 is missing or zero",
+        ),
         (
             VirtualMachine { pressure_cpu_percent: Some(20.0), ..starved.clone() },
             "cp2's VM is waiting for CPU only 20%",
@@ -823,5 +827,47 @@ fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
     for (vm, expected) in blocked_cases {
         let text = evaluate(vm).unwrap_err().text;
         assert!(text.starts_with(expected), "{text}");
+    }
+}
+
+#[test]
+fn identity_blocker_blames_the_node_only_for_a_timeout() {
+    let blocker_text = |store: &ObservationStore| {
+        with_context(store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
+            run_check(&machine_identity_matches::CHECK, ctx).unwrap_err().text
+        })
+    };
+    let text = blocker_text(&store_with_unresponsive_vm(VirtualMachine::default()));
+    assert!(text.starts_with("cp2 did not respond to a safety check ("), "{text}");
+    let text = blocker_text(&ObservationStore::default());
+    assert!(text.starts_with("a safety check on cp2 did not complete ("), "{text}");
+}
+
+#[test]
+fn blocker_does_not_advise_starting_a_destroyed_vm() {
+    let mut store = store_with_unresponsive_vm(VirtualMachine {
+        host: "pve1".to_owned(),
+        state: VmState::Stopped,
+        stopped_by: Some(VmStopInitiator::User("capi@pve".to_owned())),
+        ..VirtualMachine::default()
+    });
+    let blocker_text = |store: &ObservationStore| {
+        with_context(store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
+            no_vm_maintenance::check_no_vm_maintenance(ctx, ctx.target_node).unwrap_err().reason.to_string()
+        })
+    };
+    assert!(blocker_text(&store).ends_with("start it manually"));
+    store.nodes_with_destroyed_vm.insert("cp2".to_owned());
+    assert_eq!(blocker_text(&store), "cp2's VM on pve1 was destroyed");
+}
+
+#[test]
+fn isolation_blocker_counts_the_addresses_tried() {
+    for (network_check_address_count, expected) in [(1, "(1 address tried)"), (2, "(2 addresses tried)")] {
+        let fleet = CrossClusterContext { network_check_address_count, ..CrossClusterContext::default() };
+        let text = with_context(&ObservationStore::default(), fleet, &ProbeKind::ALL, |ctx| {
+            run_check(&defib_not_isolated::CHECK, ctx).unwrap_err().text
+        });
+        assert!(text.ends_with(expected), "{text}");
     }
 }

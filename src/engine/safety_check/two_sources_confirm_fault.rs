@@ -28,7 +28,7 @@ use crate::action::ActionRiskLevel;
 use crate::diagnosis::vip::holder_unreachable_from_defib::unresponsive_vip_holder;
 use crate::finding::StackLayer;
 use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
-use crate::reason::{ReasonMessage, reason};
+use crate::reason::{MessageValue, ReasonMessage, reason};
 use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -88,7 +88,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return match probe_verdict(ctx).or_else(|_| node_verdict(ctx)) {
             Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
             Err(inconclusive) => block(reason!(
-                "no second source confirms that {patient} has failed ({lost}). Other results: {not}",
+                "two independent sources must confirm that {patient} has failed, and only one does ({lost}). However, \
+                 {not}",
                 patient = target_node,
                 lost,
                 not = inconclusive
@@ -115,14 +116,31 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             if is_probe_enabled(ctx, ProbeKind::HypervisorVm) { "" } else { " (the hypervisor is not monitored)" };
         return Ok(reason!("{ill}{note}", ill = failures, note));
     }
-    let summary =
-        if failures.is_empty() { reason!("none does") } else { reason!("only one does ({ill})", ill = failures) };
-    block(reason!(
-        "two independent sources must confirm that {patient} has failed, but {seen}. Other results: {not}",
-        patient = target_node,
-        seen = summary,
-        not = inconclusive
-    ))
+    block(describe_missing_confirmation(target_node, &failures, inconclusive))
+}
+
+/// Explains that fewer than two sources report `failures`, and what the other sources report.
+fn describe_missing_confirmation(
+    node: &NodeName,
+    failures: &[ReasonMessage],
+    others: Vec<ReasonMessage>,
+) -> ReasonMessage {
+    let separator = if others.len() == 2 { ", and " } else { "; " };
+    let others = MessageValue::JoinedReasons(separator, others);
+    if failures.is_empty() {
+        return reason!(
+            "two independent sources must confirm that {patient} has failed, but {seen} ({not})",
+            patient = node,
+            seen = reason!("none does"),
+            not = others
+        );
+    }
+    reason!(
+        "two independent sources must confirm that {patient} has failed, and {seen}. However, {not}",
+        patient = node,
+        seen = reason!("only one does ({ill})", ill = failures.to_vec()),
+        not = others
+    )
 }
 
 /// Whether a serving peer follows the target node's member as its leader.
@@ -221,7 +239,7 @@ fn node_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     if view.is_apiserver_running(target_node) == Some(false) {
         return Ok(reason!("the node reports the API server container as stopped"));
     }
-    Err(reason!("the node reports no problem"))
+    Err(reason!("the node itself reports no problem"))
 }
 
 fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {

@@ -53,7 +53,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
         }
         None => {
-            let reason = reason!("{host} does not report CPU pressure for {patient}'s VM", host, patient = target_node);
+            let reason = reason!(
+                "the CPU pressure metric for {patient}'s VM on {host} is missing or zero",
+                host,
+                patient = target_node
+            );
             return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));
         }
     };

@@ -14,6 +14,7 @@ use crate::observation::{
     ClusterChange, ClusterChangeKind, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation,
     ProbeData, ProbeOutcome, StartedHostTask,
 };
+use crate::reason::join_with_and;
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 const MAX_TRACKED_CHANGES: usize = 64;
@@ -118,7 +119,11 @@ impl ChangeTracker {
         } else {
             String::new()
         };
-        let text = format!("new {}{more}", added.names.join(", "));
+        let text = match added.names.as_slice() {
+            [name] if more.is_empty() => format!("{name} was created"),
+            names if more.is_empty() => format!("{} were created", join_with_and(names)),
+            names => format!("{}{more} were created", names.join(", ")),
+        };
         self.pending.push(change_between(
             sent_at - added.created_within,
             now,
@@ -168,7 +173,7 @@ impl ChangeTracker {
                 }
                 self.member_events.truncate(MAX_TRACKED_CHANGES);
                 self.member_events.push_front((member.id, joined));
-                let text = format!("{} {} etcd", describe_member(member), if joined { "joined" } else { "left" });
+                let text = format!("{} was {}", describe_member(member), if joined { "added" } else { "removed" });
                 self.pending.push(change_between(since, now, ClusterChangeKind::EtcdMembership, None, text));
             }
         }
@@ -266,9 +271,9 @@ fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterCha
 /// A member has no name until it has started.
 fn describe_member(member: &EtcdMember) -> String {
     match (member.name.as_str(), member.peer_urls.first()) {
-        ("", Some(url)) => format!("a member at {url}"),
-        ("", None) => format!("member {:x}", member.id),
-        (name, _) => format!("member {name}"),
+        ("", Some(url)) => format!("an etcd member at {url}"),
+        ("", None) => format!("etcd member {:x}", member.id),
+        (name, _) => format!("etcd member {name}"),
     }
 }
 

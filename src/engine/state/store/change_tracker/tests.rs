@@ -70,7 +70,7 @@ fn records_membership_change_once_despite_late_reports() {
     for node in ["cp1", "cp2"] {
         assert_eq!(changes_after(changes, 0, node, list(7, &[1, 2, 3])), NO_CHANGES);
     }
-    let both = ["0..10 member cp3 left etcd", "0..10 member cp4 joined etcd"];
+    let both = ["0..10 etcd member cp3 was removed", "0..10 etcd member cp4 was added"];
     assert_eq!(changes_after(changes, 10, "cp1", list(7, &[1, 2, 4])), both);
     assert_eq!(changes_after(changes, 11, "cp2", list(7, &[1, 2, 3])), NO_CHANGES, "cp2 is partitioned");
     assert_eq!(changes_after(changes, 9_000, "cp2", list(7, &[1, 2, 4])), NO_CHANGES, "cp2 has caught up");
@@ -127,7 +127,7 @@ fn keeps_pre_fault_changes_during_a_flood() {
     let changes = &mut ChangeTracker::default();
     assert_eq!(
         changes_after(changes, 4_000, "cp1", workload("namespace a".to_owned())),
-        ["3940..4000 new namespace a and 2 more"]
+        ["3940..4000 namespace a and 2 more were created"]
     );
     for minute in 0..1_000 {
         assert_eq!(
@@ -136,7 +136,10 @@ fn keeps_pre_fault_changes_during_a_flood() {
         );
     }
     let history = changes.history();
-    assert_eq!((history.len(), history[0].description.as_str()), (MAX_TRACKED_CHANGES, "new namespace a and 2 more"));
+    assert_eq!(
+        (history.len(), history[0].description.as_str()),
+        (MAX_TRACKED_CHANGES, "namespace a and 2 more were created")
+    );
     assert!(history[MAX_TRACKED_CHANGES - 1].description.contains("ci-999"));
 }
 
@@ -162,4 +165,15 @@ fn tracks_own_action_without_journaling() {
         Vec::from_iter(changes.history().iter().map(|change| change.description.as_str())),
         ["defib tried to reboot cp2"]
     );
+}
+
+#[test]
+fn verb_agrees_with_the_number_of_new_workloads() {
+    let describe = |names: &[&str]| {
+        let names = names.iter().map(|name| format!("namespace {name}")).collect();
+        let added = NewWorkloads { names, omitted_name_count: 0, created_within: Duration::from_secs(60) };
+        changes_after(&mut ChangeTracker::default(), 4_000, "cp1", ProbeData::NewWorkloads(added))
+    };
+    assert_eq!(describe(&["a"]), ["3940..4000 namespace a was created"]);
+    assert_eq!(describe(&["a", "b"]), ["3940..4000 namespace a and namespace b were created"]);
 }
