@@ -77,17 +77,17 @@ impl FaultOnset<'_> {
         changes.iter().max_by_key(rank)
     }
 
-    /// Formats how long before the fault a change happened, such as `12m before the problem`.
+    /// Formats how long before the fault a change happened, such as `12m before the problem began`.
     pub(crate) fn format_time_before_fault(&self, change: &ClusterChange) -> String {
         match self.began_at.duration_since(change.latest_at).as_secs() {
-            0 => "at about the same time".to_owned(),
-            seconds @ ..60 => format!("{seconds}s before the problem"),
-            seconds => format!("{} before the problem", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
+            0 => "around the time the problem began".to_owned(),
+            seconds @ ..60 => format!("{seconds}s before the problem began"),
+            seconds => format!("{} before the problem began", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
         }
     }
 }
 
-/// Summarizes the hour before `since_ms`: `12m before the problem (possible trigger): new Helm release a/b`.
+/// Summarizes the hour before `since_ms`: `Helm release a/b was created 2m before the problem began`.
 /// Returns `None` if nothing is wrong or no change is known.
 pub(crate) fn summarize_changes(
     status: &ClusterStatus,
@@ -106,10 +106,10 @@ pub(crate) fn summarize_changes(
     let suspect = if fault.may_be_caused_by(top_change) { " (possible trigger)" } else { "" };
     let others = match preceding_changes.len() - 1 {
         0 => String::new(),
-        1 => "; 1 other change".to_owned(),
-        count => format!("; {count} other changes"),
+        1 => "; there was 1 other change".to_owned(),
+        count => format!("; there were {count} other changes"),
     };
-    Some(format!("{}{suspect}: {}{others}", fault.format_time_before_fault(top_change), top_change.description))
+    Some(format!("{} {}{suspect}{others}", top_change.description, fault.format_time_before_fault(top_change)))
 }
 
 #[cfg(test)]
@@ -150,10 +150,13 @@ mod tests {
         ];
         assert_eq!(
             summary_for("apiserver-oom-killed", &changes).unwrap(),
-            "12m before the problem (possible trigger): workloads; 1 other change"
+            "workloads 12m before the problem began (possible trigger); there was 1 other change"
         );
-        assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s before the problem: version; 1 other change");
-        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m before the problem: workloads");
+        assert_eq!(
+            summary_for("vm-stopped", &changes).unwrap(),
+            "version 30s before the problem began; there was 1 other change"
+        );
+        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "workloads 12m before the problem began");
     }
 
     #[test]
@@ -164,7 +167,7 @@ mod tests {
         let upgrade = change(ClusterChangeKind::SoftwareVersion, Some("cp1"), -2, 200);
         assert_eq!(
             summary_for("apiserver-down", &[upgrade]).unwrap(),
-            "at about the same time (possible trigger): version"
+            "version around the time the problem began (possible trigger)"
         );
         let status = ClusterStatus {
             recent_changes: [change(ClusterChangeKind::DefibAction, None, -1, -1)].into(),

@@ -115,7 +115,7 @@ impl ClusterHeadline {
     /// fault.
     pub fn level_title_and_sentence(&self) -> (HealthLevel, &'static str, &str) {
         match self.unconfirmed_fault.as_deref() {
-            Some(fault) if self.health_level == HealthLevel::Healthy => (HealthLevel::Unknown, "Confirming", fault),
+            Some(fault) if self.health_level == HealthLevel::Healthy => (HealthLevel::Unknown, "Pending", fault),
             _ => (self.health_level, self.health_level.display_name(), &self.state_description),
         }
     }

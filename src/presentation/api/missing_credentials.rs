@@ -38,12 +38,12 @@ const OPTIONAL_CREDENTIALS: [(ProbeConfigPrerequisite, MissingCredential); 3] = 
 pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'static str> {
     Some(match (is_missing("kubernetes"), is_missing("etcd"), is_missing("talos")) {
         (false, false, false) => return None,
-        (false, false, true) => "Service checks, node logs and repairs require SSH or Talos access.",
-        (false, true, false) => "Direct quorum checks, disk metrics and snapshots need an `etcd` credential.",
-        (false, true, true) => "Direct quorum checks need an `etcd` credential. Logs need SSH or Talos.",
+        (false, false, true) => "Node service status, node logs and repairs require SSH or Talos access.",
+        (false, true, false) => "Direct etcd access (quorum, metrics, snapshots) needs a client certificate.",
+        (false, true, true) => "Quorum checks need an etcd certificate. Logs require SSH or Talos access.",
         (true, false, false) => "API server readiness checks need a `kubernetes` credential.",
-        (true, false, true) => "Readiness checks need a `kubernetes` credential. Logs need SSH or Talos.",
-        (true, true, _) => "Readiness and direct quorum checks need `kubernetes` and `etcd` credentials.",
+        (true, false, true) => "/readyz needs a `kubernetes` credential. Logs require SSH or Talos access.",
+        (true, true, _) => "Readiness and quorum checks need `kubernetes` and `etcd` credentials.",
     })
 }
 

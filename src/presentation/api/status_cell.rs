@@ -21,12 +21,57 @@ const NOT_MONITORED: &str = "not monitored";
 const NOT_APPLICABLE: &str = "n/a";
 /// [`NOT_MONITORED`] in older journals.
 const LEGACY_NOT_MONITORED: &str = "not watched";
+/// What to display for a finding's [`short_name`]. Any other name is displayed with spaces instead of hyphens.
+const DISPLAY_LABELS: &[(&str, &str)] = &[
+    ("apiservers-followed-node", "failed together"),
+    ("boot-unfinished", "stuck booting"),
+    ("cannot-use-etcd", "no etcd access"),
+    ("certificate-refused", "certificate rejected"),
+    ("clock-skewed", "clock skew"),
+    ("controller-manager-crash-looping", "controller-manager crash-looping"),
+    ("controller-manager-down", "controller-manager down"),
+    ("crash-looping", "crash-looping"),
+    ("cut-off", "partitioned"),
+    ("disk-low", "low disk space"),
+    ("ha-error", "HA error"),
+    ("haproxy-down", "HAProxy down"),
+    ("hidden", "unreachable"),
+    ("host-starved", "CPU starved"),
+    ("kubelet-wedged", "kubelet stuck"),
+    ("last-copy", "one copy left"),
+    ("leaving", "being removed"),
+    ("members-disagree", "inconsistent"),
+    ("memory-short", "low memory"),
+    ("network-card-hangs", "NIC hanging"),
+    ("no-apiserver-ready", "no etcd access"),
+    ("no-space", "quota exceeded"),
+    ("node-leases-stopped", "no node heartbeats"),
+    ("node-not-ready", "NotReady"),
+    ("nodes-lost", "workers lost"),
+    ("older-than-etcd", "stale cache"),
+    ("on-sick-node", "API server not ready"),
+    ("oom-killed", "OOM-killed"),
+    ("peers-moved", "stale peer URLs"),
+    ("port-taken", "port in use"),
+    ("quorum-thin", "quorum at risk"),
+    ("refuses", "rejecting requests"),
+    ("scheduler-crash-looping", "scheduler crash-looping"),
+    ("split", "IP conflict"),
+    ("ssh-failing", "SSH failing"),
+    ("static-pods-not-written", "cannot write manifests"),
+    ("talos-certificate-expiring", "Talos certificate expiring"),
+    ("talos-hung", "Talos API hung"),
+    ("unconfigured", "maintenance mode"),
+    ("voter-never-started", "member not started"),
+    ("workers-memory-short", "workers low on memory"),
+    ("workers-vm-ended", "worker VMs stopped"),
+];
 
 /// The state of one layer of one node or cluster, and the finding or the reason behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusCell {
     pub(crate) level: HealthLevel,
-    /// The state in a word or two: `ok`, `down`, `not monitored`.
+    /// The state as the journal stores it: `ok`, `cut-off`, `not monitored`. Views use [`Self::display_label`].
     pub(crate) label: String,
     /// The evidence, or why the state is unknown; empty for a healthy layer.
     pub text: String,
@@ -37,6 +82,15 @@ impl StatusCell {
         StatusCell { level, label: label.to_owned(), text: text.to_owned() }
     }
 
+    /// Returns the label in an operator's terms. Only the first word can be a finding's name; the rest may name a node.
+    pub(crate) fn display_label(&self) -> String {
+        let (name, rest) = self.label.split_at(self.label.find(' ').unwrap_or(self.label.len()));
+        match DISPLAY_LABELS.iter().find(|(known, _)| *known == name) {
+            Some((_, label)) => format!("{label}{rest}"),
+            None => name.replace('-', " ") + rest,
+        }
+    }
+
     /// Returns the status symbol. A layer that is absent or not monitored gets `-`.
     pub(crate) fn symbol(&self) -> &'static str {
         if self.label == NOT_MONITORED || self.label == NOT_APPLICABLE { "-" } else { self.level.symbol() }
@@ -45,7 +99,7 @@ impl StatusCell {
 
 impl fmt::Display for StatusCell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.symbol(), self.label)
+        write!(f, "{} {}", self.symbol(), self.display_label())
     }
 }
 
@@ -203,4 +257,29 @@ fn short_name(layer: StackLayer, rule: &str) -> &str {
     let without_layer = rule.strip_prefix(layer.name()).and_then(|rest| rest.strip_prefix('-'));
     let rest = without_layer.or(rule.strip_prefix("vm-")).unwrap_or(rule);
     rest.strip_prefix("member-").unwrap_or(rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn display_label_uses_plain_terms_and_keeps_node_names() {
+        for (stored, displayed) in [
+            ("cut-off", "partitioned"),
+            ("not-ready", "not ready"),
+            ("on-sick-node on control-plane-1", "API server not ready on control-plane-1"),
+            ("ok on cut-off", "ok on cut-off"),
+            (NOT_MONITORED, NOT_MONITORED),
+        ] {
+            assert_eq!(StatusCell::new(HealthLevel::Degraded, stored, "").display_label(), displayed);
+        }
+    }
+
+    #[test]
+    fn every_display_label_belongs_to_a_finding() {
+        for (name, _) in DISPLAY_LABELS {
+            assert!(diagnosis::ALL_RULES.iter().any(|rule| rule.name.ends_with(*name)), "{name}");
+        }
+    }
 }

@@ -331,7 +331,7 @@ impl ClusterNotificationState {
             (text::title_cause(state), text::state_lines(state, ack.as_ref(), updates))
         };
         let cause = title_cause.as_ref().map(|cause| format!("{CAUSE_SEPARATOR}{cause}")).unwrap_or_default();
-        let status = format!("{}{suffix}", text::title_status(level));
+        let status = title_status_with_suffix(event, level, &suffix);
         // Replaying a rehearsal gives the same times and incidents, so the key must include the daemon's instance ID.
         let key_prefix = if state.simulated { state.daemon_instance_id.as_str() } else { "" };
         let renamed_from = self.unresolved_notification().and_then(|open| open.renamed_from.clone());
@@ -391,6 +391,15 @@ fn duration_between(from_ms: i64, until_ms: i64) -> HumanDuration {
     HumanDuration(UnixMs(until_ms).duration_since(UnixMs(from_ms)))
 }
 
+/// Joins the state and its suffix. A recovery leads with the suffix if risks remain, because "At risk, recovered" reads
+/// as a contradiction.
+fn title_status_with_suffix(event: NotificationEvent, level: HealthLevel, suffix: &str) -> String {
+    if event == NotificationEvent::Recovered && level == HealthLevel::Risk {
+        return format!("{}, but risks remain", suffix.trim_start_matches(", "));
+    }
+    format!("{}{suffix}", text::title_status(level))
+}
+
 /// Returns what the title of a recovery says after the state.
 fn recovery_suffix(outage_period: Option<(i64, i64)>, since_ms: i64, recovered_at_ms: i64) -> String {
     match outage_period {
@@ -404,7 +413,7 @@ fn recovery_suffix(outage_period: Option<(i64, i64)>, since_ms: i64, recovered_a
 /// Returns what a title says after the state, for the events without a duration.
 fn event_suffix(event: NotificationEvent, ack: Option<&NotificationAck>, proposal: Option<&str>) -> String {
     match event {
-        NotificationEvent::ActionTaken => " (action taken)".to_owned(),
+        NotificationEvent::ActionTaken => " (defib took action)".to_owned(),
         NotificationEvent::Acknowledged => {
             format!(", acknowledged by {}", ack.map_or("an operator", |ack| &ack.operator_name))
         }

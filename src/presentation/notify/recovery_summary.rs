@@ -76,8 +76,9 @@ impl RecoverySummary {
         }
     }
 
-    /// Returns one line for the root cause and one for the fix.
-    pub(super) fn lines(&self, is_healthy: bool) -> [String; 2] {
+    /// Returns one line for the root cause and one for the fix. Omits the first if defib fixed a problem whose cause
+    /// was never reported, such as a risk.
+    pub(super) fn lines(&self, is_healthy: bool) -> Vec<String> {
         let note = if is_healthy { " (resolved)" } else { "" };
         let cause = match &self.cause {
             Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause{note}: {title}."),
@@ -96,7 +97,7 @@ impl RecoverySummary {
         } else {
             "Resolution: the cluster recovered without any action by defib.".to_owned()
         };
-        [cause, fix]
+        if self.cause.is_none() && self.describe_runs(verified).is_some() { vec![fix] } else { vec![cause, fix] }
     }
 
     /// `prioritise-vm on cp1, cp2 and reset-vm on cp3`, for the runs that acted and match `filter`.
@@ -113,5 +114,22 @@ impl RecoverySummary {
         };
         let playbooks: Vec<String> = group_by_key(targets).into_iter().map(describe).collect();
         if playbooks.is_empty() { None } else { Some(playbooks.join(" and ")) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verified_fix_is_not_shown_with_an_unknown_cause() {
+        let run = PlaybookRunSummary {
+            id: "R-1".to_owned(),
+            playbook_and_node: Some(("move-leader".to_owned(), "cp1".to_owned())),
+            acted_at: Some(0),
+            outcome: Some(RunOutcome::Recovered),
+        };
+        let summary = RecoverySummary { cause: None, runs: vec![run] };
+        assert_eq!(summary.lines(true), ["Resolution: defib fixed the problem by running move-leader on cp1."]);
     }
 }

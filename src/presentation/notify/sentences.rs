@@ -24,7 +24,9 @@ fn starts_with_identifier(text: &str) -> bool {
         return true;
     }
     if first.ends_with(',') || second == "and" {
-        return words.windows(3).any(|window| matches!(window, ["and", _, "accept" | "are" | "have" | "rebooted"]));
+        return words
+            .windows(3)
+            .any(|window| matches!(window, ["and", _, "accept" | "are" | "have" | "rebooted" | "started"]));
     }
     first.ends_with("'s") || (VERBS_AFTER_NAME.contains(&second) && !ORDINARY_SUBJECTS.contains(&first))
 }
@@ -56,6 +58,7 @@ mod tests {
             "alpha is unreachable",
             "alpha's VM is locked",
             "alpha, beta and gamma are unreachable",
+            "alpha and beta started failing within 1s of each other",
             "keepalived on cp1 is not running",
         ] {
             assert_eq!(capitalize(text), text);

@@ -15,9 +15,7 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
-use crate::api::{
-    CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE, is_top_level_symptom,
-};
+use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, is_top_level_symptom};
 use crate::report::journal_record_line::describe_action;
 use crate::report::{finding_title_for_scopes, journal_record_line};
 
@@ -27,6 +25,8 @@ pub(super) const MAX_TEXT_BYTES: usize = 3_000;
 const MAX_LINE_BYTES: usize = 4 * MAX_MESSAGE_CHARS;
 /// A line with more backticks than this is not parsed for commands.
 const MAX_BACKTICKS: usize = 12;
+/// The first line if the cluster is simulated. Uses the same term as the title.
+const REHEARSAL_NOTICE: &str = "This is a rehearsal, not a real cluster.";
 /// Separates the state from the root cause in a title.
 pub(super) const CAUSE_SEPARATOR: &str = " - ";
 /// The next step if there is no other, or if it is too long.
@@ -105,7 +105,9 @@ pub(super) fn state_lines(
         lines.extend(evidence_line(state));
         let step = headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step));
         lines.push(trusted_line(NotificationLineKind::NextStep, &step));
-        lines.push(defanged_line(NotificationLineKind::DefibActivity, &headline.activity_sentences));
+        if !contradicts_updates(&headline.activity_sentences, updates) {
+            lines.push(defanged_line(NotificationLineKind::DefibActivity, &headline.activity_sentences));
+        }
     }
     lines.extend_from_slice(updates);
     for problem in &headline.other_problems {
@@ -123,10 +125,16 @@ pub(super) fn state_lines(
     lines
 }
 
+/// Returns whether `activity` says that defib has no repair, although `updates` reports one.
+fn contradicts_updates(activity: &[String], updates: &[NotificationLine]) -> bool {
+    activity.first().is_some_and(|sentence| sentence.starts_with("defib has no automatic repair"))
+        && updates.iter().any(|line| line.kind == NotificationLineKind::CompletedAction)
+}
+
 /// Builds the lines of a recovery notification. `summary` holds the lines about the root cause and the fix.
 pub(super) fn recovery_lines(
     state: &ClusterStateJson,
-    summary: &[String; 2],
+    summary: &[String],
     updates: &[NotificationLine],
 ) -> Vec<NotificationLine> {
     let mut lines = summary_lines(state);
@@ -136,7 +144,7 @@ pub(super) fn recovery_lines(
 }
 
 fn summary_lines(state: &ClusterStateJson) -> Vec<NotificationLine> {
-    let simulation = state.simulated.then(|| trusted_line(NotificationLineKind::SimulationNotice, SIMULATION_NOTICE));
+    let simulation = state.simulated.then(|| trusted_line(NotificationLineKind::SimulationNotice, REHEARSAL_NOTICE));
     let sentences = match &state.headline.headline_text_parts {
         Some(parts) => parts.sentences(),
         None => vec![state.headline.state_description.clone()],
@@ -390,5 +398,13 @@ mod tests {
         assert_eq!(parse_spans("Runbook: https://a.example/b…"), [Plain("Runbook: https://a.example/b…")]);
         assert_eq!(parse_spans("[a] Runbook: https://a.example"), [Plain("[a] Runbook: "), Link("https://a.example")]);
         assert_eq!(parse_spans(""), []);
+    }
+
+    #[test]
+    fn missing_repair_is_not_reported_next_to_an_action() {
+        let activity = ["defib has no automatic repair for this problem.".to_owned()];
+        let action = trusted_line(NotificationLineKind::CompletedAction, "Action: defib restarted the kubelet on cp1.");
+        assert!(contradicts_updates(&activity, &[action]));
+        assert!(!contradicts_updates(&activity, &[]));
     }
 }

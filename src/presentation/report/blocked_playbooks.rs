@@ -1,6 +1,7 @@
 //! Blocked playbooks, grouped by what blocks them: a missing quorum that blocks six playbooks is one line.
 
 use defib_engine::reason::join_with_and;
+use defib_engine::safety::blocker::TRIGGER_FINDING_CHECK_NAME;
 
 use crate::api::{
     BlockerJson, UnblockCategory, UnblockConditionJson, distinct_blockers, group_by_key, main_blocker_per_playbook,
@@ -48,10 +49,12 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
         ((playbook, checks), (node, blockers))
     });
     // `unblock_text` says what would unblock the playbook. If that is a change of state or an operator's
-    // intervention, it adds nothing to `text`.
+    // intervention, it adds nothing to `text`. Neither does the wait for a finding to persist.
     let describe = |blocker: &&BlockerJson| {
         let repeats_reason = blocker.unblock_category == UnblockCategory::StateChanges
-            || blocker.unblock_condition == UnblockConditionJson::OperatorIntervenes;
+            || blocker.unblock_condition == UnblockConditionJson::OperatorIntervenes
+            || (blocker.safety_check_name == TRIGGER_FINDING_CHECK_NAME
+                && blocker.unblock_category == UnblockCategory::TimePasses);
         if repeats_reason { blocker.text.clone() } else { format!("{}; {}", blocker.text, blocker.unblock_text) }
     };
     let groups = group_by_key(entries).into_iter();
@@ -72,4 +75,23 @@ pub fn render_lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
         lines.extend(blocked.blocker_texts.iter().map(|reason| format!("    ✗ {reason}")));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_for_a_finding_to_persist_is_stated_once() {
+        let blockers = [BlockerJson {
+            safety_check_name: TRIGGER_FINDING_CHECK_NAME.to_owned(),
+            text: "etcd-starved must persist for 1m (45s so far)".to_owned(),
+            message_values: serde_json::Value::Null,
+            unblock_text: "15s remain".to_owned(),
+            unblock_category: UnblockCategory::TimePasses,
+            unblock_condition: UnblockConditionJson::TimePasses { remaining_ms: 15_000 },
+        }];
+        let blocked = group_by_playbook(std::iter::once(("move-leader", "cp1", blockers.as_slice())));
+        assert_eq!(blocked[0].blocker_texts, ["etcd-starved must persist for 1m (45s so far)"]);
+    }
 }

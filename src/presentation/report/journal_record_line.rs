@@ -73,8 +73,8 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
             ("harm", format!("after {run} ({playbook} on {node}), {text}. {next}"))
         }
         RecordBody::OperatorCommand(record) => ("command", describe_command(record)),
-        RecordBody::ClusterChange(record) => ("changed", record.text.clone()),
-        RecordBody::ApiRoute(record) => ("route", record.text.clone()),
+        RecordBody::ClusterChange(record) => ("change", record.text.clone()),
+        RecordBody::ApiRoute(record) => ("access", record.text.clone()),
         RecordBody::Notification(record) => ("notice", record.title.clone()),
         RecordBody::Unrecognized { kind, body } => {
             let text = match body.get("text").and_then(Value::as_str) {

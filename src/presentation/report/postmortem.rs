@@ -372,7 +372,7 @@ impl<'a> PostmortemBuilder<'a> {
         let flapping_rows: Vec<i64> = flapping_rows.map(|(_, raised)| raised.journal_row_seq).collect();
         if outages.is_empty() && !flapping_rows.is_empty() {
             lines.push(cited_statement(
-                "No sustained outage, but requests repeatedly failed for a few seconds".to_owned(),
+                "No sustained outage, but requests repeatedly failed, for a few seconds at a time".to_owned(),
                 flapping_rows,
             ));
         } else if outages.is_empty() {
@@ -385,10 +385,12 @@ impl<'a> PostmortemBuilder<'a> {
             ));
         }
         let degraded = periods.iter().filter(|period| period.level == Some(HealthLevel::Degraded));
-        let degraded_ms: i64 = degraded.map(|period| period.until_ms - period.from_ms).sum();
+        let degraded_ms: i64 = degraded.clone().map(|period| period.until_ms - period.from_ms).sum();
         if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
+            let descriptions: BTreeSet<&str> = degraded.map(|other| other.state_description.as_str()).collect();
+            let lead_in = if descriptions.len() > 1 { " in total. Longest-lasting status" } else { "" };
             let text = format!(
-                "Degraded for {}. Status for most of that time: {}",
+                "Degraded for {}{lead_in}: {}",
                 format_duration(degraded_ms),
                 quoted(&period.state_description)
             );

@@ -82,11 +82,11 @@ impl ClusterStateJson {
             page.push_with_hanging_indent(&with_label("also", problem, invocation), TEXT_COLUMN);
         }
         let numbered = self.headline.next_steps.len() > 1;
-        let mut further_steps = TitledList::new("", "steps");
+        let mut further_steps = TitledList::new("", "more troubleshooting steps");
         for (number, step) in (1..).zip(&self.headline.next_steps) {
             let label = format!(
                 "{:<5}{}",
-                if number == 1 { "you" } else { "" },
+                if number == 1 { "next" } else { "" },
                 if numbered { format!("{number}.") } else { String::new() }
             );
             let text = with_label(&label, step, invocation);
@@ -116,8 +116,8 @@ impl ClusterStateJson {
         if let Some(workers) = self.lost_workers_summary() {
             page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN);
         }
-        if let Some(changed) = &self.headline.recent_changes {
-            page.push_truncatable(&format!("  changed {changed}"), TEXT_COLUMN);
+        if let Some(change) = &self.headline.recent_changes {
+            page.push_truncatable(&format!("  change  {change}"), TEXT_COLUMN);
         }
         // Not wrapped, so that URLs can be copied.
         for (label, value) in self.headline.owner_and_runbook() {
@@ -273,7 +273,7 @@ impl ClusterStateJson {
     }
 
     fn unchecked_list(&self) -> TitledList {
-        let mut list = TitledList::without_entry_count("", "checks that could not run");
+        let mut list = TitledList::without_entry_count("", "skipped checks");
         self.outages_not_ruled_out().iter().for_each(|text| list.push(&format!("  ? {text}")));
         list
     }
@@ -294,11 +294,11 @@ impl ClusterStateJson {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
             let nodes = scopes.iter().copied().filter(|scope| *scope != CLUSTER_SCOPE);
-            let scopes =
-                Vec::from_iter(nodes.chain(scopes.contains(CLUSTER_SCOPE).then_some("cluster-wide"))).join(", ");
+            let cluster = scopes.contains(CLUSTER_SCOPE).then_some("the cluster");
+            let scopes = join_with_and(&Vec::from_iter(nodes.chain(cluster)));
             match (findings.len(), findings.first()) {
-                (1, Some(finding)) => format!("the {finding} check could not run ({scopes}): {}", group[0].message),
-                (count, _) => format!("{count} checks could not run ({scopes}): {reason}"),
+                (1, Some(finding)) => format!("the {finding} check could not run for {scopes}: {}", group[0].message),
+                (count, _) => format!("{count} checks could not run for {scopes}: {reason}"),
             }
         };
         let groups = group_by_key(unknowns.map(|unknown| (probe_independent_reason(unknown), unknown)));
@@ -361,7 +361,7 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     if state.api_route.bypasses_vip
         && let Some(target) = state.api_route.describe_apiserver_access()
     {
-        page.push_with_hanging_indent(&format!("ROUTE      the VIP is failing; connect directly to {target}"), 11);
+        page.push_with_hanging_indent(&format!("ACCESS     the VIP is failing; connect directly to {target}"), 11);
     }
     page.push_list(state.playbook_list());
     state.risks_and_advice(invocation).into_iter().for_each(|list| page.push_list(list));

@@ -6,6 +6,8 @@
 //!
 //! The *forms* of a part are alternative renderings of the same content, of different lengths.
 
+use defib_engine::reason::join_with_and;
+
 /// Maximum number of characters in a line.
 pub const TERMINAL_COLUMNS: usize = 80;
 /// Maximum length in bytes of a command inside a text.
@@ -180,15 +182,14 @@ impl TerminalPage {
         self.remove_entry(false) || self.parts.iter_mut().any(shrink_table) || self.parts.iter_mut().any(shrink_text)
     }
 
-    /// `2 risks, 5 playbooks`; empty if everything is shown.
+    /// `2 risks and 5 playbooks`; empty if everything is shown.
     fn omitted_summary(&self) -> String {
         let omitted = self.parts.iter().filter_map(|part| match part {
             PagePart::List(TitledList { omitted: 1.., shows_omitted_count: false, plural_noun, entries, .. }) => {
-                Some(if entries.is_empty() { (*plural_noun).to_owned() } else { format!("more {plural_noun}") })
+                Some(if entries.is_empty() { (*plural_noun).to_owned() } else { format!("other {plural_noun}") })
             }
             PagePart::List(TitledList { omitted: 1, plural_noun, .. }) => {
-                let (first, rest) = plural_noun.split_at(plural_noun.find(' ').unwrap_or(plural_noun.len()));
-                Some(format!("1 {}{rest}", first.trim_end_matches('s')))
+                Some(format!("1 {}", plural_noun.trim_end_matches('s')))
             }
             PagePart::List(TitledList { omitted, plural_noun, .. }) if *omitted > 0 => {
                 Some(format!("{omitted} {plural_noun}"))
@@ -196,7 +197,7 @@ impl TerminalPage {
             PagePart::Table(forms) if forms.is_empty() => Some("the node table".to_owned()),
             _ => None,
         });
-        omitted.collect::<Vec<_>>().join(", ")
+        join_with_and(&omitted.collect::<Vec<_>>())
     }
 }
 
@@ -397,6 +398,6 @@ mod tests {
         assert_eq!((lines.len(), lines[13].as_str()), (15, "  … not shown: 3 risks; --all"), "{lines:#?}");
         assert!(!lines.iter().any(|line| line == "risks" || line == "empty"), "{lines:#?}");
         let lines = page(10);
-        assert_eq!((lines.len(), lines[8].as_str()), (10, "  … not shown: 5 causes, 3 risks; --all"), "{lines:#?}");
+        assert_eq!((lines.len(), lines[8].as_str()), (10, "  … not shown: 5 causes and 3 risks; --all"), "{lines:#?}");
     }
 }

@@ -51,7 +51,7 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
     if let Some(run) = &status.active_run {
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
-            return (format!("{phase} ({} on {}, run {}).", run.playbook, run.node, run.id), None);
+            return (format!("{phase} ({} on {}, run ID {}).", run.playbook, run.node, run.id), None);
         }
         let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
         return (format!("has scheduled {label}, which {phase}."), run.effect_description.map(str::to_owned));
@@ -171,11 +171,30 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
     format!("is waiting for approval to run {label}: `defib approve {}`.", proposal.run_id)
 }
 
+/// Says whether defib has no repair at all, or has one that the configuration does not allow.
+fn describe_missing_repair(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
+    let is_disabled = |plan: &&PlaybookDecisionJson| {
+        let has = |condition: &UnblockConditionJson| {
+            plan.blockers.iter().any(|blocker| blocker.unblock_condition == *condition)
+        };
+        has(&UnblockConditionJson::PlaybookAllowed) && !has(&UnblockConditionJson::RequiresAnotherNode)
+    };
+    match plans.iter().find(is_disabled) {
+        Some(plan) => (
+            "has no automatic repair enabled for this problem.".to_owned(),
+            Some(format!("The {} playbook is not enabled in defib.yaml.", plan.playbook)),
+        ),
+        None => (
+            "has no automatic repair for this problem.".to_owned(),
+            Some("`defib explain --all` lists all playbooks.".to_owned()),
+        ),
+    }
+}
+
 /// Describes the playbook that would run first, and what it waits for.
 fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
     let Some((plan, blocker)) = first_applicable_plan(plans) else {
-        let hint = "`defib explain --all` lists all playbooks.";
-        return ("has no automatic repair enabled for this problem.".to_owned(), Some(hint.to_owned()));
+        return describe_missing_repair(plans);
     };
     let needs_only_wait_or_permission = plan.blockers.iter().all(|blocker| {
         [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())
@@ -244,4 +263,36 @@ fn format_plans<'a>(plans: impl Iterator<Item = &'a PlaybookDecisionJson>) -> St
         format_plan(first) + &other_nodes
     };
     by_playbook.into_iter().map(format_group).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disabled_playbook_is_named() {
+        let describe = |unblock_condition: UnblockConditionJson| {
+            let blocker = BlockerJson {
+                safety_check_name: OPERATOR_PERMISSION_CHECK_NAME.to_owned(),
+                text: String::new(),
+                message_values: serde_json::Value::Null,
+                unblock_text: String::new(),
+                unblock_category: UnblockCategory::OperatorActs,
+                unblock_condition,
+            };
+            describe_missing_repair(&[PlaybookDecisionJson {
+                playbook: "revive-vm".to_owned(),
+                node: "cp1".to_owned(),
+                lacks_only_operator_permission: false,
+                is_inapplicable_or_read_only: true,
+                is_only_tested_in_simulation: false,
+                passed_checks: Vec::new(),
+                blockers: vec![blocker],
+            }])
+        };
+        let (_, note) = describe(UnblockConditionJson::PlaybookAllowed);
+        assert_eq!(note.as_deref(), Some("The revive-vm playbook is not enabled in defib.yaml."));
+        let (activity, _) = describe(UnblockConditionJson::RequiresAnotherNode);
+        assert_eq!(activity, "has no automatic repair for this problem.");
+    }
 }

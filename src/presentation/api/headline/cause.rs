@@ -175,7 +175,7 @@ fn outage_impact_of(finding: &str) -> Option<OutageImpact> {
 fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
     match outage_impact_of(rule.name) {
         Some(OutageImpact::VipUnreachable) => "check whether a node holds the VIP",
-        Some(OutageImpact::VipRequestsFail) => "check the logs of the server behind the VIP",
+        Some(OutageImpact::VipRequestsFail) => "check the logs of the API server or proxy behind the VIP",
         Some(OutageImpact::NoEtcdWrites) => "check the etcd logs for slow or unreachable members",
         Some(OutageImpact::NodesNotReady) => "check the kubelet logs on an affected node",
         Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => {
@@ -276,13 +276,13 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
         Some(incident) if is_absent && incident.times_opened > 1 => {
             Some("The problem is intermittent and is not occurring right now")
         }
-        Some(_) if is_absent => Some("The cause is resolved, but the cluster has not recovered yet"),
+        Some(_) if is_absent => Some("That condition has cleared, but the cluster has not recovered yet"),
         _ => None,
     };
     let simultaneous_onset_note = status.fault_on_node_majority.as_ref().map(|fault| {
         format!(
-            "The problem began on {} nodes within {}",
-            fault.nodes.len(),
+            "{} started failing within {} of each other",
+            join_with_and(&fault.nodes),
             HumanDuration(fault.onset_window.max(Duration::from_secs(1)))
         )
     });

@@ -16,9 +16,9 @@ pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "unknown.";
 
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
-    ("nodes-lost", "pods on the unreachable workers receive no traffic"),
+    ("nodes-lost", "pods on unreachable workers receive no traffic"),
     ("workers-memory-short", "pods on workers that are out of memory may be evicted or OOM-killed"),
-    ("nodes-flapping", "pods on the flapping nodes intermittently lose traffic"),
+    ("nodes-flapping", "pods on flapping nodes intermittently lose traffic"),
 ];
 
 /// Returns `None` if the cluster is healthy.
@@ -61,7 +61,7 @@ fn has_impact(active_rules: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
 /// Describes the affected applications, or returns `None` if running pods are unaffected.
 fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option<String> {
     if has_impact(active_rules, OutageImpact::NodesNotReady) {
-        return Some("pods on the NotReady nodes receive no traffic".to_owned());
+        return Some("pods on NotReady nodes receive no traffic".to_owned());
     }
     // Searches all open findings, not only the active ones: a worker fault that comes and goes still affects pods.
     let workers =
@@ -107,7 +107,7 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
     } else if has(OutageImpact::NoEtcdWrites) {
         "all API writes, scheduling and pod replacement fail"
     } else if no_vip {
-        "requests through the VIP fail (kubectl, possibly kubelets)"
+        "requests through the VIP fail for kubectl and possibly for kubelets"
     } else if has(OutageImpact::NoControllers) {
         "rollouts, scaling and pod replacement are stalled, but kubectl works"
     } else if has(OutageImpact::NoScheduling) {

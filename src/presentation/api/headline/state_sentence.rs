@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use defib_engine::diagnosis::{self, DiagnosisRule, NODE_NOT_READY_FINDING, OutageImpact};
-use defib_engine::finding::{NodeImpact, Severity, StackLayer};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, NODE_NOT_READY_FINDING, OutageImpact};
+use defib_engine::finding::{FindingKey, NodeImpact, Severity, StackLayer};
 use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_journal::HeadlineTextParts;
 
-use super::{finding_title, is_explained_by};
+use super::{component_of, finding_title, is_explained_by};
 use crate::api::health_level::{self, HealthLevel};
 use crate::api::{ClusterWithOperatingMode, group_by_key};
 
@@ -22,7 +22,7 @@ pub(super) fn describe_state(
     status: &ClusterStatus,
     risks: &[&Finding],
 ) -> HeadlineTextParts {
-    let names_flapping_nodes = level == HealthLevel::Degraded && !flapping_nodes(status).is_empty();
+    let names_flapping_nodes = level == HealthLevel::Degraded && !flapping_findings(status).is_empty();
     let instability_note = if status.recent_outage_count > 1 {
         Some(format!("There were {} recent outages.", status.recent_outage_count))
     } else if level != HealthLevel::Risk
@@ -40,7 +40,7 @@ pub(super) fn describe_state(
         HealthLevel::Healthy => with_notes("All monitored components are healthy", monitoring_gaps(status)),
         HealthLevel::Unknown if status.is_own_network_down => with_notes(
             "defib has lost network connectivity",
-            ["It cannot reach the cluster or the addresses that it uses to test its own network.".to_owned()],
+            ["defib cannot reach the cluster, and its connectivity test also failed.".to_owned()],
         ),
         HealthLevel::Unknown => {
             let unknown_outages =
@@ -208,7 +208,7 @@ fn describe_degradation(status: &ClusterStatus) -> Option<String> {
         };
     }
     let unhealthy = describe_nodes(nodes, "unhealthy");
-    let flapping = describe_nodes(flapping_nodes(status), "flapping");
+    let flapping = describe_flapping(&flapping_findings(status));
     let problems: Vec<String> = unhealthy.into_iter().chain(titles).chain(flapping).collect();
     if problems.is_empty() { None } else { Some(problems.join(" and ")) }
 }
@@ -223,8 +223,24 @@ fn describe_nodes(nodes: BTreeSet<&str>, condition: &str) -> Option<String> {
     }
 }
 
-/// Lists the nodes whose API servers are flapping and currently work.
-fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
+/// Returns whether the finding means that an API server does not work.
+fn is_apiserver_failure(key: &FindingKey) -> bool {
+    component_of(key) == Some(Component::Apiserver)
+        && HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Degraded)
+}
+
+/// Names the API servers if only they are flapping, and otherwise the nodes. Returns `None` if there are no nodes.
+fn describe_flapping(keys: &[&FindingKey]) -> Option<String> {
+    let nodes: BTreeSet<&str> = keys.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    if !keys.iter().copied().all(is_apiserver_failure) {
+        return describe_nodes(nodes, "intermittently unhealthy");
+    }
+    let subject = if nodes.len() == 1 { "the API server" } else { "the API servers" };
+    describe_nodes(nodes, "flapping").map(|clause| format!("{subject} on {clause}"))
+}
+
+/// Lists the flapping failures of the nodes that currently work.
+fn flapping_findings(status: &ClusterStatus) -> Vec<&FindingKey> {
     let flapping = status
         .currently_clear_flapping_findings
         .iter()
@@ -234,8 +250,7 @@ fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
         .filter(|finding| finding.severity.is_outage_or_degraded())
         .map(|finding| &finding.key.subject)
         .collect();
-    let flapping = flapping.filter(|key| !unhealthy.contains(&&key.subject));
-    flapping.filter_map(|key| key.subject.node()).map(String::as_str).collect()
+    flapping.filter(|key| key.subject.node().is_some() && !unhealthy.contains(&&key.subject)).collect()
 }
 
 /// Returns a clause that names the first risk, and a sentence that counts the others.
@@ -249,7 +264,14 @@ fn describe_risks(status: &ClusterStatus, risks: &[&Finding]) -> Option<(String,
         2 => Some("There is 1 other risk.".to_owned()),
         count => Some(format!("There are {} other risks.", count - 1)),
     };
-    Some((finding_title(keys) + if *is_intermittent { " (intermittent)" } else { "" }, others))
+    let clause = if !*is_intermittent {
+        finding_title(keys)
+    } else if keys.iter().copied().all(is_apiserver_failure) {
+        describe_flapping(keys)?
+    } else {
+        finding_title(keys) + " (intermittently, but not right now)"
+    };
+    Some((clause, others))
 }
 
 /// The present findings of a level, each as one sentence with all its nodes.

@@ -81,7 +81,7 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
     let incident_with_resolved_cause = || incident(key("machine-memory-short", "cp2"));
     assert_eq!(
         cause_of(incident_with_resolved_cause()),
-        "cp2 is low on memory. The cause is resolved, but the cluster has not recovered yet"
+        "cp2 is low on memory. That condition has cleared, but the cluster has not recovered yet"
     );
     assert_eq!(
         cause_of(Incident { times_opened: 3, ..incident_with_resolved_cause() }),
@@ -140,19 +140,19 @@ fn impact_text_matches_open_findings() {
         (&["etcd-quorum-lost"], nothing_works),
         (&["etcd-no-space", "vip-lost"], nothing_works),
         (&["etcd-no-space"], "all API writes, scheduling and pod replacement fail."),
-        (&["vip-lost"], "requests through the VIP fail (kubectl, possibly kubelets). Existing pods keep running."),
-        (&["node-leases-stopped"], "pods on the NotReady nodes receive no traffic; the API is up."),
+        (
+            &["vip-lost"],
+            "requests through the VIP fail for kubectl and possibly for kubelets. Existing pods keep running.",
+        ),
+        (&["node-leases-stopped"], "pods on NotReady nodes receive no traffic; the API is up."),
         (&["vip-lost", "node-leases-stopped"], "receive no traffic; requests through the VIP fail"),
         (
             &["controller-manager-down"],
             "rollouts, scaling and pod replacement are stalled, but kubectl works. Existing pods keep running.",
         ),
         (&["scheduler-down"], "new pods stay Pending, but kubectl works. Existing pods keep running."),
-        (&["nodes-lost"], "pods on the unreachable workers receive no traffic. Other pods and kubectl are working."),
-        (
-            &["scheduler-down", "nodes-lost"],
-            "pods on the unreachable workers receive no traffic; new pods stay Pending",
-        ),
+        (&["nodes-lost"], "pods on unreachable workers receive no traffic. Other pods and kubectl are working."),
+        (&["scheduler-down", "nodes-lost"], "pods on unreachable workers receive no traffic; new pods stay Pending"),
         (&["machine-unreachable cp2"], "pods on cp2 may be affected. Other pods and kubectl are working."),
         (&["apiserver-down cp1"], "none right now. Workloads and kubectl are working normally."),
         (&["etcd-near-quota cp1"], "none right now. Workloads and kubectl are working normally."),
@@ -405,5 +405,18 @@ fn recover_step_is_not_duplicated() {
             next_steps[0].contains("`defib recover") && !next_steps[1].contains("`defib recover"),
             "{next_steps:?}"
         );
+    }
+}
+
+#[test]
+fn flapping_is_attributed_to_the_api_server_only_if_nothing_else_flaps() {
+    for (spec, expected) in [
+        ("apiserver-down cp1", "the API server on cp1 is flapping"),
+        ("kubelet-down cp1", "cp1 is intermittently unhealthy"),
+    ] {
+        let mut status = incident_status(&["etcd-member-down cp2", spec]);
+        status.currently_clear_flapping_findings.insert(finding_key(spec));
+        let description = headline_of(&status).state_description;
+        assert!(description.contains(expected), "{description}");
     }
 }

@@ -265,7 +265,7 @@ fn defib_actions_are_notified_once() {
     let notification = fixture.poll().unwrap();
     assert_eq!(
         (notification.event, notification.title.as_str()),
-        (NotificationEvent::ActionTaken, "prod: Outage (action taken) - root cause unknown")
+        (NotificationEvent::ActionTaken, "prod: Outage (defib took action) - root cause unknown")
     );
     let both = "\nAction: defib restarted the kubelet on cp1 (run R-1).\nAction: defib restarted the kubelet on cp2 \
                 (run R-1).";
@@ -395,4 +395,10 @@ fn simultaneous_outages_share_an_ack_token_whatever_their_causes() {
     });
     assert_ne!(first.title, second.title);
     assert!(!first.ack_token.is_empty() && first.ack_token == second.ack_token, "{first:?}\n{second:?}");
+}
+
+#[test]
+fn recovery_with_remaining_risks_leads_with_the_recovery() {
+    let status = title_status_with_suffix(NotificationEvent::Recovered, HealthLevel::Risk, ", recovered after 5s");
+    assert_eq!(status, "recovered after 5s, but risks remain");
 }

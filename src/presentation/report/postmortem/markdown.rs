@@ -3,7 +3,7 @@
 use defib_system::wall_clock;
 
 use super::time_format::format_timestamp;
-use crate::api::{IncidentReport, ReportStatement, SIMULATION_NOTICE};
+use crate::api::{HealthLevel, IncidentReport, ReportStatement, SIMULATION_NOTICE};
 use crate::report::status_screen::substitute_cli_invocation;
 use crate::report::{TERMINAL_COLUMNS, wrap_words};
 
@@ -18,8 +18,8 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
     let IncidentReport { cluster, incident, worst_level, began_at_ms, .. } = report;
     let date = wall_clock::format_utc_date_time(*began_at_ms);
     let date = date.split('T').next().unwrap_or_default();
-    let mut lines =
-        vec![format!("# Incident {incident} in cluster \"{cluster}\" on {date}: {worst_level}"), String::new()];
+    let state = if *worst_level == HealthLevel::Unknown { "cluster status unknown" } else { worst_level.name() };
+    let mut lines = vec![format!("# Incident {incident} in cluster \"{cluster}\" on {date}: {state}"), String::new()];
     if report.simulated {
         lines.extend([SIMULATION_NOTICE.to_owned(), String::new()]);
     }
@@ -36,7 +36,7 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
         (LOG_HEADING, &report.node_logs),
         ("Actions taken", &report.actions_taken),
         ("Playbooks that were ready but not allowed to run", &report.playbooks_lacking_permission),
-        ("Playbooks blocked by a safety check or a pause", &report.blocked_playbooks),
+        ("Blocked playbooks", &report.blocked_playbooks),
         ("Gaps in the data", &report.journal_gaps),
         ("Action items", &report.follow_ups),
     ];

@@ -304,8 +304,8 @@ fn lists_changes_and_marks_suspects() {
         "Possible trigger: new namespace late (sometime after 02:46:00).",
     ];
     assert_eq!(joined_text(&postmortem.preceding_changes), before.join("\n"));
-    let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m before the problem. \"Events before the \
-        incident\" lists 2 more possible triggers.";
+    let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m before the problem began. \"Events before \
+        the incident\" lists 2 more possible triggers.";
     assert!(
         postmortem.summary.iter().any(|statement| statement.text == suspect && statement.cited_row_seqs == [3]),
         "{:#?}",

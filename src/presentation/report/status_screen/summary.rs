@@ -10,16 +10,16 @@ use crate::report::TERMINAL_COLUMNS;
 const MAX_CONSEQUENCES: usize = 3;
 
 impl ClusterStateJson {
-    /// Returns the headline, such as `✗ OUTAGE (prod, 48s): the Kubernetes API is down`, which has only the first
+    /// Returns the headline, such as `✗ OUTAGE (prod, for 48s): the Kubernetes API is down`, which has only the first
     /// sentence of the summary. If that does not fit on one line, its second half is returned separately, with a label.
     pub(super) fn status_line(&self) -> (String, Option<(&'static str, &str)>) {
         let (level, title, sentences) = self.headline.level_title_and_sentence();
         let when = if self.source == ClusterStateSource::OneShotCheck {
             String::new()
         } else if let Some(since_ms) = self.headline.since_ms {
-            format!(", {}", self.elapsed_since(since_ms))
+            format!(", for {}", self.elapsed_since(since_ms))
         } else {
-            format!(", {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms))
+            format!(", as of {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms))
         };
         let prefix = format!("{} {} ({}{when})", level.symbol(), title.to_uppercase(), self.cluster);
         let line = |sentence: &str| format!("{prefix}: {}", self.uncapitalize(sentence));
@@ -100,6 +100,7 @@ impl ClusterStateJson {
         if effects.len() > MAX_CONSEQUENCES {
             effects.drain(MAX_CONSEQUENCES - 1..effects.len() - 1);
         }
-        effects.iter().map(|key| format!("→ {}", finding_title(&key.finding, &[node_name_or_empty(key)]))).collect()
+        let titles = effects.iter().map(|key| finding_title(&key.finding, &[node_name_or_empty(key)]));
+        titles.map(|title| format!("effect: {title}")).collect()
     }
 }

@@ -91,10 +91,10 @@ fn screen(report: &CheckReport) -> String {
 fn shows_direct_route_while_vip_is_lost() {
     let mut report = outage_report(&["cp1", "cp2"]);
     report.state.api_route.ready_apiservers = vec!["cp2".to_owned(), "cp1".to_owned()];
-    assert!(!screen(&report).contains("ROUTE"));
+    assert!(!screen(&report).contains("ACCESS"));
     report.state.api_route.bypasses_vip = true;
     assert!(
-        screen(&report).contains("\nROUTE      the VIP is failing; connect directly to cp2\n"),
+        screen(&report).contains("\nACCESS     the VIP is failing; connect directly to cp2\n"),
         "{}",
         screen(&report)
     );
@@ -171,7 +171,7 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
         format!("why cp1, cp2 and cp3 are unreachable {UNRESPONSIVE}").as_str(),
         "✗ cp1, cp2 and cp3 are unreachable [machine-unreachable]",
         "[vip-lost]: no answer at 192.0.2.100:6443 within 2s. Caused by machine-unreachable",
-        "? 2 checks could not run (cp1, cp2, cp3): apiserver: no answer within 2s",
+        "? 2 checks could not run for cp1, cp2 and cp3: apiserver: no answer within 2s",
         "blocked restart-kubelet on cp1, cp2 and cp3: talos.services: no answer within 2s",
         "No changes were made.",
         "NEXT defib --config lab.yaml recover --dry-run",
@@ -193,18 +193,18 @@ fn next_steps_displace_node_table() {
         let labels = lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim());
         Vec::from_iter(labels.filter(|label| !label.is_empty() && !label.contains('…'))).join(", ")
     };
-    let all_steps = "impact, why, you  1., 2., 3., 4., 5., 6., defib";
+    let all_steps = "impact, why, next 1., 2., 3., 4., 5., 6., defib";
     for (height, expected) in [
-        (22, format!("{all_steps}, changed, owner, runbook")),
+        (22, format!("{all_steps}, change, owner, runbook")),
         (19, format!("{all_steps}, owner, runbook")),
-        (18, "impact, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
+        (18, "impact, why, next 1., 2., 3., 4., defib, owner, runbook".to_owned()),
     ] {
         let lines = render_status_screen(&state, &[], "defib", height);
         assert!(labels(&lines).starts_with(&expected) && lines.len() <= height, "{height}: {lines:#?}");
         let text = unwrap_lines(&lines.join("\n"));
         let cause = format!("likely cause: cp1, cp2 and cp3 are unreachable {UNRESPONSIVE}");
         assert!(text.replace(';', "").contains(&cause), "the cause is never cut: {lines:#?}");
-        assert_eq!(text.contains("not shown: 2 steps"), height == 18, "{lines:#?}");
+        assert_eq!(text.contains("not shown: 2 more troubleshooting steps"), height == 18, "{lines:#?}");
         assert_eq!(text.contains("… owner Ann"), height == 22, "{lines:#?}");
         assert!(!text.contains("COMPONENT"), "{lines:#?}");
     }
@@ -318,7 +318,7 @@ fn why_section_shows_shortest_causal_path() {
         ..finding("apiserver-down", "cp1", "refused", &[short])
     });
     report.state.open_findings.push(finding("vip-lost", "cluster", "refused", &[down]));
-    let consequence = format!("→ {}", finding_title("apiserver-down", &["cp1"]));
+    let consequence = format!("effect: {}", finding_title("apiserver-down", &["cp1"]));
     let expected = [
         vec!["cp1 is short of memory", "88 MiB are left", consequence.as_str()],
         vec!["cp1 is short of memory", "88 MiB are left"],
@@ -351,5 +351,5 @@ fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
     let row = |prefix: &str| lines.iter().find(|line| line.starts_with(prefix)).expect(prefix);
     let column = |prefix, text| row(prefix).split(text).next().unwrap().chars().count();
     assert_eq!(column("COMPONENT", "cp2"), column("apiserver", "✓"), "{lines:#?}");
-    assert!(row("cluster").ends_with("✗ no-space"), "{lines:#?}");
+    assert!(row("cluster").ends_with("✗ quota exceeded"), "{lines:#?}");
 }

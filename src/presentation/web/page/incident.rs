@@ -66,9 +66,7 @@ pub(in super::super) fn render_incident_page(
                         "plain",
                         &report.playbooks_lacking_permission,
                     ))
-                    (collapsed(
-                        "not-done", "Playbooks blocked by a safety check or a pause", "plain", &report.blocked_playbooks
-                    ))
+                    (collapsed("not-done", "Blocked playbooks", "plain", &report.blocked_playbooks))
                     (collapsed("chain", "Causal chain", "plain", &report.causal_chain))
                     (collapsed("before", "Events before the incident", "plain", &report.preceding_changes))
                     @if !other_incidents.is_empty() {

@@ -41,7 +41,7 @@ impl BrowserTabAppearance {
             .map(|cluster| cluster.level)
             .max_by_key(|level| level.urgency_rank())
             .unwrap_or(HealthLevel::Unknown);
-        let prefix = if timestamps.simulated { "SIMULATION " } else { "" };
+        let prefix = if timestamps.simulated { "SIMULATION: " } else { "" };
         BrowserTabAppearance {
             level,
             title: format!("{} {} · {prefix}{title} · defib", level.symbol(), level.display_name()),

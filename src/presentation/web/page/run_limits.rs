@@ -21,7 +21,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         return empty_section_placeholder("limits");
     }
     let full = used.iter().filter(|limit| is_full(limit)).count();
-    let summary = html! { "Repair rate limits " span.quiet { @if full == 0 { "none" } @else { (full) } " reached" } };
+    let reached = if full == 0 { "none".to_owned() } else { pluralize(full, "limit") };
+    let summary = html! { "Repair rate limits " span.quiet { "(" (reached) " reached)" } };
     auto_updated_collapsed_section("limits", &summary, &html! { ul.gauges { @for limit in &used { (gauge(limit)) } } })
 }
 
@@ -46,8 +47,8 @@ fn gauge(limit: &RunLimitJson) -> Markup {
     html! {
         li class=(if full { "full" } else { "room" }) {
             code { (limit.playbook) } " (" b { (limit.scope) } ")"
-            ": " (limit.runs_in_window) " of " (pluralize(limit.max_runs, "run"))
-            " in " (HumanDuration(Duration::from_secs(limit.window_s)))
+            ": " (pluralize(limit.runs_in_window, "run"))
+            " in the last " (HumanDuration(Duration::from_secs(limit.window_s))) " (limit " (limit.max_runs) ")"
             meter min="0" max=(max) value=(value) aria-label={ (limit.playbook) " " (limit.scope) ": runs used" } {}
             @if let Some(note) = note { span.lifts { (note) } }
         }

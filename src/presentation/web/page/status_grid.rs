@@ -120,7 +120,7 @@ fn vip_row(ctx: &ClusterPageContext<'_>) -> Markup {
 fn cell(cell: &StatusCell, columns: usize, worst: bool) -> Markup {
     html! {
         td class=(cell.level) colspan=(columns) title=(cell.text) data-worst[worst] {
-            span class={ "sign " (cell.level) } { (cell.symbol()) } " " span { (cell.label) }
+            span class={ "sign " (cell.level) } { (cell.symbol()) } " " span { (cell.display_label()) }
         }
     }
 }

@@ -300,7 +300,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "cp2 2 of 2 per 1h used; the playbook is blocked for another 24m",
         "▼ crash-looping",
         "? unknown",
-        "The apiserver-down check could not run (cp3): request timed out while checking the containers",
+        "The apiserver-down check could not run for cp3: request timed out while checking the containers",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
@@ -365,7 +365,7 @@ fn run_is_shown_while_in_progress() {
     };
     let during = page(Some(run));
     let after = page(None);
-    assert!(strip_tags(&during).contains("defib acts (restart-kubelet on cp1, run R-3)."));
+    assert!(strip_tags(&during).contains("defib acts (restart-kubelet on cp1, run ID R-3)."));
     assert!(during.contains(form_result) && !after.contains(form_result));
     assert!(during.contains(r#"data-said-of="R-3""#) && during.contains(r#"data-run="R-3""#), "for the script");
 }
@@ -627,9 +627,12 @@ fn limits_are_gauges_with_text() {
             format!(r#"<meter min="0" max="2" value="{value}" aria-label="restart-kubelet {scope}: runs used">"#);
         format!(r#"<li class="{class}"><code>restart-kubelet</code> (<b>{scope}</b>): {text}{meter}"#)
     };
-    assert!(page.contains(&gauge("room", "1 of 2 runs in 1h", 1, "cluster")), "{page}");
-    assert!(page.contains(&gauge("full", "3 of 2 runs in 1h", 2, "cp1")), "an overridden limit is shown as full");
-    assert!(page.contains(&gauge("full", "1 of 2 runs in 1h", 1, "cp3")));
+    assert!(page.contains(&gauge("room", "1 run in the last 1h (limit 2)", 1, "cluster")), "{page}");
+    assert!(
+        page.contains(&gauge("full", "3 runs in the last 1h (limit 2)", 2, "cp1")),
+        "an overridden limit is shown as full"
+    );
+    assert!(page.contains(&gauge("full", "1 run in the last 1h (limit 2)", 1, "cp3")));
     assert!(!page.contains("cp2: runs used"), "an unused limit is hidden");
     assert!(
         page.contains("! limit reached, next run allowed in 24m")
