@@ -43,7 +43,7 @@ fn a_healthy_cluster_needs_only_a_kubeconfig_and_leaves_only_a_cache_file() {
     let found = format!("kubeadm, 3 control plane nodes, stacked etcd, VIP 127.0.0.100:{}", cluster.port);
     assert_eq!(stderr, format!("defib: using context admin@prod ({found})"));
     let (code, stdout, _) = cluster.run_defib(&["audit"]);
-    assert!(code == 0 && stdout.starts_with("prod: ") && stdout.contains("`defib init`"), "{stdout}");
+    assert!(code == 0 && stdout.starts_with("Cluster \"prod\": ") && stdout.contains("`defib init`"), "{stdout}");
     let (_, stdout, _) = cluster.run_defib(&[]);
     assert!(stdout.contains("uses your kubeconfig") && stdout.contains("defib top "), "{stdout}");
 

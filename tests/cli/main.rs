@@ -558,7 +558,7 @@ fn all_flag_lists_every_playbook() {
         assert!(stdout.contains(hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
         let (_, stdout, _) = env.run_defib(&with_args(&["--playbook", "restart-kubelet"]));
         assert!(
-            stdout.contains("BLOCKED  restart-kubelet on cp1") && !stdout.contains("--all"),
+            stdout.contains("BLOCKED  playbook restart-kubelet on cp1") && !stdout.contains("--all"),
             "{command:?}: {stdout}"
         );
     }
@@ -639,8 +639,8 @@ fn playbooks_are_listed_shown_and_linted() {
     let (code, text, _) = env.run_defib(&["playbook", "show", "restart-kubelet"]);
     assert!(
         code == 0
-            && text.starts_with("# Testing: repaired an injected fault on a real etcd, kubelet or API server;")
-            && text.replace("\n# ", " ").contains("API server; tested "),
+            && text.starts_with("# Testing: repaired an injected fault on real control plane components;")
+            && text.replace("\n# ", " ").contains("components; tested "),
         "{text}"
     );
     assert!(text.contains("\n# Restart the kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");

@@ -190,7 +190,7 @@ fn pause_revokes_the_confirmation() {
     let (code, output, _) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     assert!(
         code == EXIT_NOT_RECOVERED
-            && collapse_whitespace(&output).contains("paused defib (racks); nothing more was done"),
+            && collapse_whitespace(&output).contains("paused defib (racks); no further changes were made"),
         "{code}: {output}"
     );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);

@@ -151,7 +151,7 @@ fn rehearsal_journal_is_marked_as_simulated_and_refuses_probes_and_actions() {
     for arguments in refused {
         let (code, stdout, stderr) = defib(arguments);
         assert_eq!((code, stdout.as_str()), (EXIT_USAGE, ""), "{arguments:?}: {stderr}");
-        for expected in ["SIMULATION", name, "nothing was done", "history", "defib rehearse"] {
+        for expected in ["SIMULATION", name, "no changes were made", "history", "defib rehearse"] {
             assert!(stderr.contains(expected), "{arguments:?} {expected}: {stderr}");
         }
         assert!(!stderr.contains("one-time check"), "{arguments:?}: {stderr}");
@@ -188,7 +188,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
         }
     }
     assert!(
-        collapse_whitespace(&output).contains("found a working API server at") && output.contains(&listen),
+        collapse_whitespace(&output).contains("API was reachable directly, but") && output.contains(&listen),
         "{output}"
     );
     let config = journal.join("defib.yaml");
@@ -210,7 +210,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
     };
     let page = get("/clusters/model");
     let metrics = get("/metrics");
-    assert!(page.contains("id=\"model\"") && page.contains("SIMULATION model"), "{page}");
+    assert!(page.contains("id=\"model\"") && page.contains("SIMULATION: model"), "{page}");
     assert!(metrics.contains("\ndefib_model 1\n"), "{metrics}");
 }
 
@@ -237,8 +237,8 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         let from_daemon = cluster_lines(&with_daemon);
         let omitted = from_journal.split_off(from_daemon.len().min(from_journal.len()));
         assert_eq!(from_daemon, from_journal, "\n{with_daemon}\n{without_daemon}");
-        let more = if from_daemon.iter().any(|line| line.starts_with("? ")) { "more " } else { "" };
-        let notes_omission = with_daemon.contains(&format!("not shown: {more}checks that could not run"));
+        let more = if from_daemon.iter().any(|line| line.starts_with("? ")) { "other " } else { "" };
+        let notes_omission = with_daemon.contains(&format!("not shown: {more}skipped checks"));
         assert!(
             omitted.iter().all(|line| notes_omission && line.starts_with("? ")),
             "\n{with_daemon}\n{without_daemon}"
@@ -256,7 +256,7 @@ fn cluster_lines(screen: &str) -> Vec<String> {
         "Automatic repairs ",
         "For details, run",
         "For past events, run",
-        "LAST  ",
+        "Last repair: ",
         "  … not shown",
     ];
     let lines = screen

@@ -53,7 +53,7 @@ fn write_findings(page: &mut String) {
         etcd-slow-disk: { fsync-from: 50ms, opens-after: 2m }\n",
     );
     for rule in diagnosis::ALL_RULES {
-        let DiagnosisRule { name, description, title, troubleshooting_steps, severity, scope, .. } = rule;
+        let DiagnosisRule { name, description, title, troubleshooting_steps, severity, .. } = rule;
         let render = |text: &str| TemplateVars::default().render(text);
         let _ = write!(page, "\n## {name}\n\n{} {}\n\n", render(&to_sentence(title)), to_sentence(description));
         for step in *troubleshooting_steps {
@@ -66,7 +66,7 @@ fn write_findings(page: &mut String) {
             }
         }
         page.push('\n');
-        let scope = match scope {
+        let scope = match rule.scope() {
             RuleScope::Cluster => "cluster",
             RuleScope::Node => "node",
         };

@@ -105,9 +105,9 @@ fn colorize(line: &str) -> String {
         "?" => Some(CYAN),
         _ => None,
     };
-    // The duration in a headline such as `✗ OUTAGE (prod, 12s): …`. A time of day is not highlighted.
+    // The duration in a headline such as `✗ OUTAGE (prod, for 12s): …`. A time of day is not highlighted.
     let is_headline = line.split(' ').next().and_then(color_code).is_some();
-    let duration = line.split(' ').take(5).skip_while(|word| !(word.starts_with('(') && word.ends_with(','))).nth(1);
+    let duration = line.split(' ').take(6).skip_while(|word| !(word.starts_with('(') && word.ends_with(','))).nth(2);
     let duration = duration.filter(|word| is_headline && word.ends_with("):") && !word.ends_with("Z):"));
     let mut in_prefix = true;
     let words = line.split(' ').map(|word| {
@@ -167,9 +167,10 @@ mod tests {
     fn colors_status_symbols_but_not_punctuation() {
         assert_eq!(colorize("  ✗ vip-lost why? no!"), "  \x1b[1;31m✗\x1b[0m vip-lost why? no!");
         assert!(
-            colorize("! AT RISK (prod, 1m04s): At risk: x").ends_with(" (prod, \x1b[1;7m1m04s\x1b[0m): At risk: x")
+            colorize("! AT RISK (prod, for 1m04s): At risk: x")
+                .ends_with(" (prod, for \x1b[1;7m1m04s\x1b[0m): At risk: x")
         );
-        assert!(colorize("✓ HEALTHY (prod, 00:10:36Z): x").ends_with(" (prod, 00:10:36Z): x"));
+        assert!(colorize("✓ HEALTHY (prod, as of 00:10:36Z): x").ends_with(" (prod, as of 00:10:36Z): x"));
         assert_eq!(colorize("NEXT  the API"), "\x1b[1mNEXT\x1b[0m  the API");
     }
 }

@@ -389,7 +389,7 @@ mod tests {
         RecordRow::from_columns(at_ms, at_ms, "prod", kind, body)
     }
 
-    const NOTHING_OPEN: &str = "? UNKNOWN (prod, 00:00:00Z): the journal has no open findings";
+    const NOTHING_OPEN: &str = "? UNKNOWN (prod, as of 00:00:00Z): the journal has no open findings";
 
     fn journaled_states(history: &JournalHistory, cluster: MonitoredClusterInfo) -> Vec<ClusterStateJson> {
         let checks_own_connectivity = false;

@@ -275,7 +275,7 @@ impl ScenarioWorld {
                 (ProbeOutcome::Healthy(self.probe_data(target, kind, sent_at)), RESPONSE_LATENCY)
             }
             SimResponse::Unauthorized => {
-                (ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("401".to_owned())), RESPONSE_LATENCY)
+                (ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("status 401".to_owned())), RESPONSE_LATENCY)
             }
             SimResponse::Fails(failure) => {
                 let latency = match failure {

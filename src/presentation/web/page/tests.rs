@@ -297,7 +297,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "Next steps",
         "1 playbook is blocked",
         "1 of 3 members serves, 2 are needed",
-        "cp2 2 of 2 per 1h used; the playbook is blocked for another 24m",
+        "cp2 2 of 2 per 1h used; the playbook must wait another 24m",
         "▼ crash-looping",
         "? unknown",
         "The apiserver-down check could not run for cp3: request timed out while checking the containers",

@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 
-use defib_engine::diagnosis::{self, RuleTag};
 use defib_journal::record_body::FindingBody;
 use defib_journal::{RecordBody, RecordRow};
 use maud::{Markup, html};
@@ -77,10 +76,7 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
                     .find(|(name, _)| *name == finding.as_str());
                 if let Some((_, scopes)) = same_finding {
                     scopes.push(scope);
-                    // A title about a host names the first node's host, which is the one in the evidence.
-                    let is_about_host = diagnosis::find_rule(finding.as_str())
-                        .is_some_and(|rule| rule.has_tag(RuleTag::TitleIsAboutHypervisorHost));
-                    scopes[usize::from(is_about_host)..].sort_unstable();
+                    scopes.sort_unstable();
                     continue;
                 }
                 let label = Cow::Borrowed("finding");
