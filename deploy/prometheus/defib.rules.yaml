@@ -147,7 +147,7 @@ groups:
       - alert: ControlPlaneVmHaError
         expr: defib:incident{root="vm-ha-error"}
         annotations:
-          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is in the Proxmox HA error state'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM is in the Proxmox HA error state'
           description: |-
             On any Proxmox host, check the HA status: `ha-manager status`. Also check the VM's recent tasks.
             If etcd is healthy on all other nodes, clear the error state (this stops the VM if it is running): `ha-manager set vm:VMID --state disabled`, then `ha-manager set vm:VMID --state started`.
@@ -156,7 +156,7 @@ groups:
       - alert: ControlPlaneVmDestroyed
         expr: defib:incident{root="vm-destroyed"}
         annotations:
-          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM was destroyed'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM was destroyed'
           description: |-
             Check the Proxmox task log to see who destroyed the VM. If it was a controller, stop that controller first, because it may destroy more VMs.
             Do not try to start the VM. Remove NODE from the etcd cluster and add a new control plane node.
@@ -165,7 +165,7 @@ groups:
       - alert: ControlPlaneVmStopped
         expr: defib:incident{root="vm-stopped"}
         annotations:
-          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is stopped'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM is stopped'
           description: |-
             Unless the VM was stopped intentionally, start it on the Proxmox host: `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-stopped
@@ -173,7 +173,7 @@ groups:
       - alert: ControlPlaneVmCrashed
         expr: defib:incident{root="vm-crashed"}
         annotations:
-          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM crashed'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM crashed'
           description: |-
             Check the last messages on the VM console. Then restart the VM on the Proxmox host: `qm stop VMID`, then `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-crashed
@@ -181,7 +181,7 @@ groups:
       - alert: ControlPlaneVmPaused
         expr: defib:incident{root="vm-paused"}
         annotations:
-          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is paused'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM is paused'
           description: |-
             Check for full or failed storage on the Proxmox host: `pvesm status`.
             If the storage is healthy, resume the VM on the Proxmox host: `qm resume VMID`.
@@ -199,7 +199,7 @@ groups:
       - alert: ControlPlaneVmNetworkDown
         expr: defib:incident{root="vm-network-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is running but has no network connectivity'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM is running but has no network connectivity'
           description: |-
             If a CNI or network configuration change is rolling out, stop the rollout.
             Check the IP address and link state on the VM console. On the Proxmox host, check the VM's bridge, VLAN and firewall settings: `qm config VMID`.
@@ -208,7 +208,7 @@ groups:
       - alert: ControlPlaneVmBusy
         expr: defib:incident{root="vm-busy"}
         annotations:
-          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is locked by a backup, migration or other task'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM is locked by a backup, migration or other task'
           description: |-
             Wait for the task to finish. If no task is running, remove the stale lock on the Proxmox host: `qm unlock VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-busy
@@ -259,7 +259,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unreachable'
           description: |-
             Check the power state and console of NODE (for a VM, run `qm status VMID` on the Proxmox host). If the node is frozen, power-cycle it.
-            If the node is running, check the network and firewall between defib and ADDRESS: `ping ADDRESS`.
+            If NODE is running, check the network and firewall between defib and ADDRESS: `ping ADDRESS`.
           runbook_url: http://127.0.0.1:9870/findings#machine-unreachable
 
       - alert: ControlPlaneMachineFrozen
@@ -270,10 +270,10 @@ groups:
             On Talos:
             If the Proxmox host is under high load, throttle its busiest neighboring VM: `qm set VMID --cpulimit CORES`. Then wait a minute.
             If NODE stays frozen, press its reset button or reset the VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
-            If the node freezes again, check its storage.
+            If NODE freezes again, check its storage.
             On kubeadm:
             Power-cycle NODE from its hypervisor or console.
-            If the node freezes again, check its storage.
+            If NODE freezes again, check its storage.
           runbook_url: http://127.0.0.1:9870/findings#machine-frozen
 
       - alert: ControlPlaneMachineUnconfigured
@@ -283,7 +283,7 @@ groups:
           description: |-
             Confirm with a command that only works in maintenance mode: `talosctl -n ADDRESS get disks --insecure`.
             If the system disk is listed, reboot the node once. Talos may have detected the disk too late.
-            If the node boots into maintenance mode again, reapply its configuration: `talosctl -n ADDRESS apply-config --insecure -f controlplane.yaml`.
+            If NODE boots into maintenance mode again, reapply its configuration: `talosctl -n ADDRESS apply-config --insecure -f controlplane.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#machine-unconfigured
 
       - alert: ControlPlaneMachineStarting
@@ -303,7 +303,7 @@ groups:
             On Talos:
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed the pod's memory limit, if any. For Talos 1.14+, see `KubeAPIServerConfig`.
             On kubeadm:
             List the processes that use the most memory: `ps -eo rss,comm --sort -rss | head` on NODE. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
@@ -612,7 +612,7 @@ groups:
       - alert: ControlPlaneEtcdMembersDisagree
         expr: defib:incident{root="etcd-members-disagree"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd may have a split brain because its members disagree about the cluster state'
+          summary: '{{ $labels.cluster }}: the etcd members disagree about the cluster state (possible split brain)'
           description: |-
             On Talos:
             Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. The group with quorum and the highest raft term and index has the current data.
@@ -639,11 +639,11 @@ groups:
           description: |-
             On Talos:
             If a node is joining, check that its address matches the new member's peer URL and that the other members can reach it on port 2380.
-            If no node is joining, remove the unstarted member while etcd still has quorum: `talosctl -n ADDRESS etcd remove-member ID`.
+            If no node is joining and etcd has quorum, remove the unstarted member: `talosctl -n ADDRESS etcd remove-member ID`.
             If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member remove ID`.
+            Start etcd at the new member's peer URL. If etcd has quorum, you can remove the member instead: `etcdctl member remove ID`.
             If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the flag. No data is lost because the new member has none.
           runbook_url: http://127.0.0.1:9870/findings#etcd-voter-never-started
 
@@ -759,14 +759,14 @@ groups:
             Reboot NODE so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
             On kubeadm:
             If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a healthy node to NODE.
-            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
-            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has expired, replace the CA first.
+            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-refused
 
       - alert: ControlPlaneApiserversFollowedNode
         expr: defib:incident{root="apiservers-followed-node"}
         annotations:
-          summary: '{{ $labels.cluster }}: all remaining API servers failed right after one node became unreachable'
+          summary: '{{ $labels.cluster }}: the API servers on all surviving nodes also failed'
           description: |-
             On Talos:
             Bring the unreachable node back online.
@@ -779,7 +779,7 @@ groups:
       - alert: ControlPlaneNoApiserverReady
         expr: defib:incident{root="no-apiserver-ready"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API servers cannot connect to etcd, although etcd is healthy'
+          summary: '{{ $labels.cluster }}: the API servers cannot use etcd, although etcd has quorum'
           description: |-
             Check the API servers' etcd client certificate and the firewall rules for the etcd client port.
             List the failing readiness checks: `kubectl -s https://ADDRESS:6443 get --raw '/readyz?verbose'`.
@@ -792,7 +792,7 @@ groups:
           description: |-
             On Talos:
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed the pod's memory limit, if any. For Talos 1.14+, see `KubeAPIServerConfig`.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
             On kubeadm:
             Give NODE more memory. Resize one node at a time, failed nodes first.
@@ -824,7 +824,7 @@ groups:
       - alert: ControlPlaneApiserverCannotUseEtcd
         expr: defib:incident{root="apiserver-cannot-use-etcd"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot connect to etcd, although etcd is healthy'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot use etcd'
           description: |-
             On Talos:
             On NODE, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules for the etcd client port.
@@ -917,7 +917,7 @@ groups:
             On kubeadm:
             On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.
             If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.
-            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#certificate-expired
 
       - alert: ControlPlaneApiserverCertificateExpired
@@ -928,8 +928,8 @@ groups:
             On Talos:
             Reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             On kubeadm:
-            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
-            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has expired, replace the CA first.
+            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-expired
 
       - alert: ControlPlaneApiserverCertificateNotYetValid
@@ -942,8 +942,8 @@ groups:
             If the clock is correct, reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             On kubeadm:
             Correct the system clock and the hardware clock on NODE.
-            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
-            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has expired, replace the CA first.
+            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-not-yet-valid
 
       - alert: ControlPlaneControllerManagerCrashLooping
@@ -1028,7 +1028,7 @@ groups:
             On Talos:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check which node holds the VIP: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
-            If a node holds the VIP, check that node's network. If none does, check the logs of kube-vip or Talos: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`.
+            If a node holds the VIP, check that node's network. If none does, check the kube-vip logs or, for the built-in Talos VIP, run `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`.
             On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
@@ -1038,7 +1038,7 @@ groups:
       - alert: ControlPlaneVipRefuses
         expr: defib:incident{root="vip-refuses"}
         annotations:
-          summary: '{{ $labels.cluster }}: the server behind the VIP is rejecting requests'
+          summary: '{{ $labels.cluster }}: requests through the VIP are being rejected'
           description: |-
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.
