@@ -33,6 +33,7 @@ mod logs;
 mod node;
 mod notify;
 mod outage;
+mod playbook;
 mod prometheus;
 mod proxmox;
 mod recover;
@@ -43,6 +44,7 @@ mod report;
 mod signing_apiserver;
 mod top;
 mod topology;
+mod unusable_journal;
 mod watch_and_wait;
 
 /// Joins wrapped lines, so that a test does not depend on where a line breaks.
@@ -562,105 +564,6 @@ fn all_flag_lists_every_playbook() {
             "{command:?}: {stdout}"
         );
     }
-}
-
-/// Asserts that a daemon with an unusable journal logs that once, only observes, and reports it at `/readyz`.
-fn assert_observe_only(env: &CliTestEnv, mut command: Command, reason: &str) {
-    let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
-    wait_until("/readyz reports that defib only observes", || {
-        assert!(daemon.0.try_wait().unwrap().is_none(), "the daemon exited: {}", daemon.read_stderr());
-        env.fetch_readyz().contains("defib is only observing")
-    });
-    assert!(env.fetch_readyz().contains(reason), "{}", env.fetch_readyz());
-    daemon.signal(nix::sys::signal::Signal::SIGTERM);
-    let stderr = daemon.read_stderr();
-    assert_eq!(stderr.matches("observing only").count(), 1, "{stderr}");
-    assert!(daemon.0.wait().unwrap().success());
-}
-
-#[test]
-fn uncreatable_or_corrupt_journal_only_disables_actions() {
-    let env = CliTestEnv::new();
-    std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
-    assert_observe_only(&env, env.defib_command(&["run"]), "cannot create directory");
-    std::fs::remove_file(env.journal_dir()).unwrap();
-    std::fs::create_dir(env.journal_dir()).unwrap();
-    let damaged = vec![0x5a; 20_000];
-    std::fs::write(env.journal_dir().join("journal.sqlite"), &damaged).unwrap();
-    assert_observe_only(&env, env.defib_command(&["run"]), "journal.sqlite");
-    assert_eq!(std::fs::read(env.journal_dir().join("journal.sqlite")).unwrap(), damaged, "the file is unchanged");
-}
-
-#[test]
-fn repaired_journal_is_reopened() {
-    let env = CliTestEnv::new();
-    std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
-    let mut daemon = env.spawn_daemon();
-    wait_until("the daemon only observes", || env.fetch_readyz().contains("defib is only observing"));
-    let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
-    assert_eq!(code, EXIT_ERROR, "a pause needs a journal: {stderr}");
-    std::fs::remove_file(env.journal_dir()).unwrap();
-    wait_until("the daemon reopens the journal", || {
-        assert!(daemon.0.try_wait().unwrap().is_none(), "the daemon restarts within the same process");
-        env.exit_code_of(&["pause", "--reason", "racks", "--for", "1h"]) == 0
-    });
-    assert!(!env.fetch_readyz().contains("defib is only observing"), "{}", env.fetch_readyz());
-    assert_eq!(daemon.terminate_for_exit_code(), 0);
-}
-
-#[test]
-fn full_or_read_only_disk_only_disables_actions() {
-    let env = CliTestEnv::new();
-    std::fs::create_dir(env.journal_dir()).unwrap();
-    let daemon_on_tmpfs = |options: &str| {
-        // Use a private mount namespace, so that the mount disappears with the process.
-        let script = format!("mount -t tmpfs -o {options} none \"$1\" && exec \"$2\" --config \"$3\" run");
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", &script, "sh"]);
-        command.arg(env.journal_dir()).arg(DEFIB_BIN).arg(env.path_in_temp_dir("defib.yaml")).stdin(Stdio::null());
-        command
-    };
-    if !has_root_or_skip() {
-        return;
-    }
-    assert_observe_only(&env, daemon_on_tmpfs("size=8k"), "journal");
-    assert_observe_only(&env, daemon_on_tmpfs("ro,size=1m"), "journal");
-}
-
-#[test]
-fn playbooks_are_listed_shown_and_linted() {
-    let env = CliTestEnv::new();
-    let (code, list) = env.run_defib_json(&["playbook", "list", "--output", "json"]);
-    assert_eq!(code, 0);
-    let listed =
-        list["playbooks"].as_array().unwrap().iter().find(|playbook| playbook["name"] == "restart-kubelet").unwrap();
-    // `armed` lists the clusters that allow the playbook.
-    assert_eq!(listed["armed"], serde_json::json!(["prod"]));
-    let (code, text, _) = env.run_defib(&["playbook", "show", "restart-kubelet"]);
-    assert!(
-        code == 0
-            && text.starts_with("# Testing: repaired an injected fault on real control plane components;")
-            && text.replace("\n# ", " ").contains("components; tested "),
-        "{text}"
-    );
-    assert!(text.contains("\n# Restart the kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");
-    let (code, _, stderr) = env.run_defib(&["playbook", "show", "restart-kubelt"]);
-    assert!(code == EXIT_USAGE && stderr.contains("did you mean `restart-kubelet`?"), "{stderr}");
-    let (code, schema) = env.run_defib_json(&["playbook", "schema"]);
-    assert!(code == 0 && schema["properties"]["when"].is_object(), "{schema}");
-
-    env.write_file("one.yaml", text.replace("service: kubelet", "service: etcd"));
-    env.write_file("two.yaml", text.replace("name: restart-kubelet", "name: two"));
-    env.write_file("three.yaml", text.replace("name: restart-kubelet", "name: three"));
-    let files = ["one.yaml", "two.yaml", "three.yaml"].map(|name| env.path_in_temp_dir(name));
-    let (code, stdout, stderr) = run_to_completion(env.defib_command(&["playbook", "lint"]).args(&files));
-    assert!(code == EXIT_USAGE && stdout.is_empty(), "{stdout}");
-    assert!(stderr.contains(":33: unknown `service` value \"etcd\"; expected one of kubelet"), "{stderr}");
-    assert!(stderr.contains("three and two both trigger on apiserver-down with no defined order"), "{stderr}");
-    let (code, _, stderr) = env.run_defib(&["playbook", "lint", files[1].to_str().unwrap()]);
-    assert!(code == 0 && stderr.contains("two and restart-kubelet are both triggered by apiserver-down"), "{stderr}");
-    let (code, stdout, _) = env.run_defib(&["playbook", "lint"]);
-    assert!(code == 0 && stdout.starts_with("all playbooks are valid (0 custom, "), "{stdout}");
 }
 
 fn read_file(file: &Path) -> String {

@@ -99,6 +99,8 @@ const ENGINE_LAYERS: &[&str] = &[
     "safety_check playbook playbook::finish_interrupted_restart",
     "cluster",
     "fleet",
+    // Fixtures for unit tests.
+    "testing",
 ];
 
 /// Engine modules that only group others. They have no layer, and each of their children must have one.

@@ -127,7 +127,7 @@ pub(super) fn state_lines(
 
 /// Returns whether `activity` says that defib has no repair, although `updates` reports one.
 fn contradicts_updates(activity: &[String], updates: &[NotificationLine]) -> bool {
-    activity.first().is_some_and(|sentence| sentence.starts_with("defib has no automatic repair"))
+    crate::api::reports_no_repair(activity)
         && updates.iter().any(|line| line.kind == NotificationLineKind::CompletedAction)
 }
 

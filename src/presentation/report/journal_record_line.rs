@@ -161,22 +161,14 @@ fn describe_blocker(reason: &str, unblock_clause: &str) -> String {
     if repeats_reason { reason.to_owned() } else { format!("{reason}; {unblock_clause}") }
 }
 
-/// Quotes the name in a cluster description such as `prod (3 nodes, no vip)`.
-fn quote_cluster_name(description: &str) -> String {
-    let (name, details) = description.split_at(description.find(" (").unwrap_or(description.len()));
-    format!("\"{name}\"{details}")
-}
-
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
 fn describe_start(start: &ProcessStartBody) -> String {
-    let descriptions: Vec<String> = start.cluster_descriptions.iter().map(|text| quote_cluster_name(text)).collect();
-    let cluster_list = match descriptions.as_slice() {
-        [] => String::new(),
-        [cluster] => format!(" cluster {cluster}"),
-        clusters => format!(" clusters {}", clusters.join(", ")),
-    };
     let simulated = if start.simulated { " (SIMULATION)" } else { "" };
-    let mut text = format!("defib {} is monitoring{cluster_list} in {} mode{simulated}", start.version, start.mode);
+    let mut text = format!("defib {} is monitoring in {} mode{simulated}", start.version, start.mode);
+    if !start.cluster_descriptions.is_empty() {
+        text.push_str(if start.cluster_descriptions.len() == 1 { ". Cluster: " } else { ". Clusters: " });
+        text.push_str(&start.cluster_descriptions.join(", "));
+    }
     if let Some(allowed) = &start.allowed_playbooks {
         text.push_str(&format!(
             ". Allowed playbooks: {}",
@@ -295,7 +287,7 @@ mod tests {
             "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
             "journal": "journal", "listen": "127.0.0.1:9870",
         });
-        let expected = "defib 0.1.0 is monitoring cluster \"prod\" (3 nodes, no vip) in act mode. Allowed playbooks: \
+        let expected = "defib 0.1.0 is monitoring in act mode. Cluster: prod (3 nodes, no vip). Allowed playbooks: \
             restart-kubelet. Journal directory: journal. Listening on 127.0.0.1:9870";
         let start = |body: &Value| render("start", body);
         assert_eq!(start(&body), expected);

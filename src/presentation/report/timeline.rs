@@ -429,14 +429,6 @@ fn is_about_defib(finding: &str) -> bool {
         || diagnosis::find_rule(finding).is_some_and(|rule| rule.layer() == StackLayer::Defib)
 }
 
-/// Rewords the title of a finding about defib, so that it can follow the subject "defib".
-fn describe_own_problem(title: &str) -> String {
-    match title.strip_prefix("defib ") {
-        Some(predicate) => predicate.to_owned(),
-        None => format!("detected that {}", title.replace("defib's ", "its ")),
-    }
-}
-
 /// Renders a pending entry.
 fn render_entry(PendingEntry { at, event, cited_row_seqs }: PendingEntry) -> TimelineEntry {
     let title = |finding: &str, nodes: &[String]| {
@@ -448,7 +440,7 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs }: PendingEntry) -> Tim
         TimelineEvent::ApiLost => ("cluster", "✗ the API is unreachable through the VIP".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
         TimelineEvent::Finding(finding, nodes) if is_about_defib(&finding) => {
-            ("defib", describe_own_problem(&title(&finding, &nodes)))
+            ("defib", format!("raised a warning: {}", title(&finding, &nodes)))
         }
         TimelineEvent::Finding(finding, nodes) => ("defib", format!("detected that {}", title(&finding, &nodes))),
         TimelineEvent::IntermittentFinding(finding, nodes) => {
@@ -556,11 +548,5 @@ mod tests {
         };
         assert_eq!(lines(false), ["defib did not run restart-kubelet on cp1 because why"]);
         assert_eq!(lines(true), ["defib cannot run restart-kubelet on cp1 because why"; 3]);
-    }
-
-    #[test]
-    fn own_problem_does_not_repeat_the_subject() {
-        assert_eq!(describe_own_problem("defib has lost network connectivity"), "has lost network connectivity");
-        assert_eq!(describe_own_problem("defib's host is overloaded"), "detected that its host is overloaded");
     }
 }

@@ -31,8 +31,8 @@ impl ClusterStateJson {
         match (&parts.problem, &parts.reason) {
             // Keep the risk, and drop the statement that the API is up.
             (Some(problem), _) if is_long && level == HealthLevel::Risk => (line(problem), None),
-            (Some(problem), _) if is_long => (line(&parts.statement), Some(("problem", problem))),
-            (_, Some(reason)) if is_long => (line(&parts.statement), Some(("problem", reason))),
+            (Some(problem), _) if is_long => (line(&parts.statement), Some(("but", problem))),
+            (_, Some(reason)) if is_long => (line(&parts.statement), Some(("because", reason))),
             _ => (line(&parts.full_sentence), None),
         }
     }
