@@ -217,7 +217,7 @@ pub(crate) fn memory_placeholder_values(
 }
 
 /// Describes what grew on a node in the hour that ended `ago`, as a sentence suffix. Empty if nothing grew by a
-/// twentieth of the machine's size.
+/// twentieth of the machine's size. `ago` is the age of an OOM kill, or zero for the present.
 pub(crate) fn describe_memory_growth(view: &ClusterView<'_>, node: &NodeName, ago: Duration) -> String {
     let Some(history) = view.observations.memory_histories.get(node) else { return String::new() };
     let Some(size) = history.total_bytes() else { return String::new() };
@@ -233,10 +233,12 @@ pub(crate) fn describe_memory_growth(view: &ClusterView<'_>, node: &NodeName, ag
             continue;
         }
         let minutes = HumanDuration(Duration::from_secs(growth.period.as_secs().div_ceil(60).max(1) * 60));
-        let prefix = if text.is_empty() {
-            format!(". In the preceding {minutes}, {label} grew")
-        } else {
+        let prefix = if !text.is_empty() {
             format!(" and {label} grew")
+        } else if ago.is_zero() {
+            format!(". In the last {minutes}, {label} grew")
+        } else {
+            format!(". In the {minutes} before the kill, {label} grew")
         };
         let _ = write!(text, "{prefix} from {} to {} MiB", growth.first_bytes / MIB, growth.peak_bytes / MIB);
     }
@@ -255,7 +257,7 @@ pub fn describe_oom_victim_choice(kill: &OomKill) -> String {
     if top_kill_candidates.len() < 2 {
         return String::new();
     }
-    format!(". The top OOM kill candidates were {}", top_kill_candidates.join(", "))
+    format!(". By size and oom_score_adj, the kill order was {}", top_kill_candidates.join(", "))
 }
 
 /// Returns a process's display name. A process chooses its own name, so characters that could form a command are

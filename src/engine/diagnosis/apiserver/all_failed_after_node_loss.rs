@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiservers-followed-node",
     description: "one node became unreachable and all other API servers failed within 2 minutes, although etcd on \
                   their nodes is healthy",
-    title: "the API servers on all surviving nodes also failed",
+    title: "all other API servers failed after a node was lost",
     troubleshooting_steps: &[
         "Bring the unreachable node back online.",
         "If that is not possible, find the container ID of a failing API server: `talosctl -n {any} containers -k`. \

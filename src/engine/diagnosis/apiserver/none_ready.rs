@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "no-apiserver-ready",
     description: "etcd has quorum and responds to defib, but no API server is ready and most of them fail their etcd \
                   readiness check. The cause is their etcd client certificate or the network path to port 2379",
-    title: "the API servers cannot use etcd, although etcd has quorum",
+    title: "API server requests to etcd fail although etcd has quorum",
     troubleshooting_steps: &[
         "Check the API servers' etcd client certificate and the firewall rules for the etcd client port.",
         "List the failing readiness checks: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoApiServer, "the API servers cannot use etcd, although etcd has quorum")],
+    tags: &[RuleTag::Outage(OutageImpact::NoApiServer, "API server requests to etcd fail although etcd has quorum")],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     // Same as `apiserver-not-ready`, so that both open together and form one incident.
     debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),

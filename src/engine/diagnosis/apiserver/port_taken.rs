@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Find the process that is listening on {node}: `talosctl -n {address} netstat -lp`.",
         "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers \
-         -k`. Then terminate the container: `talosctl -n {address} restart -k ID`.",
+         -k`. Then run `talosctl -n {address} restart -k ID`, which only stops the container.",
     ],
     kubeadm_steps_override: &[
         "Find the process that is listening on {node}, as root: `ss -ltnp`.",

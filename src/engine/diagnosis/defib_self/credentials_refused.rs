@@ -14,7 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "defib's client certificate is being rejected",
     troubleshooting_steps: &[
         "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
-         Use `--roles=os:operator` if you allow repairs or run Talos 1.9.0 to 1.9.5 or 1.10.0.",
+         Use `--roles=os:operator` for repairs. Talos 1.9.0-1.9.5 and 1.10.0 always need that role.",
         "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
          --force`.",
         "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
@@ -58,7 +58,7 @@ fn describe_rejections(view: &ClusterView<'_>, server: &tls_endpoints::TlsEndpoi
     }
     let first_message = messages.first()?;
     let file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
-    let file = file.map(|file| format!(" in {file}")).unwrap_or_default();
+    let file = file.map(|file| format!(" file {file}")).unwrap_or_default();
     let port = server.port_suffix(view);
     let server = server.display_name;
     let nodes = join_with_and(&nodes);

@@ -17,7 +17,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-starved",
-    description: "the etcd leader sent at least 5 heartbeats late in 1 minute, with no peer send failures. This \
+    description: "the etcd leader sent at least 5 late heartbeats in 1 minute, with no peer send failures. This \
                   points to a slow CPU or disk rather than the network",
     title: "etcd on {node} is starved of CPU or disk I/O",
     troubleshooting_steps: &["Find and limit the workloads with high CPU or disk usage on {node} and its host."],
@@ -67,8 +67,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let plural = if late_count == 1.0 { "" } else { "s" };
     let threshold = if late_count >= limit { format!(" (threshold {limit})") } else { String::new() };
     RuleVerdict::raised(format!(
-        "etcd sent {late_count} heartbeat{plural} late in the last {}{threshold} and reported no peer network \
-         errors",
+        "etcd sent {late_count} late heartbeat{plural} in the last {}{threshold}; a network fault is unlikely (no peer \
+         errors)",
         HumanDuration(window.duration)
     ))
     // Only the leader sends heartbeats. It handles every write, so this fault affects etcd's clients on all nodes.

@@ -58,7 +58,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     match lookup.failure() {
         // A restarting member replays its log before it listens.
         Some(failure) if failure.is_port_closed() && finding_was_open => {
-            RuleVerdict::raised("the etcd port is still closed".to_owned())
+            RuleVerdict::raised("the etcd port is closed".to_owned())
         }
         Some(failure) if failure.is_port_closed() => RuleVerdict::Unknown(port_refused_reason(view, node)),
         // A process that is just dying resets its connections. If the member was down before, it still is.

@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "this member responds to defib but does not participate in quorum, while the rest of the etcd \
                   cluster is healthy. Port 2380 is blocked or a peer certificate is rejected. The API server on this \
                   node also fails",
-    title: "etcd on {node} is partitioned from the other members",
+    title: "etcd on {node} is partitioned from its peers",
     troubleshooting_steps: &[
         "Check connectivity on port 2380 between {node} and the other members, and look for peer certificate errors: \
          `talosctl -n {address} logs etcd`.",

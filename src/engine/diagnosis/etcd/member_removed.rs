@@ -18,12 +18,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   reachable, but its etcd is not responding",
     title: "{node} is no longer an etcd member",
     troubleshooting_steps: &[
-        "Find out who or what removed the member, and why. Then erase the old etcd data on {node} \
+        "Find out who or what removed {node} from etcd, and why. Then erase the old etcd data on {node} \
          and add the member again: `defib recover --playbook replace-removed-member --node {node}`. This requires a \
          talosconfig with the os:admin role.",
     ],
     kubeadm_steps_override: &[
-        "Find out why the member was removed. The etcd data on {node} is stale, and the other members do not need it.",
+        "Find out why {node} was removed from etcd. Its etcd data is stale and no longer needed.",
         REPLACE_ETCD_MEMBER_STEP,
     ],
     component: Component::EtcdMember,

@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     if is_awaiting_first_response(view, node) {
-        return RuleVerdict::raised("etcd is running but has not responded to defib since startup".to_owned());
+        return RuleVerdict::raised("etcd is running but has not responded to defib yet".to_owned());
     }
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {

@@ -22,13 +22,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Compare the members: `talosctl -n {addresses} etcd status`. The group with quorum and the highest raft term \
          and index has the current data.",
-        "Do not change anything until you know which group has the current data.",
+        "Do not change anything until you know which side has the current data.",
     ],
     kubeadm_steps_override: &[
         SET_UP_ETCDCTL_STEP,
-        "Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority \
-         of the members has the current data.",
-        "Do not change anything until you know which group has the current data.",
+        "Compare the status on each node: `etcdctl endpoint status -w table`. The side of the split that has \
+         quorum and a leader holds the current data.",
+        "Do not change anything until you know which side has the current data.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::AlwaysRootCause,

@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[
         SET_UP_ETCDCTL_STEP,
-        "Start etcd at the new member's peer URL. If etcd has quorum, you can remove the member instead: `etcdctl \
+        "Start etcd on the new member's node. If etcd has quorum, you can remove the member instead: `etcdctl \
          member remove ID`.",
         "If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the \
          flag. No data is lost because the new member has none.",

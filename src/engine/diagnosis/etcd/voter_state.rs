@@ -167,9 +167,12 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
         return Some(format!("the etcd port is closed and the API server on {peer} failed its etcd check"));
     }
     // k3s runs etcd and the API server in one process, so both exit together.
-    let leaderless = |peer| view.node_probe_data::<EtcdStatus>(peer).is_ok_and(|status| status.leader_id == 0);
-    if view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused() && view.etcd_nodes().any(leaderless) {
-        return Some("the etcd and API server ports are both closed, and another member reports no leader".to_owned());
+    let leaderless =
+        |peer: &&NodeName| view.node_probe_data::<EtcdStatus>(peer).is_ok_and(|status| status.leader_id == 0);
+    if view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused()
+        && let Some(peer) = view.etcd_nodes().find(leaderless)
+    {
+        return Some(format!("the etcd and API server ports are both closed, and etcd on {peer} reports no leader"));
     }
     view.leader_receiving_nothing_from(node)
         .map(|peer| format!("the etcd port is closed and etcd on {peer} receives no traffic from {node}"))

@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "{node} is in Talos maintenance mode without a machine configuration",
     troubleshooting_steps: &[
         "Confirm with a command that only works in maintenance mode: `talosctl -n {address} get disks --insecure`.",
-        "If the system disk is listed, reboot the node once. Talos may have detected the disk too late.",
+        "If the system disk is listed, reboot the node once. The disk may not have been ready at boot.",
         "If {node} boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
          apply-config --insecure -f controlplane.yaml`.",
     ],

@@ -58,7 +58,7 @@ pub(super) static REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
     ),
     (
         "`defib recover --playbook replace-removed-member",
-        "Find out who or what removed the member, and why. Then erase the data on {node} so that \
+        "Find out who or what removed {node} from etcd, and why. Then erase the data on {node} so that \
          it rejoins: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If \
          etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
     ),

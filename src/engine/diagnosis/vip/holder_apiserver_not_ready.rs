@@ -67,7 +67,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     match (ready.as_slice(), view.observations.sample_windows.last_vip_holder_by_certificate()) {
         ([], _) => RuleVerdict::ConditionAbsent,
         ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => {
-            RuleVerdict::raised(format!("the VIP is on {holder}, although {ready_node} has a ready API server"))
+            RuleVerdict::raised(format!("/readyz fails on {holder} (the VIP holder) but passes on {ready_node}"))
         }
         ([ready_node, ..], None) => RuleVerdict::raised(format!("/readyz fails at the VIP but passes on {ready_node}")),
         // The node's API server became ready between the two probes.
