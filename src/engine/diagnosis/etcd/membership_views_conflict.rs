@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd members report different cluster IDs, different member lists or two leaders in the same term",
     title: "the etcd members disagree about the cluster state (possible split brain)",
     troubleshooting_steps: &[
-        "Compare the members: `talosctl -n {addresses} etcd status`. The group with quorum and the highest raft term \
+        "Compare the members: `talosctl -n {addresses} etcd status`. The side with quorum and the highest raft term \
          and index has the current data.",
         "Do not change anything until you know which side has the current data.",
     ],
