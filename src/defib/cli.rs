@@ -72,7 +72,7 @@ const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(
                   1  outage, or an action did not fix the problem\n  \
                   2  usage or configuration error\n  \
                   3  blocked by a safety check\n  \
-                  4  unknown\n  \
+                  4  the cluster state could not be determined\n  \
                   5  degraded\nWith multiple clusters, the most severe code wins (in order 2, 1, 3, 4, 5, 0)."
 )]
 struct CliArgs {
@@ -143,9 +143,9 @@ enum CliCommand {
     /// Reload the configuration of the running daemon
     ///
     /// If the file is invalid, nothing is applied; defib lists every error with its line number and keeps the
-    /// current configuration. A reload does not reset rate limits, pauses or problem start times, and repairs that need
-    /// `defib ack` stay disabled. Changes to `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names`
-    /// require a restart.
+    /// current configuration. A reload does not reset rate limits, active pauses or the playbooks' `for` timers.
+    /// Repairs that need `defib ack` stay disabled. Changes to `journal`, `listen`, `logs`, `metrics`, `metrics-listen`
+    /// and `names` require a restart.
     Reload(daemon_commands::ReloadArgs),
     /// Re-enable repairs that defib disabled, for example after a failed repair
     Ack(daemon_commands::AckArgs),

@@ -27,7 +27,7 @@ use defib_transport::tls::{PemCredentialLoader, TlsCredentialError};
 pub struct ConfigFileProblem {
     /// Where the configuration names the file: `defib.yaml:12:25`.
     position: String,
-    /// What the file is for: `etcd for cluster prod`.
+    /// What the file is for: `etcd credentials for cluster "prod"`.
     purpose: String,
     message: String,
     /// The cluster that is only observed because of this problem. `None` if repairs are unaffected.
@@ -75,13 +75,14 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
         for (purpose, path, error) in check_credentials(cluster) {
             let is_warning = is_validity_error(&error);
             let cluster_with_repairs_disabled = if is_warning { None } else { Some(cluster.name.clone()) };
-            let problem = to_problem(cluster, purpose, &error_file(&error).unwrap_or(path), &error);
+            let purpose = format!("{purpose} credentials");
+            let problem = to_problem(cluster, &purpose, &error_file(&error).unwrap_or(path), &error);
             problems.push(ConfigFileProblem { is_warning, cluster_with_repairs_disabled, ..problem });
         }
         // An unusable Cluster API credential does not disable repairs: defib continues as if none were configured.
         if let Some(user) = cluster.cluster_api.as_ref().map(|cluster_api| &cluster_api.management_cluster_user) {
             for error in ConfigFileCredential::from_kubeconfig_with_server(user).errors() {
-                let problem = to_problem(cluster, "cluster-api", &user.kubeconfig_file, &error);
+                let problem = to_problem(cluster, "cluster-api credentials", &user.kubeconfig_file, &error);
                 problems.push(ConfigFileProblem { is_warning: is_validity_error(&error), ..problem });
             }
         }

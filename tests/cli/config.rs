@@ -22,7 +22,9 @@ fn config_check_reports_every_error_or_a_summary() {
     std::fs::write(&other_file, &text).unwrap();
     let (code, stdout, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(
-        code == EXIT_USAGE && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos for cluster \"prod\": "),
+        code == EXIT_USAGE
+            && stdout.is_empty()
+            && stderr.contains("other.yaml:9:27: talos credentials for cluster \"prod\": "),
         "{stderr}"
     );
     let (code, _, stderr) = env.run_defib(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);

@@ -321,6 +321,10 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
         assert_eq!(code, expected, "{command}: {stdout}{stderr}");
         assert!(fits(&stdout) && stdout.lines().count() <= max_lines, "{command}: {stdout}");
         assert!(stdout.contains("✗ OUTAGE (model, ") && stdout.contains("  why     "), "{command}: {stdout}");
+        if *command == "recover" {
+            let hint = "is blocked until its waiting period ends. To skip the wait, add --waive-for";
+            assert!(collapse_whitespace(&stdout).contains(hint), "{stdout}");
+        }
     }
 }
 

@@ -144,7 +144,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
         (
             "    arm:",
             "    talos: { talosconfig: gone }\n    arm:",
-            "defib.yaml:6:27: talos for cluster \"prod\": cannot read",
+            "defib.yaml:6:27: talos credentials for cluster \"prod\": cannot read",
         ),
     ] {
         env.write_config(&valid);

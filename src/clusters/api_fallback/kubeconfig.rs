@@ -42,7 +42,7 @@ const OTHER_CLUSTER_HINT: &str =
 #[derive(Debug, thiserror::Error)]
 pub enum FallbackKubeconfigError {
     /// The source is missing, or may not be read.
-    #[error("cannot read {}", .file.display())]
+    #[error("cannot read \"{}\"", .file.display())]
     ReadSource {
         /// The source's file.
         file: PathBuf,

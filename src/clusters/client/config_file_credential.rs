@@ -28,7 +28,7 @@ const MAX_ENDPOINTS: usize = 32;
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     /// The file is missing, or may not be read.
-    #[error("cannot read {}", .file.display())]
+    #[error("cannot read \"{}\"", .file.display())]
     Read { file: PathBuf, source: std::io::Error },
     /// The file's content is invalid. The text has every error and its position, without the source lines, which may
     /// contain a key.

@@ -17,7 +17,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "restart-kubelet",
         PlaybookTestEvidence::LabTested {
             test_name: "drill::apiserver_crash_loop_back_off",
-            success_rate: "10 times in a row, and once in every `make test-lab` run",
+            success_rate: "in every `make test-lab` run; passed 10 consecutive runs",
             is_tested_on_kubeadm: true,
         },
     ),
@@ -25,7 +25,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "restart-apiserver",
         PlaybookTestEvidence::LabTested {
             test_name: "playbooks::restarts_hung_apiserver",
-            success_rate: "once in every `make test-lab` run",
+            success_rate: "in every `make test-lab` run",
             is_tested_on_kubeadm: true,
         },
     ),
@@ -33,7 +33,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "release-vip",
         PlaybookTestEvidence::LabTested {
             test_name: "talos::repairs_real_nodes",
-            success_rate: "once in every `make test-lab` run, on real Talos",
+            success_rate: "in every `make test-lab` run, on real Talos",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -41,7 +41,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "reclaim-space",
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_quota::reclaims_space",
-            success_rate: "once in every `make test-lab` run",
+            success_rate: "in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -49,7 +49,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "replace-corrupt-member",
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_member_replacement::replaces_corrupt_member",
-            success_rate: "once in every `make test-lab` run",
+            success_rate: "in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -81,7 +81,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "reset-frozen-vm",
         PlaybookTestEvidence::LabTested {
             test_name: "drill::cpu_starvation_and_frozen_machine",
-            success_rate: "10 times in a row, and once in every `make nightly` run, with a mock Proxmox VE API",
+            success_rate: "in every `make nightly` run, with a mock Proxmox VE API; passed 10 consecutive runs",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -92,12 +92,12 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
 
 const TESTED_OVER_SSH: PlaybookTestEvidence = PlaybookTestEvidence::LabTested {
     test_name: "kubeadm::repairs_over_ssh",
-    success_rate: "once in every `make nightly` run, on real kubeadm",
+    success_rate: "in every `make nightly` run, on real kubeadm",
     is_tested_on_kubeadm: true,
 };
 
 /// In these tests the nodes' real components run in process groups, not in VMs.
-const SUCCESS_RATE_ON_MOCK_PROXMOX: &str = "once in every `make test-lab` run, with a mock Proxmox VE API";
+const SUCCESS_RATE_ON_MOCK_PROXMOX: &str = "in every `make test-lab` run, with a mock Proxmox VE API";
 
 /// Returns the lab test evidence if `text` matches the built-in playbook, ignoring comments.
 pub(super) fn find_playbook_test_evidence(playbook: &Playbook, text: &str) -> PlaybookTestEvidence {

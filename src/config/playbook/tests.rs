@@ -179,7 +179,7 @@ fn reports_errors_in_every_file_of_directory() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("a.yaml"), &*VALID_PLAYBOOK).unwrap();
     fs::write(dir.path().join("b.yaml"), &*VALID_PLAYBOOK).unwrap();
-    fs::write(dir.path().join("c.yaml"), with_replaced("kubelet,", "etcd,")).unwrap();
+    fs::write(dir.path().join("c.yaml"), with_replaced("service: kubelet,", "service: etcd,")).unwrap();
     fs::write(dir.path().join("d.yaml"), vec![b' '; 256 * 1024 + 1]).unwrap();
     let YamlErrors(errors) = load_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK)], Some(dir.path())).unwrap_err();
     let texts: Vec<_> = errors.iter().map(|problem| problem.message.as_str()).collect();

@@ -53,8 +53,8 @@ const MAX_WAIT_INTERVAL: Duration = Duration::from_secs(15);
                   defib check --kubeconfig admin.conf --node 192.0.2.1 --node 192.0.2.2\n  \
                   defib check --wait healthy --timeout 5m && echo 'continue with the next node'\n  \
                   defib check --cluster prod --output json | jq '.[0].root'\n\nExit codes: 0 healthy or at risk, 1 \
-                  outage, 2 usage error, 4 unknown, 5 degraded (or at risk with --strict). With --wait, the exit \
-                  code is 0 once the state is reached. On timeout, the exit code reflects the last check")]
+                  outage, 2 usage error, 4 cluster state unknown, 5 degraded (or at risk with --strict). With --wait, \
+                  the exit code is 0 once the state is reached. On timeout, the exit code reflects the last check")]
 pub(super) struct CheckArgs {
     /// Limit the output to this cluster
     #[arg(long, value_name = "NAME")]

@@ -33,7 +33,7 @@ enum ConfigSubcommand {
     /// printed. This command does not contact any cluster.
     #[command(after_help = "Exit codes:\n  \
                       0  no problems found\n  \
-                      2  problems found, or a listed playbook cannot run with this configuration")]
+                      2  problems found, or a playbook enabled in the file cannot run with this configuration")]
     Check {
         /// File to validate (default: same as --config)
         #[arg(value_name = "FILE")]

@@ -98,8 +98,8 @@ pub(super) struct AckArgs {
     /// Node that the playbook ran on
     #[arg(long, value_name = "NODE", required_unless_present = "journal")]
     node: Option<String>,
-    /// Re-enable repairs after defib's journal was lost or restored from an older copy. defib forgets what the
-    /// lost entries recorded, such as pauses, failed repairs and rate limit usage
+    /// Re-enable repairs after defib's journal was lost or restored from an older copy. Pauses, failed repairs
+    /// and rate limit counters from the missing entries no longer apply
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
     /// Cluster name (required if multiple clusters are configured)
@@ -132,8 +132,8 @@ pub(super) struct DashboardArgs {
                   # Show the proposed run\n  \
                   defib status\n\n  \
                   # Approve it\n  \
-                  defib approve R-3\n\nAn approval applies to this run only. defib repeats all safety checks and \
-                  limit checks before it acts.\n\nExit codes:\n  \
+                  defib approve R-3\n\nAn approval applies to this run only. Before it acts, defib repeats all \
+                  safety checks, including the rate limits.\n\nExit codes:\n  \
                   0  the run has started\n  \
                   2  usage error\n  \
                   3  blocked, or no longer awaiting approval\n  \

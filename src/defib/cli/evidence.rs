@@ -30,7 +30,7 @@ const MAX_PRINTED_BYTES: u64 = 32 * 1024 * 1024;
                   defib evidence I-7 --full | less\n\nExit codes:\n  \
                   0  success\n  \
                   2  usage error, or incident not found\n  \
-                  4  the journal is missing or has no incidents")]
+                  4  defib's incident history is missing or empty")]
 pub(super) struct EvidenceArgs {
     #[command(flatten)]
     selector: IncidentSelector,

@@ -33,8 +33,8 @@ use super::{
                   # Explain one node, as JSON\n  \
                   defib explain prod --node cp2 --output json\n\n  \
                   # Show why each playbook can or cannot run on each node\n  \
-                  defib explain --all\n\nExit codes: 0 healthy or at risk, 1 outage, 2 usage error, 4 unknown, 5 \
-                  degraded (or at risk with --strict)")]
+                  defib explain --all\n\nExit codes: 0 healthy or at risk, 1 outage, 2 usage error, 4 cluster \
+                  state unknown, 5 degraded (or at risk with --strict)")]
 pub(super) struct ExplainArgs {
     /// Limit the output to this cluster
     #[arg(value_name = "CLUSTER")]

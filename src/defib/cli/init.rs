@@ -58,9 +58,10 @@ use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print
                   confirmation. Then it creates read-only RBAC objects, and obtains its own certificate through a \
                   CertificateSigningRequest. Without a terminal, --yes or --dry-run is required.\n\n\
                   With a talosconfig, defib creates nothing in the cluster and never prompts, and --node, --pki-dir, \
-                  --dry-run, --yes, --days and --timeout do not apply. The VIP is taken from \
-                  the server address in the cluster's kubeconfig. If that fails and defib finds exactly one secondary \
-                  IP address on the nodes, it uses that address. Proxy and tunnel addresses are ignored. To also \
+                  --dry-run, --yes, --days and --timeout do not apply. defib reads the VIP from the `server` field \
+                  of the --kubeconfig file or, without that flag, of your default kubeconfig. Proxy and tunnel \
+                  addresses are ignored. If no VIP is found there and the nodes have exactly one secondary IP address, \
+                  defib uses that address. To also \
                   monitor the API servers of a Talos cluster, pass --kubeconfig; defib does not take credentials \
                   from your default kubeconfig.\n\nExit codes:\n  \
                   0  configuration written, or plan shown\n  \

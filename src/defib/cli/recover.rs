@@ -64,9 +64,10 @@ const IN_PROCESS_BLOCKER_WAIT: Duration = Duration::from_secs(45);
                   1  the action did not fix the problem, or the outage continues\n  \
                   2  usage error\n  \
                   3  blocked\n  \
-                  4  unknown\n\nIn interactive mode and with --until-well, the exit code reflects the cluster \
-                  state once an action has run (0 healthy or at risk, 1 outage, 4 unknown, 5 degraded). With \
-                  --dry-run, 0 means that the plan is not blocked or that there is nothing to do.")]
+                  4  the cluster state or the result of the action could not be determined\n\n\
+                  In interactive mode and with --until-well, the exit code reflects the cluster \
+                  state once an action has run (0 healthy or at risk, 1 outage, 4 state unknown, 5 degraded). \
+                  With --dry-run, 0 means that the plan is not blocked or that there is nothing to do.")]
 pub(super) struct RecoverArgs {
     /// Cluster name (required if multiple clusters are configured)
     #[arg(long, value_name = "NAME")]

@@ -42,7 +42,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
                   defib status\n  \
                   defib status --watch\n  \
                   defib status --output json | jq '.clusters[0].pauses'\n\nExit codes: 0 healthy or at risk, 1 \
-                  outage, 2 usage error, 4 unknown or daemon not responding, 5 degraded (or at risk with --strict)")]
+                  outage, 2 usage error, 4 cluster state unknown or daemon not responding, 5 degraded \
+                  (or at risk with --strict)")]
 pub(super) struct StatusArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]

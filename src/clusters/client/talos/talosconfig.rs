@@ -280,7 +280,7 @@ mod tests {
     fn error_names_missing_file() {
         let talos = TalosCredential { talosconfig_file: "absent/talosconfig".into(), context: None };
         let error = ConfigFileCredential::from_talosconfig(&talos).tls_client_config().unwrap_err();
-        assert_eq!(error.to_string(), "cannot read absent/talosconfig");
+        assert_eq!(error.to_string(), "cannot read \"absent/talosconfig\"");
     }
 
     /// Files as talosctl, omnictl and older versions of both write them.

@@ -261,12 +261,13 @@ fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
             blocker.safety_check_name == check && blocker.unblock_category == UnblockCategory::TimePasses
         })
     };
-    let hint = match (blocked_only_by(TRIGGER_FINDING_CHECK_NAME), blocked_only_by(RATE_LIMIT_CHECK_NAME)) {
-        (true, _) => ". To skip the wait, add --waive-for",
-        (_, true) => ". To override the rate limit, add --pass-limits",
-        _ => "",
+    let explanation = match (blocked_only_by(TRIGGER_FINDING_CHECK_NAME), blocked_only_by(RATE_LIMIT_CHECK_NAME)) {
+        // The list of plans already shows the length of the wait.
+        (true, _) => "until its waiting period ends. To skip the wait, add --waive-for".to_owned(),
+        (_, true) => format!("because {reason}. To override the rate limit, add --pass-limits"),
+        _ => format!("because {reason}"),
     };
-    format!("no changes were made. Playbook {} on {} is blocked because {reason}{hint}", plan.playbook, plan.node)
+    format!("no changes were made. Playbook {} on {} is blocked {explanation}", plan.playbook, plan.node)
 }
 
 /// Returns the progress message. It has no countdown, so that it does not change every second. `is_warmed_up` is false

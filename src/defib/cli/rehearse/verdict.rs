@@ -376,21 +376,25 @@ impl RehearsalVerdict {
         // The recovery time is meaningless if the API already worked at the reference event.
         if self.api_recovery_ms != Some(0) || self.recovery_without_defib_ms != Some(0) {
             let since = if self.recovery_starts_at_fault_end { "the fault was removed" } else { "the first fault" };
+            let stayed_up_without_defib =
+                self.recovery_without_defib_ms.is_none() && self.downtime_without_defib_ms == 0;
             let with_defib = match self.api_recovery_ms {
                 None => "did not recover".to_owned(),
+                // The time since the first fault would read as downtime that the fault caused.
+                Some(_) if stayed_up_without_defib => "went down and recovered".to_owned(),
                 Some(0) => format!("recovered immediately after {since}"),
                 Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
             let without_defib = match (self.recovery_without_defib_ms.map(format_seconds), self.recovery_speedup) {
-                (None, _) if self.downtime_without_defib_ms == 0 => "without defib, it never went down".to_owned(),
-                (None, _) => "without defib, it did not recover".to_owned(),
+                (None, _) if stayed_up_without_defib => "in a run without defib, the API stayed up".to_owned(),
+                (None, _) => "in a run without defib, the API did not recover".to_owned(),
                 (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_SPEEDUP => {
-                    format!("without defib, it took {baseline} ({ratio:.1} times as long)")
+                    format!("in a run without defib, recovery took {baseline} ({ratio:.1} times as long)")
                 }
                 (Some(baseline), _) if self.api_recovery_ms.map(format_seconds).as_ref() == Some(&baseline) => {
-                    "it took just as long without defib".to_owned()
+                    "in a run without defib, recovery took just as long".to_owned()
                 }
-                (Some(baseline), _) => format!("without defib, it took {baseline}"),
+                (Some(baseline), _) => format!("in a run without defib, recovery took {baseline}"),
             };
             rows.push(("API", format!("{with_defib}; {without_defib}")));
         }
@@ -555,8 +559,8 @@ mod tests {
             let verdict = RehearsalVerdict::new(&scenario, OperatingMode::Act, &result, &(transitions, SECOND * 500));
             verdict.availability_rows().remove(0).1
         };
-        assert!(api_row(Vec::new()).ends_with("without defib, it never went down"));
-        assert!(api_row(vec![(SECOND, false)]).ends_with("without defib, it did not recover"));
+        assert_eq!(api_row(Vec::new()), "went down and recovered; in a run without defib, the API stayed up");
+        assert!(api_row(vec![(SECOND, false)]).ends_with("in a run without defib, the API did not recover"));
     }
 
     #[test]

@@ -199,7 +199,7 @@ fn worst_cluster_is_first_and_selection_persists() {
         &["✗ 1 outage", "✓ 1 healthy", "OUTAGE  prod", "←→ cluster", "q quit"],
     );
     assert_in_order(&harness.press_keys("2").render_text(80, 40), &["[etcd-member-hung]", "RATE LIMIT USAGE"]);
-    assert_in_order(&harness.press_keys("\t").render_text(80, 24), &["00:00:40Z route     direct to cp2"]);
+    assert_in_order(&harness.press_keys("\t").render_text(80, 24), &["00:00:40Z access    direct to cp2"]);
     assert_in_order(
         &harness.press_keys("4").render_text(80, 24),
         &["> prod", "✗ Outage", "1m04s", "disk is slow", "lab", "Healthy"],
