@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use defib_engine::interface::record::RunOutcome;
+use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::time::MonotonicTime;
 use defib_journal::record_body::{
@@ -47,6 +48,10 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
         RecordBody::ProcessExit(record) => ("stop", record.text.clone()),
         RecordBody::JournalLossAcknowledged(record) => ("journal", record.text.clone()),
         RecordBody::Finding(record) => ("finding", describe_finding(record)),
+        // "I-1 open:" on every update would read as if the incident had opened again.
+        RecordBody::Incident(record) if record.has_state(IncidentState::Open) => {
+            ("incident", format!("{}: {}", record.incident, record.text))
+        }
         RecordBody::Incident(record) => ("incident", format!("{} {}: {}", record.incident, record.state, record.text)),
         RecordBody::PlaybookBlocker(BlockerRecordBody {
             playbook,
@@ -102,7 +107,7 @@ fn describe_finding(record: &FindingBody) -> String {
     let evidence = &record.evidence;
     match &record.change {
         ConditionChange::Raised => format!("{finding} detected: {evidence}"),
-        ConditionChange::Cleared => format!("{finding} resolved ({evidence})"),
+        ConditionChange::Cleared => format!("{finding} is no longer detected ({evidence})"),
         change => format!("{finding} {change}: {evidence}"),
     }
 }
@@ -170,10 +175,9 @@ fn describe_start(start: &ProcessStartBody) -> String {
         text.push_str(&start.cluster_descriptions.join(", "));
     }
     if let Some(allowed) = &start.allowed_playbooks {
-        text.push_str(&format!(
-            ". Allowed playbooks: {}",
-            describe_allowed(allowed, &start.simulation_tested_playbooks)
-        ));
+        let is_observing = start.mode == OperatingMode::Observe.to_string();
+        let label = if is_observing { "Playbooks that would be allowed in act mode" } else { "Allowed playbooks" };
+        text.push_str(&format!(". {label}: {}", describe_allowed(allowed, &start.simulation_tested_playbooks)));
     }
     for (value, label) in [(&start.journal_dir, "Journal directory:"), (&start.dashboard_address, "Listening on")] {
         if let Some(value) = value {
@@ -281,6 +285,13 @@ mod tests {
     }
 
     #[test]
+    fn incident_line_names_every_state_except_open() {
+        let line = |state: &str| render("incident", &json!({"incident": "I-1", "state": state, "text": "a change"}));
+        assert_eq!(line("open"), "I-1: a change");
+        assert_eq!(line("closed"), "I-1 closed: a change");
+    }
+
+    #[test]
     fn start_lists_clusters_and_allowed_playbooks() {
         // `armed` lists the allowed playbooks, and `unproven` those tested only in simulation.
         let body = json!({
@@ -293,6 +304,7 @@ mod tests {
         assert_eq!(start(&body), expected);
         assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 is monitoring in observe mode");
         assert!(start(&json!({"mode": "act", "armed": []})).ends_with("Allowed playbooks: none"));
+        assert!(start(&json!({"mode": "observe", "armed": ["a"]})).ends_with("would be allowed in act mode: a"));
         let simulation_only = json!({"mode": "act", "armed": ["a", "b"], "unproven": ["b", "c"]});
         assert!(start(&simulation_only).ends_with("Allowed playbooks: a, b (tested only in simulation)"));
         let many = json!({"mode": "act", "armed": ["a", "b", "c", "d", "e", "f"], "unproven": ["b", "g"]});

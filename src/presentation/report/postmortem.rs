@@ -44,7 +44,7 @@ pub const CHANGE_LOOKBACK_MS: i64 = 60 * 60 * 1_000;
 const MAX_CITED_ROWS: usize = 4;
 /// Maximum number of outages that are listed individually.
 const MAX_LISTED_OUTAGES: usize = 10;
-const AVAILABILITY_UNKNOWN: &str = "The journal does not show whether the cluster was available";
+const AVAILABILITY_UNKNOWN: &str = "defib could not determine whether the cluster was available";
 
 #[derive(Clone, Copy, Debug)]
 pub struct PostmortemInput<'a> {
@@ -290,7 +290,7 @@ impl<'a> PostmortemBuilder<'a> {
             }
             _ => match longest_period(periods, HealthLevel::Degraded) {
                 Some(period) => cited_statement(
-                    format!("Cluster degraded, with no outage: {}", quoted(&period.state_description)),
+                    format!("The cluster was degraded, but there was no outage. {}", self.quote_status(period)),
                     period.cited_row_seqs.clone(),
                 ),
                 None if was_observed(periods) => cited_statement("No outage".to_owned(), self.first_and_last_row_seq),
@@ -312,6 +312,11 @@ impl<'a> PostmortemBuilder<'a> {
                 self.closing_statement(periods),
             ],
         }
+    }
+
+    /// Quotes a period's status with its time, so that a warning in it does not read as current.
+    fn quote_status(&self, period: &ClusterStatePeriod) -> String {
+        format!("Status at {} UTC: {}", self.format_time(period.from_ms), quoted(&period.state_description))
     }
 
     /// Whether the incident is over, and the last state of the cluster.
@@ -388,12 +393,8 @@ impl<'a> PostmortemBuilder<'a> {
         let degraded_ms: i64 = degraded.clone().map(|period| period.until_ms - period.from_ms).sum();
         if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
             let descriptions: BTreeSet<&str> = degraded.map(|other| other.state_description.as_str()).collect();
-            let lead_in = if descriptions.len() > 1 { " in total. Longest-lasting status" } else { "" };
-            let text = format!(
-                "Degraded for {}{lead_in}: {}",
-                format_duration(degraded_ms),
-                quoted(&period.state_description)
-            );
+            let total = if descriptions.len() > 1 { " in total" } else { "" };
+            let text = format!("Degraded for {}{total}. {}", format_duration(degraded_ms), self.quote_status(period));
             lines.push(cited_statement(text, period.cited_row_seqs.clone()));
         }
         lines
@@ -429,12 +430,14 @@ impl<'a> PostmortemBuilder<'a> {
     fn cause(&self) -> ReportStatement {
         let Some(root) = &self.root_cause else {
             return cited_statement(
-                "The root cause is no longer in the journal".to_owned(),
+                "The root cause is no longer in defib's journal".to_owned(),
                 self.first_and_last_row_seq,
             );
         };
-        let cause =
-            self.state_with_all_findings().headline.cause_description.unwrap_or_else(|| self.root_cause_title(root));
+        // Without the root's finding, the headline has no evidence and says that the cluster is still recovering.
+        let has_root_finding = self.findings.keys().any(|key| key.rule_name == root.finding);
+        let cause = if has_root_finding { self.state_with_all_findings().headline.cause_description } else { None };
+        let cause = cause.unwrap_or_else(|| super::cause_text(&root.finding, self.root_cause_title(root)));
         cited_statement(capitalize_plain_word(cause), self.row_seqs_that_raised_finding(&root.finding))
     }
 

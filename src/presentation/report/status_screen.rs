@@ -216,7 +216,7 @@ impl ClusterStateJson {
             } else if self.source != ClusterStateSource::OneShotCheck
                 && let Some(opened_at_ms) = group.iter().map(|finding| finding.opened_at_ms).min()
             {
-                format!(", open for {}", self.elapsed_since(opened_at_ms))
+                format!(", active for {}", self.elapsed_since(opened_at_ms))
             } else {
                 String::new()
             };
@@ -293,12 +293,10 @@ impl ClusterStateJson {
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
-            let nodes = scopes.iter().copied().filter(|scope| *scope != CLUSTER_SCOPE);
-            let cluster = scopes.contains(CLUSTER_SCOPE).then_some("the cluster");
-            let scopes = join_with_and(&Vec::from_iter(nodes.chain(cluster)));
+            let failure = describe_failure_to_run(&scopes);
             match (findings.len(), findings.first()) {
-                (1, Some(finding)) => format!("the {finding} check could not run for {scopes}: {}", group[0].message),
-                (count, _) => format!("{count} checks could not run for {scopes}: {reason}"),
+                (1, Some(finding)) => format!("the {finding} check {failure}: {}", group[0].message),
+                (count, _) => format!("{count} checks {failure}: {reason}"),
             }
         };
         let groups = group_by_key(unknowns.map(|unknown| (probe_independent_reason(unknown), unknown)));
@@ -574,6 +572,18 @@ pub(crate) fn finding_title_for_scopes<'a>(finding: &str, scopes: impl IntoItera
 /// Replaces `defib ` in backticked commands with the actual invocation, so that they run as printed.
 pub fn substitute_cli_invocation(text: &str, invocation: &str) -> String {
     text.replace("`defib ", &format!("`{invocation} "))
+}
+
+/// Says where checks could not run. Follows "3 checks".
+fn describe_failure_to_run(scopes: &BTreeSet<&str>) -> String {
+    let nodes: Vec<&str> = scopes.iter().copied().filter(|scope| *scope != CLUSTER_SCOPE).collect();
+    if nodes.is_empty() {
+        "could not run".to_owned()
+    } else if scopes.contains(CLUSTER_SCOPE) {
+        format!("({} and cluster-wide) could not run", nodes.join(", "))
+    } else {
+        format!("could not run for {}", join_with_and(&nodes))
+    }
 }
 
 #[cfg(test)]

@@ -321,7 +321,7 @@ impl TimelineBuilder {
         cited_row_seqs.extend(self.current_seq);
         let phrase = match self.emitted_cause_layer {
             None => "found the root cause",
-            Some(before) if layer < before => "found a deeper root cause",
+            Some(before) if layer < before => "updated the root cause",
             Some(_) => "found another problem",
         };
         self.pending.push(PendingEntry {

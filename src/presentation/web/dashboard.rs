@@ -274,7 +274,7 @@ impl DashboardSite {
             ),
             Ok(None) => {
                 let message = format!(
-                    "The journal has no incident {id} for {name}. If the incident just started, reload this page in \
+                    "defib has no record of incident {id} for {name}. If the incident just started, reload this page in \
                      5 seconds."
                 );
                 html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back_url))

@@ -97,7 +97,7 @@ impl IncidentRun<'_> {
                     row,
                 ),
             },
-            None => nested("The journal has no result for this run".to_owned(), row),
+            None => nested("defib recorded no result for this run".to_owned(), row),
         });
         if let Some((row, regression)) = &self.history.repair_regression {
             lines.push(nested(format!("The cluster got worse afterward: {}", regression.text), row));
@@ -247,11 +247,14 @@ pub(super) fn blocked_playbook_statements(
     main_reasons.retain(|(_, blocked)| max_duration(blocked) >= MIN_BLOCKED_MS);
     let lines = main_reasons.iter().take(MAX_REASONS).map(|(text, blocked)| {
         let nodes = |summary: &BlockerSummary<'_>| join_with_and(&Vec::from_iter(summary.blocked_ms_by_node.keys()));
-        let labels: Vec<String> =
-            blocked.iter().map(|(playbook, summary)| format!("{playbook} on {}", nodes(summary))).collect();
+        let labels: Vec<String> = group_by_key(blocked.iter().map(|(playbook, summary)| (nodes(summary), *playbook)))
+            .iter()
+            .map(|(node_names, playbooks)| format!("{} on {node_names}", join_with_and(playbooks)))
+            .collect();
+        let duration = format_duration(max_duration(blocked));
         let row_seqs = blocked.iter().flat_map(|(_, summary)| summary.row_seqs.clone());
         cited_statement(
-            format!("{}: blocked for {} because {text}", labels.join("; "), format_duration(max_duration(blocked))),
+            format!("For {duration}, defib could not run {} because {text}", labels.join(", or ")),
             row_seqs,
         )
     });

@@ -130,9 +130,9 @@ fn own_network_failure_is_a_gap_not_an_outage() {
 #[test]
 fn reports_missing_start_of_journal() {
     let postmortem = postmortem_from_rows(&[incident_row(9, 500, &[])], &[3, 4]).unwrap();
-    assert!(joined_text(&postmortem.cause_statements).contains("no longer in the journal"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.cause_statements).contains("no longer in defib's journal"), "{postmortem:#?}");
     assert!(
-        joined_text(&postmortem.summary).contains("does not show whether the cluster was available"),
+        joined_text(&postmortem.summary).contains("could not determine whether the cluster was available"),
         "{postmortem:#?}"
     );
     assert!(
@@ -197,7 +197,7 @@ fn unacknowledged_regression_needs_follow_up() {
         joined_text(&postmortem.actions_taken).contains("The cluster got worse afterward: etcd fell"),
         "{postmortem:#?}"
     );
-    assert!(joined_text(&postmortem.actions_taken).contains("has no result for this run"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.actions_taken).contains("recorded no result for this run"), "{postmortem:#?}");
     assert!(joined_text(&postmortem.follow_ups).contains("`defib ack x`"), "{postmortem:#?}");
     assert!(
         joined_text(&postmortem.follow_ups).contains("Unresolved: the API server on cp1 is not running"),

@@ -163,6 +163,14 @@ fn unwrap_lines(text: &str) -> String {
 }
 
 #[test]
+fn cluster_wide_checks_are_not_listed_like_a_node() {
+    let describe = |scopes: &[&str]| describe_failure_to_run(&scopes.iter().copied().collect());
+    assert_eq!(describe(&[CLUSTER_SCOPE]), "could not run");
+    assert_eq!(describe(&["cp1", CLUSTER_SCOPE]), "(cp1 and cluster-wide) could not run");
+    assert_eq!(describe(&["cp1", "cp2"]), "could not run for cp1 and cp2");
+}
+
+#[test]
 fn three_nodes_down_fit_on_one_screen_with_every_reason() {
     let text = screen(&all_nodes_down_report(&["cp1", "cp2", "cp3"]));
     assert_fits(&text);

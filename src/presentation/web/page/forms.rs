@@ -47,7 +47,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let name = &ctx.cluster.name;
     html! {
         section.acts aria-label="Actions" {
-            a.button href=(urls::recovery_url(name)) { "All playbooks…" }
+            a.button href=(urls::recovery_url(name)) { "View all playbooks" }
             @if let Some(token) = ctx.form_token {
                 details #pause {
                     summary.button { "Pause…" }

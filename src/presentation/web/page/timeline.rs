@@ -49,8 +49,9 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             p.quiet { "For the full history, run " code { "defib history" } }
         }
     };
-    let newest =
-        entries.last().map(|entry| html! { " " span.quiet { "latest at " (components::render_time(entry.at_ms)) } });
+    let newest = entries
+        .last()
+        .map(|entry| html! { " " span.quiet { "(last event at " (components::render_time(entry.at_ms)) ")" } });
     auto_updated_collapsed_section("timeline", &html! { "Events" (newest.unwrap_or_default()) }, &content)
 }
 
