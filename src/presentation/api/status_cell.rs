@@ -25,11 +25,12 @@ const LEGACY_NOT_MONITORED: &str = "not watched";
 const DISPLAY_LABELS: &[(&str, &str)] = &[
     ("apiservers-followed-node", "failed together"),
     ("boot-unfinished", "stuck booting"),
-    ("cannot-use-etcd", "no etcd access"),
+    ("cannot-use-etcd", "etcd requests fail"),
     ("certificate-refused", "certificate rejected"),
     ("clock-skewed", "clock skew"),
     ("controller-manager-crash-looping", "controller-manager crash-looping"),
     ("controller-manager-down", "controller-manager down"),
+    ("corrupt", "etcd data corrupt"),
     ("crash-looping", "crash-looping"),
     ("cut-off", "partitioned"),
     ("disk-low", "low disk space"),
@@ -43,7 +44,7 @@ const DISPLAY_LABELS: &[(&str, &str)] = &[
     ("members-disagree", "inconsistent"),
     ("memory-short", "low memory"),
     ("network-card-hangs", "NIC hanging"),
-    ("no-apiserver-ready", "no etcd access"),
+    ("no-apiserver-ready", "etcd requests fail"),
     ("no-space", "quota exceeded"),
     ("node-leases-stopped", "no node heartbeats"),
     ("node-not-ready", "NotReady"),
@@ -146,11 +147,7 @@ impl ClusterStateJson {
         let Some(node) = self.vip_holder.as_deref() else { return cell };
         match self.finding_cell(StackLayer::Apiserver, node) {
             Some(apiserver) if apiserver.level >= HealthLevel::Degraded && cell.level < HealthLevel::Degraded => {
-                StatusCell::new(
-                    HealthLevel::Risk,
-                    &format!("on {node}, whose API server is unhealthy"),
-                    &apiserver.text,
-                )
+                StatusCell::new(HealthLevel::Risk, &format!("on unhealthy node {node}"), &apiserver.text)
             }
             _ => StatusCell { label: format!("{} on {node}", cell.label), ..cell },
         }
@@ -222,7 +219,7 @@ impl ClusterStateJson {
             .as_ref()
             .is_some_and(|root| root.scope == scope && is_finding_in_layer(&root.finding, layer));
         if is_root && self.headline.health_level >= HealthLevel::Degraded {
-            StatusCell::new(HealthLevel::Risk, "was root cause", "resolved, but its effects persist")
+            StatusCell::new(HealthLevel::Risk, "fault cleared", "the root cause has cleared, but its effects persist")
         } else {
             StatusCell::new(HealthLevel::Healthy, label, "")
         }

@@ -82,7 +82,7 @@ fn unidentified_cause(symptom: CauseTextParts, hint: String) -> (CauseTextParts,
 /// Returns the heading of a cause and the text below it, which may be empty.
 pub(crate) fn cause_heading_and_detail(cause: &CauseTextParts) -> (String, String) {
     let (heading, title) = if cause.is_only_symptom {
-        ("root cause not identified yet".to_owned(), cause.title.clone())
+        ("no root cause yet, only symptoms".to_owned(), cause.title.clone())
     } else if let Some(title) = &cause.title {
         (title.clone(), None)
     } else {
@@ -211,14 +211,19 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
         // The lowest rank wins. Prefer a cause that defib is about to confirm, then the one nearest to `root`.
         // Components are ordered from the bottom of the stack up, so the nearest is the highest.
         let rank = (!is_within_debounce_delay(&unknown.reason), Reverse(cause.component));
-        Some((rank, how_to_check(unknown, cause, status.topology.distribution)?))
+        Some((rank, how_to_check(unknown, cause, root, status.topology.distribution)?))
     };
     status.unevaluated_findings.iter().filter(in_scope).filter_map(could_explain).min().map(|(_, hint)| hint)
 }
 
 /// Returns what the operator can do so that defib can evaluate `rule`. Returns `None` if the rule is only a risk, or if
 /// its probe fails because of the root cause: neither lowers the confidence.
-fn how_to_check(unknown: &UnevaluatedFinding, rule: &DiagnosisRule, distribution: Option<Platform>) -> Option<String> {
+fn how_to_check(
+    unknown: &UnevaluatedFinding,
+    rule: &DiagnosisRule,
+    root: &FindingKey,
+    distribution: Option<Platform>,
+) -> Option<String> {
     let component = rule.component.spec().name;
     if is_within_debounce_delay(&unknown.reason) {
         return Some(format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key])));
@@ -230,10 +235,11 @@ fn how_to_check(unknown: &UnevaluatedFinding, rule: &DiagnosisRule, distribution
         UnknownVerdictReason::NotConfigured(probe)
             if probe.spec().config_prerequisite == ProbeConfigPrerequisite::NodeAccess =>
         {
+            let node = root.subject.node().map_or("a control plane node", String::as_str);
             match distribution {
                 Some(Platform::Talos) => format!("add `talos` to defib.yaml so that defib can check {component}"),
-                _ if rule.component == Component::Machine => "log in to an affected node and check its logs".to_owned(),
-                _ => format!("log in to an affected node and check {component}"),
+                _ if rule.component == Component::Machine => format!("log in to {node} and check its logs"),
+                _ => format!("log in to {node} and check {component}"),
             }
         }
         // This hint names no file, because `defib check` may run with only a kubeconfig.
@@ -272,11 +278,10 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
     let root_finding = status.findings.iter().find(|finding| finding.key == *root);
     // An incident keeps its root cause after that finding has closed, if the finding recurs or its effects last.
     let is_absent = keys.is_empty() && root_finding.is_none();
+    let has_cleared = is_absent && status.worst_incident().is_some_and(|incident| incident.times_opened <= 1);
     let absence_note = match status.worst_incident() {
-        Some(incident) if is_absent && incident.times_opened > 1 => {
-            Some("The problem is intermittent and is not occurring right now")
-        }
-        Some(_) if is_absent => Some("That condition has cleared, but the cluster has not recovered yet"),
+        Some(_) if has_cleared => Some("The cluster has not recovered yet"),
+        Some(_) if is_absent => Some("The problem is intermittent and is not occurring right now"),
         _ => None,
     };
     let simultaneous_onset_note = status.fault_on_node_majority.as_ref().map(|fault| {
@@ -300,6 +305,8 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
             };
             format!("{ready_servers} ready, but the VIP is unreachable")
         }
+        // Titles are in the present tense, so the title of a finding that has cleared is quoted.
+        _ if has_cleared => format!("an earlier problem, now cleared (\"{}\")", finding_title(&keys)),
         _ => finding_title(&keys),
     };
     let notes = absence_note.map(str::to_owned).into_iter().chain(simultaneous_onset_note).collect();
@@ -323,7 +330,10 @@ fn root_cause_evidence(status: &ClusterStatus, root: &Finding, keys: &[&FindingK
         format!("on {}, {}", finding.key.subject, finding.evidence_with_staleness_note(status.evaluated_at))
     };
     let mut evidence = Vec::from_iter(describe_oom_kills(status, &root.key));
-    if differing.is_none() && keys.first() == Some(&&root.key) {
+    let mut listed_findings = status.findings.iter().filter(|finding| keys.contains(&&finding.key));
+    let is_same_on_all_nodes =
+        keys.contains(&&root.key) && listed_findings.all(|finding| finding.evidence_text == root.evidence_text);
+    if is_same_on_all_nodes || (differing.is_none() && keys.first() == Some(&&root.key)) {
         evidence.push(root_text.into_owned());
     } else {
         evidence.push(with_node(root));

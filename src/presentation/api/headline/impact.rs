@@ -107,7 +107,7 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
     } else if has(OutageImpact::NoEtcdWrites) {
         "all API writes, scheduling and pod replacement fail"
     } else if no_vip {
-        "requests through the VIP fail for kubectl and possibly for kubelets"
+        "API requests through the VIP fail"
     } else if has(OutageImpact::NoControllers) {
         "rollouts, scaling and pod replacement are stalled, but kubectl works"
     } else if has(OutageImpact::NoScheduling) {

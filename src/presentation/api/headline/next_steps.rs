@@ -31,7 +31,9 @@ pub(super) fn build_next_steps(
             return Vec::new();
         }
         let with_node_prefix = |(template, step): (&str, String)| match node {
-            Some(node) if !other_problems.is_empty() && !template.contains("{node}") => format!("For {node}: {step}"),
+            Some(node) if !other_problems.is_empty() && !template.contains("{node}") => {
+                format!("To fix {node}: {step}")
+            }
             _ => step,
         };
         outstanding_next_steps(cluster_and_mode, status, key).into_iter().map(with_node_prefix).collect()

@@ -56,7 +56,7 @@ pub(super) fn describe_state(
             });
             let mut parts = HeadlineTextParts::from_statement("defib cannot tell whether the cluster is available");
             parts.reason = unknown.map(|unknown| unknown.reason.to_string());
-            parts.full_sentence.extend(parts.reason.iter().map(|reason| format!(" ({reason})")));
+            parts.full_sentence.extend(parts.reason.iter().map(|reason| format!(": {reason}")));
             parts
         }
         HealthLevel::Risk => {
@@ -253,25 +253,30 @@ fn flapping_findings(status: &ClusterStatus) -> Vec<&FindingKey> {
     flapping.filter(|key| key.subject.node().is_some() && !unhealthy.contains(&&key.subject)).collect()
 }
 
-/// Returns a clause that names the first risk, and a sentence that counts the others.
+/// Returns a clause that names the first risk, and a sentence that names the second and counts the rest.
 fn describe_risks(status: &ClusterStatus, risks: &[&Finding]) -> Option<(String, Option<String>)> {
     let by_finding =
         |finding: &'_ Finding| (finding.key.rule_name, status.currently_clear_flapping_findings.contains(&finding.key));
     let risks = group_by_key(risks.iter().copied().map(|finding| (by_finding(finding), &finding.key)));
-    let ((_, is_intermittent), keys) = risks.first()?;
-    let others = match risks.len() {
-        1 => None,
-        2 => Some("There is 1 other risk.".to_owned()),
-        count => Some(format!("There are {} other risks.", count - 1)),
-    };
-    let clause = if !*is_intermittent {
-        finding_title(keys)
+    let mut clauses = risks.iter().map(|((_, is_intermittent), keys)| risk_clause(keys, *is_intermittent));
+    let first = clauses.next()??;
+    let others = clauses.next().flatten().map(|second| match risks.len() {
+        2 => format!("Also, {second}."),
+        3 => format!("Also, {second}. `defib explain` lists 1 more risk."),
+        count => format!("Also, {second}. `defib explain` lists {} more risks.", count - 2),
+    });
+    Some((first, others))
+}
+
+/// Names one risk with all its nodes.
+fn risk_clause(keys: &[&FindingKey], is_intermittent: bool) -> Option<String> {
+    if !is_intermittent {
+        Some(finding_title(keys))
     } else if keys.iter().copied().all(is_apiserver_failure) {
-        describe_flapping(keys)?
+        describe_flapping(keys)
     } else {
-        finding_title(keys) + " (intermittently, but not right now)"
-    };
-    Some((clause, others))
+        Some(finding_title(keys) + " (intermittently, but not right now)")
+    }
 }
 
 /// The present findings of a level, each as one sentence with all its nodes.

@@ -81,7 +81,7 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
     let incident_with_resolved_cause = || incident(key("machine-memory-short", "cp2"));
     assert_eq!(
         cause_of(incident_with_resolved_cause()),
-        "cp2 is low on memory. That condition has cleared, but the cluster has not recovered yet"
+        "an earlier problem, now cleared (\"cp2 is low on memory\"). The cluster has not recovered yet"
     );
     assert_eq!(
         cause_of(Incident { times_opened: 3, ..incident_with_resolved_cause() }),
@@ -140,12 +140,9 @@ fn impact_text_matches_open_findings() {
         (&["etcd-quorum-lost"], nothing_works),
         (&["etcd-no-space", "vip-lost"], nothing_works),
         (&["etcd-no-space"], "all API writes, scheduling and pod replacement fail."),
-        (
-            &["vip-lost"],
-            "requests through the VIP fail for kubectl and possibly for kubelets. Existing pods keep running.",
-        ),
+        (&["vip-lost"], "API requests through the VIP fail. Existing pods keep running."),
         (&["node-leases-stopped"], "pods on NotReady nodes receive no traffic; the API is up."),
-        (&["vip-lost", "node-leases-stopped"], "receive no traffic; requests through the VIP fail"),
+        (&["vip-lost", "node-leases-stopped"], "receive no traffic; API requests through the VIP fail"),
         (
             &["controller-manager-down"],
             "rollouts, scaling and pod replacement are stalled, but kubectl works. Existing pods keep running.",
@@ -193,7 +190,7 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
         } else {
             assert_eq!(confidence.as_deref(), Some("unsure"), "{cause}");
             assert!(
-                cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, "),
+                cause.starts_with("no root cause yet, only symptoms: ") && cause.contains(". To investigate, "),
                 "{cause}"
             );
         }
@@ -203,7 +200,7 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
     assert!(
         hung.cause_description
             .unwrap()
-            .starts_with("root cause not identified yet: the API servers on cp1, cp2 and cp3 are unresponsive")
+            .starts_with("no root cause yet, only symptoms: the API servers on cp1, cp2 and cp3 are unresponsive")
     );
 }
 
@@ -252,9 +249,24 @@ fn every_risk_has_a_reason_that_is_not_its_own_title() {
         let title = rule.render_title(&["cp1"]);
         assert!(state_description.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
         let is_unidentified =
-            cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, ");
+            cause.starts_with("no root cause yet, only symptoms: ") && cause.contains(". To investigate, ");
         assert_eq!(confidence.as_deref(), Some(if is_unidentified { "unsure" } else { "certain" }), "{cause}");
     }
+}
+
+#[test]
+fn identical_evidence_names_no_node() {
+    let key = |node| node_finding_key("machine-unreachable", node);
+    let findings = vec![open_finding(key("cp2"), "no response"), open_finding(key("cp3"), "no response")];
+    let open_incidents = vec![open_incident(key("cp3"), &findings)];
+    let (cause, _) = describe_cause(&ClusterStatus { findings, open_incidents, ..ClusterStatus::default() }).unwrap();
+    assert_eq!(cause.evidence, ["no response"]);
+}
+
+#[test]
+fn second_risk_is_named() {
+    let text = headline_of(&risk_status(&["machine-memory-short cp1", "machine-rebooted cp2"])).state_description;
+    assert!(text.contains(". Also, ") && text.contains("cp1") && text.contains("cp2"), "{text}");
 }
 
 #[test]
@@ -263,7 +275,7 @@ fn risk_reason_names_its_node() {
     assert_eq!(risk_cause(&["machine-memory-short cp1", "machine-memory-short cp2"]), "on cp1, evidence");
     assert!(
         risk_cause(&["machine-rebooted cp1"])
-            .starts_with("root cause not identified yet: evidence. To investigate, check the logs")
+            .starts_with("no root cause yet, only symptoms: evidence. To investigate, check the logs")
     );
     assert_eq!(
         headline_of(&ClusterStatus { is_own_network_down: true, ..risk_status(&["machine-disk-low cp1"]) })
