@@ -274,8 +274,8 @@ impl DashboardSite {
             ),
             Ok(None) => {
                 let message = format!(
-                    "defib has no record of incident {id} for {name}. If the incident just started, reload this page in \
-                     5 seconds."
+                    "defib has no record of incident {id} for {name}. If the incident just started, reload this \
+                     page in 5 seconds."
                 );
                 html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back_url))
             }
