@@ -262,8 +262,8 @@ fn describe_risks(status: &ClusterStatus, risks: &[&Finding]) -> Option<(String,
     let first = clauses.next()??;
     let others = clauses.next().flatten().map(|second| match risks.len() {
         2 => format!("Also, {second}."),
-        3 => format!("Also, {second}. `defib explain` lists 1 more risk."),
-        count => format!("Also, {second}. `defib explain` lists {} more risks.", count - 2),
+        3 => format!("Also, {second}. There is 1 more risk."),
+        count => format!("Also, {second}. There are {} more risks.", count - 2),
     });
     Some((first, others))
 }
