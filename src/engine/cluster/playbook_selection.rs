@@ -266,7 +266,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} must persist for {asked} ({open} so far)",
+            "{finding} is {open} into its {asked} grace period",
             finding = name,
             open = open_for,
             asked = required

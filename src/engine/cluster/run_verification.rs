@@ -180,7 +180,7 @@ impl ClusterEngine {
         if elapsed >= MIN_REPORTED_RECOVERY_TIME {
             let elapsed = HumanDuration(elapsed);
             let steady_for = HumanDuration(verification.stay_clear_duration);
-            text.push_str(&format!(" ({elapsed} after the action, stable for {steady_for})"));
+            text.push_str(&format!(" (recovered in {elapsed}, then stable for {steady_for})"));
         }
         let close_delay = verification
             .rules_to_clear

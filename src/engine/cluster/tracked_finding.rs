@@ -118,7 +118,8 @@ impl TrackedFinding {
 
     /// Returns the last evidence if the finding has recurred repeatedly. For findings that are closed now.
     pub(crate) fn evidence_if_recurring(&self, now: MonotonicTime) -> Option<String> {
-        Some(format!("{}; this happened {}", self.latest_evidence, self.recurrences.describe_if_recurring(now)?))
+        let recurrences = self.recurrences.describe_if_recurring(now)?;
+        Some(format!("this happened {recurrences} (was \"{}\")", self.latest_evidence))
     }
 
     /// Returns the latest evidence as display text.
@@ -126,7 +127,7 @@ impl TrackedFinding {
         // The debouncer closes only after the condition has been clear for a while.
         let is_clearing = self.is_open_ignoring_flapping() && !self.is_raised && self.last_unknown_reason.is_none();
         match self.flaps.as_ref().and_then(FlapTracker::describe_if_flapping) {
-            _ if is_clearing => format!("{}; this condition has since cleared", self.latest_evidence),
+            _ if is_clearing => format!("no longer detected (was \"{}\")", self.latest_evidence),
             Some(summary) => format!("{}; this happened {summary}", self.latest_evidence),
             None => self.latest_evidence.clone(),
         }

@@ -162,12 +162,12 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Returns the latest evidence, followed by `(last observed 4m20s ago)` if the finding is stale.
+    /// Returns the latest evidence, followed by `(as of 4m20s ago)` if the finding is stale.
     pub fn evidence_with_staleness_note(&self, now: ClockReading) -> Cow<'_, str> {
         match self.last_observed_at_if_stale {
             Some(last_seen) => {
                 let age = HumanDuration(now.wall.duration_since(last_seen));
-                format!("{} (last observed {age} ago)", self.evidence_text).into()
+                format!("{} (as of {age} ago)", self.evidence_text).into()
             }
             None => self.evidence_text.as_str().into(),
         }

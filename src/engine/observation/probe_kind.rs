@@ -267,7 +267,7 @@ probes! {
     }
     /// The hostname, certificate and etcd member ID at the node's address, over a new connection.
     MachineIdentity {
-        subject_text: "the hostname",
+        subject_text: "the node's identity",
         name: "talos.identity", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
         config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineIdentity(Default::default()),

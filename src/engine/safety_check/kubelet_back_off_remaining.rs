@@ -47,10 +47,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let Some(back_off) = ctx.view.apiserver_back_off(ctx.target_node) else {
         let lookup = ctx.view.lookup_node_probe(ctx.target_node, ProbeKind::KubeletLog);
         let reason = match lookup.probe_data() {
-            Some(_) => reason!(
-                "the playbook only runs if the API server on {node} is in CrashLoopBackOff",
-                node = ctx.target_node
-            ),
+            Some(_) => reason!("defib sees no CrashLoopBackOff for the API server on {node}", node = ctx.target_node),
             None => lookup.missing_data_reason(ProbeKind::KubeletLog).into(),
         };
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::KubeletLog));
@@ -63,7 +60,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         ));
     }
     let reason = if back_off.remaining.is_zero() {
-        reason!("the CrashLoopBackOff delay has expired, so the kubelet is about to restart the API server")
+        reason!("the kubelet is about to restart the API server anyway (the backoff has ended)")
     } else {
         reason!(
             "the kubelet will restart the API server in {remaining}, and defib only skips a wait of {asked} or more",

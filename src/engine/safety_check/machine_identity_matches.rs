@@ -49,7 +49,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
-        return Ok(reason!("the playbook is read-only"));
+        return Ok(reason!("not needed for a read-only playbook"));
     }
     if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
         let reason =
@@ -81,7 +81,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Err(cause) => {
             let reason =
                 if matches!(cause, UnknownVerdictReason::TargetFailed { failure: ProbeFailure::Timeout(_), .. }) {
-                    reason!("{patient} did not respond to a safety check ({why})", patient = target_node, why = cause)
+                    reason!("{patient} did not respond ({why})", patient = target_node, why = cause)
                 } else {
                     reason!("a safety check on {patient} did not complete ({why})", patient = target_node, why = cause)
                 };

@@ -83,7 +83,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let target_node = ctx.target_node;
     let risk_level = ctx.playbook.risk_level();
     if risk_level == ActionRiskLevel::ReadOnly {
-        return Ok(reason!("the playbook is read-only"));
+        return Ok(reason!("not needed for a read-only playbook"));
     }
     if ctx.playbook.only_raises_cpu_weight() {
         no_vm_maintenance::check_no_vm_maintenance(ctx, target_node)?;
@@ -191,7 +191,7 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
             )
         }
         _ => reason!(
-            "the {service} service on {node} has not started yet (its state is {state})",
+            "the {service} service on {node} is still starting (its state is {state})",
             service = id,
             node,
             state = state_name

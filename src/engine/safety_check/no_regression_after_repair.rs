@@ -16,7 +16,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.is_read_only() {
-        return Ok(reason!("the playbook is read-only"));
+        return Ok(reason!("not needed for a read-only playbook"));
     }
     let Some(regression) = ctx.unacknowledged_regression else {
         return Ok(reason!("no earlier repair made the cluster worse"));

@@ -38,8 +38,8 @@ use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
 use crate::diagnosis::machine::{cpu_starved_by_host, kubelet_not_starting_apiserver, static_pods_not_written};
 use crate::finding::StackLayer;
 use crate::observation::{
-    ContainerExit, ExitCause, HypervisorHost, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState,
-    VirtualMachine,
+    ContainerExit, ExitCause, HypervisorHost, NodeName, NodeServices, ProbeFailure, ProbeKind, ProbeTarget,
+    ServiceState, VirtualMachine,
 };
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 use crate::safety::action_ledger::INEFFECTIVE_RUN_BACKOFF;
@@ -79,7 +79,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
-        return Ok(reason!("the playbook is read-only"));
+        return Ok(reason!("not needed for a read-only playbook"));
     }
     check_systemd_unit(ctx)?;
     check_static_pods_written(ctx)?;
@@ -147,8 +147,7 @@ fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker
         return Ok(());
     };
     let reason = reason!(
-        "Talos on {node} reported {ago} ago that it cannot write the static pod manifests ({said}). This repair would \
-         not help",
+        "Talos on {node} cannot write the static pod manifests ({said}; logged {ago} ago). This repair would not help",
         node,
         ago,
         said = failure.log_line
@@ -165,7 +164,7 @@ fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let message = &problem.message;
     CHECK.fail_with_blocker(
         reason!(
-            "the kubelet on {node} reported {ago} ago that it {what} ({said}). This repair would not help",
+            "the kubelet on {node} {what} ({said}; logged {ago} ago). This repair would not help",
             node = ctx.target_node,
             what = description,
             ago,
@@ -443,7 +442,13 @@ fn check_no_vip_conflict(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     }
     match ctx.view.unexpected_vip_server() {
         Some(UnexpectedVipServer { is_cluster_node, description }) => {
-            let hint = if is_cluster_node { "" } else { ". Find out which host is using the VIP" };
+            let is_held_by_node = !ctx.view.has_load_balancer()
+                && matches!(ctx.view.lookup_vip_probe().failure(), Some(ProbeFailure::ConnectionRefused));
+            let hint = match (is_cluster_node, is_held_by_node) {
+                (true, true) => " while that node holds the VIP",
+                (true, false) => "",
+                (false, _) => ". Find out which host is using the VIP",
+            };
             CHECK.fail_with_blocker(
                 reason!("{is}. This repair would not help{way_out}", is = description, way_out = hint),
                 ctx.unblock_condition_for_probe(ProbeKind::Vip),

@@ -66,7 +66,7 @@ pub(super) fn check_stacked_etcd(ctx: &SafetyCheckContext<'_>) -> Result<(), Blo
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.is_read_only() {
-        return Ok(reason!("the playbook is read-only"));
+        return Ok(reason!("not needed for a read-only playbook"));
     }
     // CPU-starved members lose quorum, and more CPU time restores it.
     if ctx.playbook.only_raises_cpu_weight() {
@@ -165,7 +165,7 @@ fn block_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, B
         let reason = reason!("defib cannot tell whether etcd has quorum ({why})", why = cause);
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdReadLinearizable));
     }
-    let reason = reason!("this repair requires etcd quorum, which is lost");
+    let reason = reason!("etcd quorum is required, but defib cannot read from any member");
     CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(quorum_lost::RULE.name))
 }
 

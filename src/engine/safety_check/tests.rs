@@ -374,7 +374,7 @@ fn unhealthy_talos_service_counts_as_an_independent_source() {
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
-        let single_source = "only one does (the etcd.status probe failed with \"request timed out\"). However, \
+        let single_source = "only one does (the etcd.status probe failed with \"request timed out\"); \
             the node itself reports no problem, and ";
         assert!(text.contains(single_source), "{text}");
     }
@@ -607,7 +607,7 @@ fn swapped_addresses_block_both_nodes_but_not_the_third() {
     let unknown = evaluate(&[("cp2", "talos-7f3")], restart()).unwrap_err();
     assert!(unknown.ends_with("correct the node's name or address in defib.yaml"), "{unknown}");
     assert!(evaluate(&[("cp1", "cp1")], restart()).is_err(), "an unknown identity must block");
-    assert_eq!(evaluate(&[], vec![Action::CollectDiagnostics]), Ok("the playbook is read-only".to_owned()));
+    assert_eq!(evaluate(&[], vec![Action::CollectDiagnostics]), Ok("not needed for a read-only playbook".to_owned()));
 }
 
 #[test]
@@ -838,7 +838,7 @@ fn identity_blocker_blames_the_node_only_for_a_timeout() {
         })
     };
     let text = blocker_text(&store_with_unresponsive_vm(VirtualMachine::default()));
-    assert!(text.starts_with("cp2 did not respond to a safety check ("), "{text}");
+    assert!(text.starts_with("cp2 did not respond ("), "{text}");
     let text = blocker_text(&ObservationStore::default());
     assert!(text.starts_with("a safety check on cp2 did not complete ("), "{text}");
 }

@@ -88,8 +88,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return match probe_verdict(ctx).or_else(|_| node_verdict(ctx)) {
             Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
             Err(inconclusive) => block(reason!(
-                "two independent sources must confirm that {patient} has failed, and only one does ({lost}). However, \
-                 {not}",
+                "two independent sources must confirm that {patient} has failed, and only one does ({lost}); {not}",
                 patient = target_node,
                 lost,
                 not = inconclusive
@@ -136,7 +135,7 @@ fn describe_missing_confirmation(
         );
     }
     reason!(
-        "two independent sources must confirm that {patient} has failed, and {seen}. However, {not}",
+        "two independent sources must confirm that {patient} has failed, and {seen}; {not}",
         patient = node,
         seen = reason!("only one does ({ill})", ill = failures.to_vec()),
         not = others

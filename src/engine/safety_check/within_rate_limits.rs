@@ -27,7 +27,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.fail_with_blocker(reason, UnblockCondition::JournalWritable);
     }
     if ctx.playbook.is_read_only() {
-        return Ok(reason!("the playbook is read-only, so no rate limit applies"));
+        return Ok(reason!("not needed for a read-only playbook"));
     }
     let decision =
         ctx.run_history.check_rate_limits(&rate_limit_request(&ctx.view, ctx.playbook, ctx.target_node), ctx.now);
