@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(cells(node_finding_key("host-starved", "cp3"), true, StackLayer::Host), ["✓ ok", "! starved"]);
         assert_eq!(
             cells(node_finding_key("host-starved", "cp3"), false, StackLayer::Host),
-            ["✓ ok", "! was root cause"]
+            ["✓ ok", "! fault cleared"]
         );
         for rule in defib_engine::diagnosis::ALL_RULES.iter().filter(|rule| rule.scope() == RuleScope::Node) {
             for is_root_open in [true, false] {

@@ -33,8 +33,7 @@ pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize o
 /// Talos requests 512 MiB for the API server, which gave it an `oom_score_adj` of 827 in incident B.
 pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Raise the API server's memory request on {node} (this restarts \
     the pod): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
-    {request}}}}}}'`. Do not exceed any memory limit. On Talos 1.14+, edit the `KubeAPIServerConfig` document \
-    instead.";
+    {request}}}}}}'`. Stay within its limit. On Talos 1.14+, edit `KubeAPIServerConfig`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-oom-killed",

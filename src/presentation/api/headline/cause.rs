@@ -82,7 +82,7 @@ fn unidentified_cause(symptom: CauseTextParts, hint: String) -> (CauseTextParts,
 /// Returns the heading of a cause and the text below it, which may be empty.
 pub(crate) fn cause_heading_and_detail(cause: &CauseTextParts) -> (String, String) {
     let (heading, title) = if cause.is_only_symptom {
-        ("no root cause yet, only symptoms".to_owned(), cause.title.clone())
+        ("root cause not identified yet".to_owned(), cause.title.clone())
     } else if let Some(title) = &cause.title {
         (title.clone(), None)
     } else {

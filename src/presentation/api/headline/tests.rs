@@ -190,7 +190,7 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
         } else {
             assert_eq!(confidence.as_deref(), Some("unsure"), "{cause}");
             assert!(
-                cause.starts_with("no root cause yet, only symptoms: ") && cause.contains(". To investigate, "),
+                cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, "),
                 "{cause}"
             );
         }
@@ -200,7 +200,7 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
     assert!(
         hung.cause_description
             .unwrap()
-            .starts_with("no root cause yet, only symptoms: the API servers on cp1, cp2 and cp3 are unresponsive")
+            .starts_with("root cause not identified yet: the API servers on cp1, cp2 and cp3 are unresponsive")
     );
 }
 
@@ -249,7 +249,7 @@ fn every_risk_has_a_reason_that_is_not_its_own_title() {
         let title = rule.render_title(&["cp1"]);
         assert!(state_description.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
         let is_unidentified =
-            cause.starts_with("no root cause yet, only symptoms: ") && cause.contains(". To investigate, ");
+            cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, ");
         assert_eq!(confidence.as_deref(), Some(if is_unidentified { "unsure" } else { "certain" }), "{cause}");
     }
 }
@@ -275,7 +275,7 @@ fn risk_reason_names_its_node() {
     assert_eq!(risk_cause(&["machine-memory-short cp1", "machine-memory-short cp2"]), "on cp1, evidence");
     assert!(
         risk_cause(&["machine-rebooted cp1"])
-            .starts_with("no root cause yet, only symptoms: evidence. To investigate, check the logs")
+            .starts_with("root cause not identified yet: evidence. To investigate, check the logs")
     );
     assert_eq!(
         headline_of(&ClusterStatus { is_own_network_down: true, ..risk_status(&["machine-disk-low cp1"]) })

@@ -327,8 +327,8 @@ fn unevaluated_or_unknown_is_never_green() {
     let text = strip_tags(&page);
     assert!(
         text.contains(
-            "? Unknown defib cannot tell whether the cluster is available (request timed out while \
-        checking the containers)"
+            "? Unknown defib cannot tell whether the cluster is available: request timed out while \
+        checking the containers"
         ),
         "{text}"
     );

@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn changed_root_cause_and_run_outcomes_are_shown() {
         let shown = |line| daemon_event(line).unwrap().text;
-        let changed = "17:03:38Z incident  I-1 open: root cause changed from vip-lost to apiserver-hung on cp2";
+        let changed = "17:03:38Z incident  I-1: root cause changed from vip-lost to apiserver-hung on cp2";
         assert_eq!(shown(changed), "identified the root cause: apiserver-hung on cp2");
         assert_eq!(shown("17:04:30Z run       R-1 succeeded: x"), "verified: x");
         assert_eq!(shown("17:04:30Z run       R-1 had no lasting effect: x"), "playbook had no lasting effect: x");
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn a_root_cause_is_shown_once() {
         let mut brief = BriefTimeline::default();
-        let line = "17:03:37Z incident  I-1 open: root cause is apiserver-hung on cp2";
+        let line = "17:03:37Z incident  I-1: root cause is apiserver-hung on cp2";
         assert!(
             brief
                 .format_line_if_shown("5.0 s", TimelineSource::Defib, line)
@@ -162,7 +162,7 @@ mod tests {
         let mut brief = BriefTimeline::default();
         let mut shown = Vec::new();
         for number in 0..500 {
-            let line = format!("17:03:37Z incident  I-1 open: root cause is finding-{number} on cp2");
+            let line = format!("17:03:37Z incident  I-1: root cause is finding-{number} on cp2");
             shown.extend(brief.format_line_if_shown("5.0 s", TimelineSource::Defib, &line));
         }
         shown.push(brief.format_line_if_shown("9.0 s", TimelineSource::Defib, DECISION).unwrap());
