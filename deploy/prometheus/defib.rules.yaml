@@ -140,7 +140,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is under high load'
           description: |-
-            Throttle the busiest neighboring VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
+            Throttle the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
             Once the load drops, migrate that VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`.
           runbook_url: http://127.0.0.1:9870/findings#host-busy
 
@@ -227,7 +227,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is starved of CPU by the hypervisor'
           description: |-
-            Throttle the busiest neighboring VM on the Proxmox host: `qm set VMID --cpulimit CORES`. Repeat for other busy VMs.
+            Throttle the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`. Repeat for other busy VMs.
             If a backup is running, throttle it (`bwlimit`) or reschedule it. Pause any ZFS scrub on the host: `zpool scrub -p POOL`.
             On the Proxmox host, give NODE CPU priority over the workers: `qm set VMID --cpuunits 1024`.
           runbook_url: http://127.0.0.1:9870/findings#host-starved
@@ -268,7 +268,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} accepts TCP connections but is unresponsive'
           description: |-
             On Talos:
-            If the Proxmox host is under high load, throttle its busiest neighboring VM: `qm set VMID --cpulimit CORES`. Then wait a minute.
+            If the Proxmox host is under high load, throttle the busiest other VM on it: `qm set VMID --cpulimit CORES`. Then wait a minute.
             If NODE stays frozen, press its reset button or reset the VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
             If NODE freezes again, check its storage.
             On kubeadm:
@@ -282,7 +282,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in Talos maintenance mode without a machine configuration'
           description: |-
             Confirm with a command that only works in maintenance mode: `talosctl -n ADDRESS get disks --insecure`.
-            If the system disk is listed, reboot the node once. Talos may have detected the disk too late.
+            If the system disk is listed, reboot the node once. The disk may not have been ready at boot.
             If NODE boots into maintenance mode again, reapply its configuration: `talosctl -n ADDRESS apply-config --insecure -f controlplane.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#machine-unconfigured
 
@@ -303,7 +303,7 @@ groups:
             On Talos:
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed the pod's memory limit, if any. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay within its limit. On Talos 1.14+, edit `KubeAPIServerConfig`.
             On kubeadm:
             List the processes that use the most memory: `ps -eo rss,comm --sort -rss | head` on NODE. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
@@ -548,9 +548,9 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is no longer an etcd member'
           description: |-
             On Talos:
-            Find out who or what removed the member, and why. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
+            Find out who or what removed NODE from etcd, and why. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
             On kubeadm:
-            Find out why the member was removed. The etcd data on NODE is stale, and the other members do not need it.
+            Find out why NODE was removed from etcd. Its etcd data is stale and no longer needed.
             Replace the etcd member as described in docs/kubeadm.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-removed
 
@@ -598,7 +598,7 @@ groups:
       - alert: ControlPlaneEtcdMemberCutOff
         expr: defib:incident{root="etcd-member-cut-off"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is partitioned from the other members'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is partitioned from its peers'
           description: |-
             On Talos:
             Check connectivity on port 2380 between NODE and the other members, and look for peer certificate errors: `talosctl -n ADDRESS logs etcd`.
@@ -615,12 +615,12 @@ groups:
           summary: '{{ $labels.cluster }}: the etcd members disagree about the cluster state (possible split brain)'
           description: |-
             On Talos:
-            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. The group with quorum and the highest raft term and index has the current data.
-            Do not change anything until you know which group has the current data.
+            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. The side with quorum and the highest raft term and index has the current data.
+            Do not change anything until you know which side has the current data.
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority of the members has the current data.
-            Do not change anything until you know which group has the current data.
+            Compare the status on each node: `etcdctl endpoint status -w table`. The side of the split that has quorum and a leader holds the current data.
+            Do not change anything until you know which side has the current data.
           runbook_url: http://127.0.0.1:9870/findings#etcd-members-disagree
 
       - alert: ControlPlaneEtcdPeersMoved
@@ -643,7 +643,7 @@ groups:
             If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Start etcd at the new member's peer URL. If etcd has quorum, you can remove the member instead: `etcdctl member remove ID`.
+            Start etcd on the new member's node. If etcd has quorum, you can remove the member instead: `etcdctl member remove ID`.
             If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the flag. No data is lost because the new member has none.
           runbook_url: http://127.0.0.1:9870/findings#etcd-voter-never-started
 
@@ -766,7 +766,7 @@ groups:
       - alert: ControlPlaneApiserversFollowedNode
         expr: defib:incident{root="apiservers-followed-node"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API servers on all surviving nodes also failed'
+          summary: '{{ $labels.cluster }}: all other API servers failed after a node was lost'
           description: |-
             On Talos:
             Bring the unreachable node back online.
@@ -779,7 +779,7 @@ groups:
       - alert: ControlPlaneNoApiserverReady
         expr: defib:incident{root="no-apiserver-ready"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API servers cannot use etcd, although etcd has quorum'
+          summary: '{{ $labels.cluster }}: API server requests to etcd fail although etcd has quorum'
           description: |-
             Check the API servers' etcd client certificate and the firewall rules for the etcd client port.
             List the failing readiness checks: `kubectl -s https://ADDRESS:6443 get --raw '/readyz?verbose'`.
@@ -792,7 +792,7 @@ groups:
           description: |-
             On Talos:
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed the pod's memory limit, if any. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay within its limit. On Talos 1.14+, edit `KubeAPIServerConfig`.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
             On kubeadm:
             Give NODE more memory. Resize one node at a time, failed nodes first.
@@ -815,7 +815,7 @@ groups:
           description: |-
             On Talos:
             Find the process that is listening on NODE: `talosctl -n ADDRESS netstat -lp`.
-            If the process is an old API server, find its container ID on NODE: `talosctl -n ADDRESS containers -k`. Then terminate the container: `talosctl -n ADDRESS restart -k ID`.
+            If the process is an old API server, find its container ID on NODE: `talosctl -n ADDRESS containers -k`. Then run `talosctl -n ADDRESS restart -k ID`, which only stops the container.
             On kubeadm:
             Find the process that is listening on NODE, as root: `ss -ltnp`.
             If the process is an old API server, terminate it.
