@@ -54,7 +54,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     );
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(blocker["check"], "when", "{report:#}");
-    assert!(blocker["text"].as_str().unwrap().contains("into its 10m grace period"), "{blocker}");
+    assert!(blocker["text"].as_str().unwrap().contains("(the playbook waits 10m)"), "{blocker}");
 
     let (code, report) = replay(file, &["--mode", "observe"]);
     assert_eq!(
@@ -105,7 +105,10 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .filter(|blocker| blocker.len() == 1)
         .and_then(|blocker| blocker[0].as_object());
     let [text, unblock_condition] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
-    assert!(text.starts_with("apiserver-hung is ") && text.ends_with("s into its 30s grace period"), "{text}");
+    assert!(
+        text.starts_with("apiserver-hung has only lasted ") && text.ends_with("s (the playbook waits 30s)"),
+        "{text}"
+    );
     assert_eq!(blocker.unwrap()["check"], "when");
     let blocker = format!("recorded blocked when: {text}; {unblock_condition} replayed ");
     let (_, text, _) = run_isolated_defib(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());

@@ -39,7 +39,7 @@ pub(super) struct ExplainArgs {
     /// Limit the output to this cluster
     #[arg(value_name = "CLUSTER")]
     cluster: Option<String>,
-    /// Show only this playbook, even if it is not triggered
+    /// Show only this playbook, even if no current finding matches it
     #[arg(long, value_name = "NAME")]
     playbook: Option<String>,
     /// Show only this node, even if it has no problems

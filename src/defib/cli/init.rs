@@ -45,7 +45,7 @@ use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print
 #[command(after_help = "Examples:\n  \
                   # Use the default talosconfig, falling back to your kubeconfig\n  \
                   defib init\n\n  \
-                  # Show what would be created with a kubeconfig\n  \
+                  # Preview the setup for a cluster without Talos\n  \
                   defib init --no-talos --kubeconfig admin.conf --dry-run\n\n  \
                   # Use a different talosconfig, and also monitor the API servers\n  \
                   defib init --talosconfig FILE --kubeconfig FILE\n\n  \
@@ -58,8 +58,8 @@ use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print
                   confirmation. Then it creates read-only RBAC objects, and obtains its own certificate through a \
                   CertificateSigningRequest. Without a terminal, --yes or --dry-run is required.\n\n\
                   With a talosconfig, defib creates nothing in the cluster and never prompts, and --node, --pki-dir, \
-                  --dry-run, --yes, --days and --timeout do not apply. defib reads the VIP from the `server` field \
-                  of the --kubeconfig file or, without that flag, of your default kubeconfig. Proxy and tunnel \
+                  --dry-run, --yes, --days and --timeout do not apply. defib reads the VIP from the kubeconfig's \
+                  `server` field (--kubeconfig, or your default kubeconfig). Proxy and tunnel \
                   addresses are ignored. If no VIP is found there and the nodes have exactly one secondary IP address, \
                   defib uses that address. To also \
                   monitor the API servers of a Talos cluster, pass --kubeconfig; defib does not take credentials \
@@ -81,8 +81,8 @@ pub(super) struct InitArgs {
     /// Talos control plane node to query instead of the talosconfig endpoints (can be repeated)
     #[arg(short, long = "endpoint", value_name = "ADDRESS")]
     endpoints: Vec<String>,
-    /// Path to a kubeconfig. With a talosconfig, the kubeconfig must contain a client certificate. defib then uses the
-    /// context that matches the cluster name, falling back to the current context
+    /// Path to a kubeconfig. On Talos, it must contain a client certificate, and defib uses the context that is named
+    /// after the Talos cluster (default: the current context)
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Output file, or `-` for stdout

@@ -266,7 +266,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} is {open} into its {asked} grace period",
+            "{finding} has only lasted {open} (the playbook waits {asked})",
             finding = name,
             open = open_for,
             asked = required

@@ -60,7 +60,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         ));
     }
     let reason = if back_off.remaining.is_zero() {
-        reason!("the kubelet is about to restart the API server anyway (the backoff has ended)")
+        reason!("no backoff is left to reset (the kubelet is about to restart the API server)")
     } else {
         reason!(
             "the kubelet will restart the API server in {remaining}, and defib only skips a wait of {asked} or more",

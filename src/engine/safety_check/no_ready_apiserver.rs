@@ -28,7 +28,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     if is_vip_ready(view) {
-        let reason = reason!("the API is up (a full API outage is required)");
+        let reason = reason!("the playbook only runs when the API is down");
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     for node in view.nodes() {
@@ -51,8 +51,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 ),
                 None => (reason!(""), UnblockCondition::ClusterStateChange),
             };
-            let reason =
-                reason!("the API server on {node} is ready (a full API outage is required){back}", node, back = suffix);
+            let reason = reason!(
+                "the playbook only runs when the API is down, but {node}'s API server is ready{back}",
+                node,
+                back = suffix
+            );
             return CHECK.fail_with_blocker(reason, unblock_condition);
         }
         if let Some(cause) = lookup.unknown_reason(PROBE)

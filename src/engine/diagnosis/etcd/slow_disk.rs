@@ -21,8 +21,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   leader",
     title: "etcd on {node} has high disk latency",
     troubleshooting_steps: &[
-        "Find other workloads that use {node}'s disk (on a hypervisor, run `iostat -x 5`), or move etcd to a faster \
-         disk.",
+        "Find other workloads that use {node}'s disk (for a VM, run `iostat -x 5` on its host), or move etcd to a \
+         faster disk.",
         "Keep p99 WAL fsync latency below 10 ms, as etcd recommends.",
     ],
     kubeadm_steps_override: &[],

@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   (resolves below 90%), for 30s",
     title: "the Proxmox host of {node} is under high load",
     troubleshooting_steps: &[
-        "Throttle the busiest other VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
+        "Throttle the noisiest neighbor VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
         "Once the load drops, migrate that VM off {own-host}: `qm migrate {neighbour} {host} --online \
          --with-local-disks`.",
     ],

@@ -15,7 +15,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-paused",
     description: "Proxmox reports that the node's VM is paused (by an operator or after a disk error), suspended, or \
-                  waiting to be resumed after a reset (`prelaunch`)",
+                  still paused after a reset (`prelaunch`)",
     title: "{node}'s VM is paused",
     troubleshooting_steps: &[
         "Check for full or failed storage on {own-host}: `pvesm status`.",

@@ -290,7 +290,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
         let ClusterHeadline { state_description, next_steps, .. } = headline_of(status);
         let key = finding_key(first);
         assert!(
-            state_description.contains(&format!("The API is up, but {}. There ", finding_title(&[&key]))),
+            state_description.contains(&format!("The API is up, but {}. Also, ", finding_title(&[&key]))),
             "{state_description}"
         );
         let cluster_info = MonitoredClusterInfo::default();

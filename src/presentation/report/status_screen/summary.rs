@@ -101,6 +101,6 @@ impl ClusterStateJson {
             effects.drain(MAX_CONSEQUENCES - 1..effects.len() - 1);
         }
         let titles = effects.iter().map(|key| finding_title(&key.finding, &[node_name_or_empty(key)]));
-        titles.map(|title| format!("effect: {title}")).collect()
+        titles.map(|title| format!("consequence: {title}")).collect()
     }
 }

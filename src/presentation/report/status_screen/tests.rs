@@ -326,7 +326,7 @@ fn why_section_shows_shortest_causal_path() {
         ..finding("apiserver-down", "cp1", "refused", &[short])
     });
     report.state.open_findings.push(finding("vip-lost", "cluster", "refused", &[down]));
-    let consequence = format!("effect: {}", finding_title("apiserver-down", &["cp1"]));
+    let consequence = format!("consequence: {}", finding_title("apiserver-down", &["cp1"]));
     let expected = [
         vec!["cp1 is short of memory", "88 MiB are left", consequence.as_str()],
         vec!["cp1 is short of memory", "88 MiB are left"],
