@@ -140,7 +140,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is under high load'
           description: |-
-            Throttle the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
+            Throttle the noisiest neighbor VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
             Once the load drops, migrate that VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`.
           runbook_url: http://127.0.0.1:9870/findings#host-busy
 
@@ -227,7 +227,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is starved of CPU by the hypervisor'
           description: |-
-            Throttle the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`. Repeat for other busy VMs.
+            Throttle the noisiest neighbor VM on the Proxmox host: `qm set VMID --cpulimit CORES`. Repeat for other busy VMs.
             If a backup is running, throttle it (`bwlimit`) or reschedule it. Pause any ZFS scrub on the host: `zpool scrub -p POOL`.
             On the Proxmox host, give NODE CPU priority over the workers: `qm set VMID --cpuunits 1024`.
           runbook_url: http://127.0.0.1:9870/findings#host-starved
@@ -268,7 +268,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} accepts TCP connections but is unresponsive'
           description: |-
             On Talos:
-            If the Proxmox host is under high load, throttle the busiest other VM on it: `qm set VMID --cpulimit CORES`. Then wait a minute.
+            If the Proxmox host is under high load, throttle the noisiest neighbor VM: `qm set VMID --cpulimit CORES`. Then wait a minute.
             If NODE stays frozen, press its reset button or reset the VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
             If NODE freezes again, check its storage.
             On kubeadm:
@@ -527,7 +527,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has high disk latency'
           description: |-
-            Find other workloads that use NODE's disk (on a hypervisor, run `iostat -x 5`), or move etcd to a faster disk.
+            Find other workloads that use NODE's disk (for a VM, run `iostat -x 5` on its host), or move etcd to a faster disk.
             Keep p99 WAL fsync latency below 10 ms, as etcd recommends.
           runbook_url: http://127.0.0.1:9870/findings#etcd-slow-disk
 
