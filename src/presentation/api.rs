@@ -44,7 +44,7 @@ pub use headline::{
     next_steps_for_finding,
 };
 pub(crate) use headline::{
-    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay, reports_no_repair,
+    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay,
 };
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};

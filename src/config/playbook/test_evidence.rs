@@ -92,7 +92,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
 
 const TESTED_OVER_SSH: PlaybookTestEvidence = PlaybookTestEvidence::LabTested {
     test_name: "kubeadm::repairs_over_ssh",
-    success_rate: "in every `make nightly` run, on real kubeadm",
+    success_rate: "in every `make nightly` run, on a real kubeadm cluster",
     is_tested_on_kubeadm: true,
 };
 

@@ -132,7 +132,7 @@ fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     // Printed as a YAML comment, so that the output is a valid playbook.
     let copy_note = match source.playbook.test_evidence {
         PlaybookTestEvidence::LabTested { .. } => {
-            ". A modified copy counts as untested, so to allow it, list it under `arm-unproven` instead of `arm`"
+            ". A modified copy counts as untested. Add it to `arm-unproven` in defib.yaml instead of `arm`"
         }
         _ => "",
     };

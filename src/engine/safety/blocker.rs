@@ -98,7 +98,7 @@ impl UnblockCondition {
             }
             UnblockCondition::ProbeReturnsResult(_) => "defib will check again".to_owned(),
             UnblockCondition::ProbeConfigured(kind) => match kind.enabling_config_keys() {
-                Some(keys) => format!("the playbook requires {keys} in defib.yaml"),
+                Some(keys) => format!("the playbook requires the {keys} setting in defib.yaml"),
                 None => "this version of defib cannot run a check that the playbook requires".to_owned(),
             },
             UnblockCondition::RunEnds => "defib is waiting for the other repair to finish".to_owned(),

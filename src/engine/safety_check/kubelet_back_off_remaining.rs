@@ -59,14 +59,10 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             length = back_off.total_duration
         ));
     }
-    let reason = if back_off.remaining.is_zero() {
-        reason!("no backoff is left to reset (the kubelet is about to restart the API server)")
-    } else {
-        reason!(
-            "the kubelet will restart the API server in {remaining}, and defib only skips a wait of {asked} or more",
-            remaining = back_off.remaining,
-            asked = ctx.check_duration_argument
-        )
-    };
+    let reason = reason!(
+        "the API server's restart backoff is almost over ({remaining} left; the playbook requires {asked})",
+        remaining = back_off.remaining,
+        asked = ctx.check_duration_argument
+    );
     CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel};
-use crate::observation::{EtcdStatus, MachineIdentity, ProbeFailure, ProbeKind, ProbeTarget, VirtualMachine};
-use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
+use crate::observation::{EtcdStatus, MachineIdentity, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "identity",
@@ -79,12 +79,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             ));
         }
         Err(cause) => {
-            let reason =
-                if matches!(cause, UnknownVerdictReason::TargetFailed { failure: ProbeFailure::Timeout(_), .. }) {
-                    reason!("{patient} did not respond ({why})", patient = target_node, why = cause)
-                } else {
-                    reason!("a safety check on {patient} did not complete ({why})", patient = target_node, why = cause)
-                };
+            let reason = reason!(
+                "defib cannot verify that it is talking to {patient} ({why})",
+                patient = target_node,
+                why = cause
+            );
             return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(PROBE));
         }
     };

@@ -83,12 +83,7 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
     let node = ctx.target_node;
     let host = &vm.host;
     let id = vm.id;
-    // Every reason below advises starting the VM, which is impossible once it has been destroyed.
-    let is_destroyed = ctx.view.observations.nodes_with_destroyed_vm.contains(node);
-    let block = |reason| {
-        let reason = if is_destroyed { reason!("{node}'s VM on {host} was destroyed", node, host) } else { reason };
-        CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
-    };
+    let block = |reason| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     match (&vm.stopped_by, ctx.view.last_known_lifecycle_stage(node)) {
         (None, _) => {
             let reason = reason!("{host} does not report who stopped {node}'s VM", host, node);

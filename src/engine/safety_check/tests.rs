@@ -9,7 +9,6 @@ use crate::observation::{
     APISERVER_POD_NAME, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog,
     LifecycleStage, MachineIdentity, MachineMetrics, NodeServices, Observation, OomKill, PodContainer,
     ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, TimeoutStage, TlsFault, VirtualMachine, VmState,
-    VmStopInitiator,
 };
 use crate::playbook::PlaybookTrigger;
 use crate::safety::action_ledger::{RepairStatus, StepReservation};
@@ -828,37 +827,6 @@ fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
         let text = evaluate(vm).unwrap_err().text;
         assert!(text.starts_with(expected), "{text}");
     }
-}
-
-#[test]
-fn identity_blocker_blames_the_node_only_for_a_timeout() {
-    let blocker_text = |store: &ObservationStore| {
-        with_context(store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
-            run_check(&machine_identity_matches::CHECK, ctx).unwrap_err().text
-        })
-    };
-    let text = blocker_text(&store_with_unresponsive_vm(VirtualMachine::default()));
-    assert!(text.starts_with("cp2 did not respond ("), "{text}");
-    let text = blocker_text(&ObservationStore::default());
-    assert!(text.starts_with("a safety check on cp2 did not complete ("), "{text}");
-}
-
-#[test]
-fn blocker_does_not_advise_starting_a_destroyed_vm() {
-    let mut store = store_with_unresponsive_vm(VirtualMachine {
-        host: "pve1".to_owned(),
-        state: VmState::Stopped,
-        stopped_by: Some(VmStopInitiator::User("capi@pve".to_owned())),
-        ..VirtualMachine::default()
-    });
-    let blocker_text = |store: &ObservationStore| {
-        with_context(store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
-            no_vm_maintenance::check_no_vm_maintenance(ctx, ctx.target_node).unwrap_err().reason.to_string()
-        })
-    };
-    assert!(blocker_text(&store).ends_with("start it manually"));
-    store.nodes_with_destroyed_vm.insert("cp2".to_owned());
-    assert_eq!(blocker_text(&store), "cp2's VM on pve1 was destroyed");
 }
 
 #[test]

@@ -8,7 +8,6 @@ mod next_steps;
 mod state_sentence;
 
 use activity::describe_defib_activity;
-pub(crate) use activity::reports_no_repair;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
 pub(crate) use cause::{cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay};

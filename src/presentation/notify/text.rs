@@ -105,9 +105,7 @@ pub(super) fn state_lines(
         lines.extend(evidence_line(state));
         let step = headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step));
         lines.push(trusted_line(NotificationLineKind::NextStep, &step));
-        if !contradicts_updates(&headline.activity_sentences, updates) {
-            lines.push(defanged_line(NotificationLineKind::DefibActivity, &headline.activity_sentences));
-        }
+        lines.push(defanged_line(NotificationLineKind::DefibActivity, &headline.activity_sentences));
     }
     lines.extend_from_slice(updates);
     for problem in &headline.other_problems {
@@ -123,12 +121,6 @@ pub(super) fn state_lines(
         lines.extend(runbook.map(|text| trusted_line(NotificationLineKind::Runbook, &text)));
     }
     lines
-}
-
-/// Returns whether `activity` says that defib has no repair, although `updates` reports one.
-fn contradicts_updates(activity: &[String], updates: &[NotificationLine]) -> bool {
-    crate::api::reports_no_repair(activity)
-        && updates.iter().any(|line| line.kind == NotificationLineKind::CompletedAction)
 }
 
 /// Builds the lines of a recovery notification. `summary` holds the lines about the root cause and the fix.
@@ -398,13 +390,5 @@ mod tests {
         assert_eq!(parse_spans("Runbook: https://a.example/b…"), [Plain("Runbook: https://a.example/b…")]);
         assert_eq!(parse_spans("[a] Runbook: https://a.example"), [Plain("[a] Runbook: "), Link("https://a.example")]);
         assert_eq!(parse_spans(""), []);
-    }
-
-    #[test]
-    fn missing_repair_is_not_reported_next_to_an_action() {
-        let activity = ["defib has no automatic repair for this problem.".to_owned()];
-        let action = trusted_line(NotificationLineKind::CompletedAction, "Action: defib restarted the kubelet on cp1.");
-        assert!(contradicts_updates(&activity, &[action]));
-        assert!(!contradicts_updates(&activity, &[]));
     }
 }

@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-expiring",
     description: "the node's API server or etcd certificate has expired, or expires within 7 days (or a quarter of \
                   its lifetime, if that is shorter)",
-    title: "a certificate on {node} needs to be renewed",
+    title: "a certificate on {node} must be renewed now",
     troubleshooting_steps: &[
         "Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`. Reboot only one node \
          at a time.",
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::AppliesToAllNodeRoles, RuleTag::PluralTitle("certificates on {node} need to be renewed")],
+    tags: &[RuleTag::AppliesToAllNodeRoles, RuleTag::PluralTitle("certificates on {node} must be renewed now")],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000),

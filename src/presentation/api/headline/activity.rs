@@ -24,12 +24,6 @@ type ActivityAndNote = (String, Option<String>);
 
 const REPAIR_MANUALLY: &str = "Repair the cluster manually.";
 const NO_REPAIR: &str = "has no automatic repair for this problem.";
-const NO_ENABLED_REPAIR: &str = "has no automatic repair enabled for this problem.";
-
-/// Returns whether the first of a headline's activity sentences is one of those for a problem without a repair.
-pub(crate) fn reports_no_repair(sentences: &[String]) -> bool {
-    [NO_REPAIR, NO_ENABLED_REPAIR].iter().any(|activity| sentences.first() == Some(&format!("defib {activity}")))
-}
 
 /// Returns the text that follows the label `defib`, and the same as complete sentences.
 pub(super) fn describe_defib_activity(
@@ -187,7 +181,7 @@ fn describe_missing_repair(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
     };
     match plans.iter().find(is_disabled) {
         Some(plan) => (
-            NO_ENABLED_REPAIR.to_owned(),
+            "has no automatic repair enabled for this problem.".to_owned(),
             Some(format!("The {} playbook is not enabled in defib.yaml.", plan.playbook)),
         ),
         None => (NO_REPAIR.to_owned(), Some("`defib explain --all` lists all playbooks.".to_owned())),
