@@ -194,6 +194,16 @@ pub struct BlockerJson {
     pub unblock_condition: UnblockConditionJson,
 }
 
+impl BlockerJson {
+    /// Returns the reason, followed by what would clear the blocker. A change of state or an operator's intervention is
+    /// omitted, because it adds nothing to the reason.
+    pub fn text_with_unblock_clause(&self) -> String {
+        let repeats_reason = self.unblock_category == UnblockCategory::StateChanges
+            || self.unblock_condition == UnblockConditionJson::OperatorIntervenes;
+        if repeats_reason { self.text.clone() } else { format!("{}; {}", self.text, self.unblock_text) }
+    }
+}
+
 /// The category of the event that clears a blocker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

@@ -3,9 +3,7 @@
 use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::TRIGGER_FINDING_CHECK_NAME;
 
-use crate::api::{
-    BlockerJson, UnblockCategory, UnblockConditionJson, distinct_blockers, group_by_key, main_blocker_per_playbook,
-};
+use crate::api::{BlockerJson, UnblockCategory, distinct_blockers, group_by_key, main_blocker_per_playbook};
 
 /// A playbook, its node and its blockers (the checks that failed).
 type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
@@ -48,14 +46,11 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
         let checks: Vec<&str> = blockers.iter().map(|blocker| blocker.safety_check_name.as_str()).collect();
         ((playbook, checks), (node, blockers))
     });
-    // `unblock_text` says what would unblock the playbook. If that is a change of state or an operator's
-    // intervention, it adds nothing to `text`. Neither does the wait for a finding to persist.
     let describe = |blocker: &&BlockerJson| {
-        let repeats_reason = blocker.unblock_category == UnblockCategory::StateChanges
-            || blocker.unblock_condition == UnblockConditionJson::OperatorIntervenes
-            || (blocker.safety_check_name == TRIGGER_FINDING_CHECK_NAME
-                && blocker.unblock_category == UnblockCategory::TimePasses);
-        if repeats_reason { blocker.text.clone() } else { format!("{}; {}", blocker.text, blocker.unblock_text) }
+        // The reason already says how long the finding must persist.
+        let states_wait = blocker.safety_check_name == TRIGGER_FINDING_CHECK_NAME
+            && blocker.unblock_category == UnblockCategory::TimePasses;
+        if states_wait { blocker.text.clone() } else { blocker.text_with_unblock_clause() }
     };
     let groups = group_by_key(entries).into_iter();
     groups
@@ -80,6 +75,7 @@ pub fn render_lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::UnblockConditionJson;
 
     #[test]
     fn wait_for_a_finding_to_persist_is_stated_once() {

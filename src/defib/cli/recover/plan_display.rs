@@ -7,8 +7,8 @@ use std::io::Write;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
 use defib_presentation::api::{
-    ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, UnblockConditionJson,
-    count_blockers_by_category, distinct_blockers, is_playbook_inapplicable,
+    ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, count_blockers_by_category,
+    distinct_blockers, is_playbook_inapplicable,
 };
 use defib_presentation::plural::pluralize;
 use defib_presentation::report::blocked_playbooks::render_lines_by_blocker;
@@ -114,11 +114,7 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
         lines.push(format!("    {}. {step}", index + 1));
     }
     for blocker in &plan.blockers {
-        // A change of state or an operator's intervention adds nothing to the reason.
-        let repeats_reason = blocker.unblock_category == UnblockCategory::StateChanges
-            || blocker.unblock_condition == UnblockConditionJson::OperatorIntervenes;
-        let unblock_clause = if repeats_reason { String::new() } else { format!("; {}", blocker.unblock_text) };
-        lines.push(format!("    ✗ {}: {}{unblock_clause}", blocker.safety_check_name, blocker.text));
+        lines.push(format!("    ✗ {}: {}", blocker.safety_check_name, blocker.text_with_unblock_clause()));
     }
     for passed in &plan.passed_checks {
         lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
