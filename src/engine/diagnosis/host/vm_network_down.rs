@@ -9,7 +9,7 @@ use super::assess_hypervisor_report;
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeImpact, RuleVerdict, Severity};
+use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{LifecycleStage, NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         .last_known_lifecycle_stage(node)
         .map_or(!port_closed_after_last_ready, |stage| *stage == LifecycleStage::Running);
     // This finding refines `machine-unreachable`, for a node that was not shutting down.
-    match unreachable::RULE.assess(view, &FindingSubject::Node(node.clone()), finding_was_open) {
+    match unreachable::assess(view, node, finding_was_open) {
         RuleVerdict::Raised(_) if was_running => {}
         RuleVerdict::Unknown(reason) if finding_was_open => return RuleVerdict::Unknown(reason),
         _ => return RuleVerdict::ConditionAbsent,
