@@ -17,9 +17,12 @@ PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
 MANIFESTS=/etc/kubernetes/manifests
 RKE2=/var/lib/rancher/rke2/agent
 [ ! -f $RKE2/etc/crictl.yaml ] || export CRI_CONFIG_FILE=$RKE2/etc/crictl.yaml
+CURL_OPTIONS='--silent --show-error --fail --noproxy * --max-time 0.8'
+KUBELET_HEALTH="$CURL_OPTIONS http://127.0.0.1:10248/healthz"
+CONTAINERD_HEALTH="$CURL_OPTIONS --unix-socket /run/containerd/containerd.sock http://localhost/"
 
-# Statuses, as in sysexits.h.
-INVALID=64 UNAVAILABLE=69 FORBIDDEN=77
+# Statuses, as in sysexits.h and timeout(1).
+INVALID=64 UNAVAILABLE=69 FORBIDDEN=77 TIMED_OUT=124
 
 fail() { echo "$2"; return "$1"; }
 limited() { timeout -k 1 2 "$@"; }
@@ -40,8 +43,22 @@ find_processes() {
 # Prints curl's exit code under the given key.
 check_health() {
   key=$1; shift
-  curl --disable --silent --fail --noproxy '*' --max-time 0.8 "$@" > /dev/null 2>&1
+  curl --disable "$@" > /dev/null 2>&1
   echo "$key=$?"
+}
+
+# Streams the log lines of systemd, the kernel and containerd, address changes and failed health checks.
+# shellcheck disable=SC2086 # The options are split into words.
+watch_changes() {
+  while printf '\nheartbeat\n'; do curl --disable $KUBELET_HEALTH --next $CONTAINERD_HEALTH > /dev/null; sleep 5; done &
+  health_loop=$!
+  timeout $IDLE_SECONDS ip -o monitor label address &
+  timeout $IDLE_SECONDS journalctl -q -b -f --since=-5s -n 200 -o export --output-fields=UNIT,MESSAGE \
+    _PID=1 + _TRANSPORT=kernel + _SYSTEMD_UNIT=containerd.service
+  status=$?
+  kill $health_loop $! 2> /dev/null
+  wait
+  [ $status = $TIMED_OUT ]
 }
 
 # shellcheck disable=SC2086,SC2012 # The lists are split into words, and the kubelet names the log files.
@@ -49,7 +66,7 @@ read_state() {
   case $1 in
     version)
       [ -d /run/systemd/system ] || fail $UNAVAILABLE "systemd is not running" || return
-      printf 'protocol=1\nrole=%s\nhostname=%s\n' "$role" "$(uname -n)" ;;
+      printf 'protocol=2\nrole=%s\nhostname=%s\n' "$role" "$(uname -n)" ;;
     identity)
       printf 'hostname=%s\nuuid=%s\n' "$(uname -n)" "$(cat /sys/class/dmi/id/product_uuid 2> /dev/null)"
       limited ip -o address show scope global || true ;;
@@ -57,11 +74,12 @@ read_state() {
       print_uptime
       find_processes etcd
       [ ! -e $MANIFESTS/etcd.yaml ] && [ ! -e $RKE2/pod-manifests/etcd.yaml ] || echo manifest=etcd
-      check_health kubelet_health http://127.0.0.1:10248/healthz
-      check_health containerd_health --unix-socket /run/containerd/containerd.sock http://localhost/
+      check_health kubelet_health $KUBELET_HEALTH
+      check_health containerd_health $CONTAINERD_HEALTH
       echo
       limited systemctl show $UNITS -p Id,LoadState,UnitFileState,ConditionResult,ActiveState,SubState,Result \
         -p NRestarts,ExecMainStatus,ExecMainStartTimestampMonotonic ;;
+    watch) watch_changes ;;
     maintenance)
       echo "system=$(limited systemctl is-system-running)"
       find_processes 'kubeadm|etcdutl|apt|apt-get|dpkg|dnf|dnf5|yum|rpm|zypper|pacman'

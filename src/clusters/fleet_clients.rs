@@ -71,6 +71,8 @@ pub struct NodeClients {
     pub node_driver: Option<Arc<dyn NodeDriver>>,
     /// The client behind `node_driver`, for operations that only Talos offers.
     pub talos: Option<Arc<TalosClient>>,
+    /// The driver behind `node_driver`, for its watch.
+    pub ssh: Option<Arc<SshDriver>>,
     /// The node's virtual machine on the hypervisor.
     pub vm: Option<Arc<dyn VmHandle>>,
 }
@@ -216,7 +218,8 @@ impl ClusterClients {
             )
         };
         let talos = self.talos_credential.as_ref().map(talos);
-        let ssh = || SshDriver::new(cluster, node).map(|ssh| Arc::new(ssh) as Arc<dyn NodeDriver>);
+        let ssh = SshDriver::new(cluster, node).map(Arc::new);
+        let ssh_driver = ssh.clone().map(|ssh| ssh as Arc<dyn NodeDriver>);
         let runs_etcd = cluster.runs_etcd(node);
         NodeClients {
             apiserver: self.kubernetes_credential.as_ref().filter(|_| node.runs_apiserver()).map(apiserver),
@@ -225,8 +228,9 @@ impl ClusterClients {
                 let credential = if metrics.uses_tls { self.etcd_credential.clone() } else { None };
                 Arc::new(EtcdMetricsClient::new(address_at(metrics.port), credential))
             }),
-            node_driver: talos.clone().map(|talos| talos as Arc<dyn NodeDriver>).or_else(ssh),
+            node_driver: talos.clone().map(|talos| talos as Arc<dyn NodeDriver>).or(ssh_driver),
             talos,
+            ssh,
             vm: None,
         }
     }

@@ -1,7 +1,7 @@
 //! The interface through which defib observes and changes a node, whatever its platform.
 //!
-//! A driver translates its platform's terms into the engine's neutral types. Watches and erasing a member are specific
-//! to Talos, and use its client directly.
+//! A driver translates its platform's terms into the engine's neutral types. Watches are specific to each driver, and
+//! erasing a member uses the Talos client directly.
 
 mod kernel_log;
 pub mod ssh;

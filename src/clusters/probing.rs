@@ -13,7 +13,7 @@ mod apiserver_startup;
 mod control_plane_objects;
 pub mod protocol_probes;
 pub mod scheduler;
-mod ssh_result_cache;
+mod ssh_watch_cache;
 mod watch_cache;
 mod workers;
 
@@ -47,7 +47,7 @@ use tokio::sync::{Mutex, mpsc};
 use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts};
 use self::apiserver_startup::ApiServerStartupTracker;
 use self::control_plane_objects::ControlPlaneObjectsProbe;
-use self::ssh_result_cache::SshResultCache;
+use self::ssh_watch_cache::SshWatchCache;
 use self::watch_cache::TalosWatchCache;
 use self::workers::WorkersProbe;
 pub use self::workers::worker_addresses;
@@ -75,7 +75,7 @@ pub struct ClusterObserver {
     probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot>,
     /// The watches of the nodes that have the Talos API.
     talos_watch_caches: BTreeMap<ProbeTarget, TalosWatchCache>,
-    ssh_results: SshResultCache,
+    ssh_watch_caches: BTreeMap<ProbeTarget, SshWatchCache>,
     /// The workers of each cluster, by cluster name.
     workers_probes: BTreeMap<String, Arc<WorkersProbe>>,
     /// The probes that read the control plane's objects from the API, by cluster name.
@@ -184,7 +184,7 @@ impl ClusterObserver {
         ClusterObserver {
             probes,
             talos_watch_caches,
-            ssh_results: SshResultCache::default(),
+            ssh_watch_caches: build_ssh_watch_caches(&clients, clock, &watch_change_tx),
             workers_probes,
             objects_probes,
             watch_change_rx: Mutex::new(watch_change_rx),
@@ -227,7 +227,8 @@ impl ClusterObserver {
     /// response of the node is enough.
     pub async fn probe_scheduled(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
         let watch = self.talos_watch_caches.get(target);
-        let ssh_result = || self.ssh_results.get(target, kind, self.clock.monotonic_now());
+        let ssh_watch = self.ssh_watch_caches.get(target);
+        let ssh_result = || ssh_watch?.cached_observation(kind);
         let observation = match watch.and_then(|watch| watch.cached_observation(kind)).or_else(ssh_result) {
             Some(cached) => cached,
             None => {
@@ -240,6 +241,9 @@ impl ClusterObserver {
             && kind == ProbeKind::LifecycleStage
         {
             watch.start_missing_watches();
+        }
+        if let Some(watch) = ssh_watch {
+            watch.start_watch_if_missing(target);
         }
         observation
     }
@@ -293,7 +297,9 @@ impl ClusterObserver {
         if let Some(watch) = self.talos_watch_caches.get(target) {
             watch.record_observation(&observation);
         }
-        self.ssh_results.record(&observation);
+        if let Some(watch) = self.ssh_watch_caches.get(target) {
+            watch.record_observation(&observation);
+        }
         if let Some(workers) = target.cluster().and_then(|cluster| self.workers_probes.get(cluster)) {
             workers.record_control_plane_health(&observation);
         }
@@ -302,6 +308,22 @@ impl ClusterObserver {
         }
         observation
     }
+}
+
+fn build_ssh_watch_caches(
+    clients: &FleetClients,
+    clock: Clock,
+    changes: &mpsc::Sender<(ProbeTarget, ProbeKind)>,
+) -> BTreeMap<ProbeTarget, SshWatchCache> {
+    let mut caches = BTreeMap::new();
+    for cluster in clients.clusters() {
+        for (name, node) in &cluster.nodes {
+            let Some(driver) = &node.ssh else { continue };
+            let target = ProbeTarget::Node(cluster.config.name.clone(), name.clone());
+            caches.insert(target, SshWatchCache::new(Arc::clone(driver), clock, changes.clone()));
+        }
+    }
+    caches
 }
 
 /// Returns a client for every configured probe of a cluster.

@@ -32,3 +32,8 @@ pub fn to_dmesg_line(line: &LogLine) -> Option<String> {
 pub fn reports_kernel_fault(text: &str) -> bool {
     dmesg::reports_oom_kill(text) || disk_errors::reports_disk_error(text) || kernel_stalls::reports_kernel_stall(text)
 }
+
+/// Whether a line of containerd's log says that a container has started or exited.
+pub fn reports_container_event(line: &str) -> bool {
+    ["StartContainer", "StopPodSandbox", "shim disconnected", "exit event"].iter().any(|pattern| line.contains(pattern))
+}

@@ -1,7 +1,8 @@
 //! The [`NodeDriver`] for kubeadm, k3s and RKE2 nodes. It sends fixed verbs to a shell script on the node
 //! (`deploy/node/defib-node.sh`) through the system's `ssh`.
 //!
-//! Probes use two persistent sessions with the reader key. Each action uses a new session with the operator key.
+//! Probes use two persistent sessions with the reader key, and the watch uses a third. Each action uses a new session
+//! with the operator key.
 
 mod channel;
 pub mod installation;
@@ -14,6 +15,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 pub mod units;
+pub mod watch;
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
@@ -53,14 +55,15 @@ pub struct SshDriver {
 impl SshDriver {
     /// Opens no files or connections. Returns `None` if the cluster has no `ssh` configuration.
     pub fn new(cluster: &ClusterConfig, node: &NodeConfig) -> Option<SshDriver> {
+        let state_channel = SshChannel::default();
         Some(SshDriver {
             config: cluster.ssh.clone()?,
             node: node.clone(),
             platform: cluster.platform(),
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
             accepted_hostname: Mutex::default(),
-            state_channel: SshChannel::default(),
-            runtime_channel: SshChannel::default(),
+            runtime_channel: state_channel.with_same_key(),
+            state_channel,
         })
     }
 

@@ -20,7 +20,7 @@ use defib_engine::observation::{
     ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME,
 };
 use defib_engine::time::MonotonicTime;
-use defib_node_logs::parsers::{disk_errors, dmesg, kernel_stalls, talos_config_apply};
+use defib_node_logs::parsers::{reports_container_event, reports_kernel_fault, talos_config_apply};
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -41,12 +41,10 @@ const WATCHES: [(TalosWatchSource, &[ProbeKind]); 8] = [
     (TalosWatchSource::EtcdMember, &[ProbeKind::MachineIdentity]),
 ];
 
-/// What containerd logs when a container starts or exits.
-const CONTAINER_EVENT_PATTERNS: [&str; 4] = ["StartContainer", "StopPodSandbox", "shim disconnected", "exit event"];
 /// A log may report a change shortly before the API shows it, so a response within this time is not reused.
-const CHANGE_VISIBILITY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const CHANGE_VISIBILITY_DELAY: Duration = Duration::from_secs(1);
 /// How long a node counts as faulty after a probe saw a fault.
-const FAULT_WINDOW: Duration = Duration::from_secs(10);
+pub(super) const FAULT_WINDOW: Duration = Duration::from_secs(10);
 /// Minimum time between two starts of a watch. The delay doubles while watches end early.
 const MIN_RESTART_DELAY: Duration = Duration::from_secs(15);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(15 * 60);
@@ -241,7 +239,7 @@ impl Drop for ActiveWatch {
     }
 }
 
-fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -250,18 +248,15 @@ fn is_relevant_event(source: TalosWatchSource, event: TalosWatchEvent<'_>) -> bo
     match (source, event) {
         (_, TalosWatchEvent::ResourceChanged) => true,
         (TalosWatchSource::KernelLog, TalosWatchEvent::LogLine(line)) => {
-            talos_config_apply::parse_config_apply_time(line).is_some()
-                || dmesg::reports_oom_kill(line)
-                || disk_errors::reports_disk_error(line)
-                || kernel_stalls::reports_kernel_stall(line)
+            talos_config_apply::parse_config_apply_time(line).is_some() || reports_kernel_fault(line)
         }
-        (_, TalosWatchEvent::LogLine(line)) => CONTAINER_EVENT_PATTERNS.iter().any(|pattern| line.contains(pattern)),
+        (_, TalosWatchEvent::LogLine(line)) => reports_container_event(line),
     }
 }
 
 /// Returns whether the outcome shows a control plane fault. No watch reports the progress of a service that is not
 /// running.
-fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
+pub(super) fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
     match outcome {
         ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.is_ready,
         ProbeOutcome::Healthy(ProbeData::NodeServices(services)) => services

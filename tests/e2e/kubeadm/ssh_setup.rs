@@ -70,7 +70,7 @@ pub(super) fn uninstall(cluster: &KubeadmCluster) {
 /// Each node has another problem. None is a fault of the cluster, and a new installation fixes all three.
 pub(super) fn broken_access_is_only_a_risk(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp1, "rm /etc/ssh/ssh_host_*; systemctl restart ssh");
-    cluster.run_on_node(Cp2, "sed -i s/protocol=1/protocol=0/ /usr/local/sbin/defib-node");
+    cluster.run_on_node(Cp2, "sed -i s/protocol=2/protocol=1/ /usr/local/sbin/defib-node");
     cluster.run_on_node(Cp3, "rm /etc/sudoers.d/defib-node");
     let expected = [("cp1", "host key is unknown or has changed"), ("cp2", "another version"), ("cp3", "sudo: ")];
     cluster.await_report(cluster.defib_command(&["check"]), "a reason for each node", |report| {

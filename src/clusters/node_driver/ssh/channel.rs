@@ -1,5 +1,6 @@
 //! A persistent session with a node. Requests run one at a time, and failed logins are repeated with a backoff.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
@@ -9,8 +10,8 @@ use tokio::sync::Mutex;
 
 use super::session::ScriptSession;
 
-/// The script limits its own commands to seconds, so one that is silent for this long is stuck.
-const STUCK_SESSION_AGE: Duration = Duration::from_secs(300);
+/// The script limits a watch to two minutes and other commands to seconds, so a request of this age is stuck.
+pub(super) const STUCK_SESSION_AGE: Duration = Duration::from_secs(300);
 const MAX_NETWORK_ERROR_BACKOFF: Duration = Duration::from_secs(5);
 /// For all other errors, such as a changed host key or an outdated script.
 const MAX_SETUP_ERROR_BACKOFF: Duration = Duration::from_secs(20);
@@ -18,17 +19,32 @@ const MAX_SETUP_ERROR_BACKOFF: Duration = Duration::from_secs(20);
 const REJECTED_KEY_BACKOFF: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
-pub(super) struct SshChannel(Mutex<ChannelState>);
+pub(super) struct SshChannel {
+    state: Mutex<ChannelState>,
+    /// Shared by all channels with the same key.
+    key_rejection: Arc<Mutex<Option<CachedError>>>,
+}
 
 #[derive(Debug, Default)]
 struct ChannelState {
     session: Option<ScriptSession>,
-    /// The last error, and until when it is returned without a new attempt.
-    last_error: Option<(ProbeError, Instant)>,
+    last_error: Option<CachedError>,
     backoff: Duration,
 }
 
+/// An error that is returned without a new login until `retry_at`.
+#[derive(Debug)]
+struct CachedError {
+    error: ProbeError,
+    retry_at: Instant,
+}
+
 impl SshChannel {
+    /// Returns another channel that logs in to the same node with the same key.
+    pub(super) fn with_same_key(&self) -> SshChannel {
+        SshChannel { state: Mutex::default(), key_rejection: Arc::clone(&self.key_rejection) }
+    }
+
     /// Returns the script's output. `connect` is called if there is no usable session.
     pub(super) async fn request(
         &self,
@@ -36,46 +52,57 @@ impl SshChannel {
         deadline: StallAwareInstant,
         connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
     ) -> Result<String, ProbeError> {
-        let exchange = async { self.0.lock().await.request(request, connect).await };
+        self.stream(request, deadline, connect, |_| {}).await
+    }
+
+    /// Like [`Self::request`], and passes each line of the output to `on_line` as it arrives.
+    pub(super) async fn stream(
+        &self,
+        request: &str,
+        deadline: StallAwareInstant,
+        connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
+        on_line: impl Fn(&str),
+    ) -> Result<String, ProbeError> {
+        let exchange = self.exchange(request, connect, on_line);
         // Always a connect timeout: a later stage would mean that the node's kernel responds, which ssh does not show.
         timeout_at(deadline, exchange).await.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
     }
-}
 
-impl ChannelState {
-    async fn request(
-        &mut self,
+    async fn exchange(
+        &self,
         request: &str,
         connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
+        on_line: impl Fn(&str),
     ) -> Result<String, ProbeError> {
-        if let Some((error, retry_at)) = &self.last_error
-            && Instant::now() < *retry_at
-        {
-            return Err(error.clone());
-        }
-        self.session.take_if(|session| session.has_closed() || session.pending_request_age() > STUCK_SESSION_AGE);
-        let session = match &mut self.session {
+        let state = &mut *self.state.lock().await;
+        state.session.take_if(|session| session.has_closed() || session.pending_request_age() > STUCK_SESSION_AGE);
+        let session = match &mut state.session {
             Some(session) => session,
-            empty => empty.insert(connect()?),
+            empty => {
+                for cached in self.key_rejection.lock().await.iter().chain(&state.last_error) {
+                    if Instant::now() < cached.retry_at {
+                        return Err(cached.error.clone());
+                    }
+                }
+                empty.insert(connect()?)
+            }
         };
-        match session.request(request).await {
+        let error = match session.stream(request, on_line).await {
             Ok(response) => {
-                self.backoff = Duration::ZERO;
-                response.into_output()
+                state.backoff = Duration::ZERO;
+                return response.into_output();
             }
-            Err(error) => {
-                let is_network_error =
-                    matches!(&error, ProbeError::ServerFailed(failure) if !failure.is_inconclusive());
-                let limit = if is_network_error { MAX_NETWORK_ERROR_BACKOFF } else { MAX_SETUP_ERROR_BACKOFF };
-                self.backoff = if session.was_key_rejected {
-                    REJECTED_KEY_BACKOFF
-                } else {
-                    (self.backoff * 4).clamp(Duration::from_secs(1), limit)
-                };
-                self.last_error = Some((error.clone(), Instant::now() + self.backoff));
-                self.session = None;
-                Err(error)
-            }
+            Err(error) => error,
+        };
+        let cache_for = |backoff| Some(CachedError { error: error.clone(), retry_at: Instant::now() + backoff });
+        if session.was_key_rejected {
+            *self.key_rejection.lock().await = cache_for(REJECTED_KEY_BACKOFF);
         }
+        let is_network_error = matches!(&error, ProbeError::ServerFailed(failure) if !failure.is_inconclusive());
+        let limit = if is_network_error { MAX_NETWORK_ERROR_BACKOFF } else { MAX_SETUP_ERROR_BACKOFF };
+        state.backoff = (state.backoff * 4).clamp(Duration::from_secs(1), limit);
+        state.last_error = cache_for(state.backoff);
+        state.session = None;
+        Err(error)
     }
 }

@@ -62,15 +62,18 @@ pub fn parse_kernel_log(output: &str) -> Result<KernelLog, ProbeFailure> {
     let uptime = value_of(output, "uptime").and_then(parse_seconds).ok_or_else(|| missing_field("uptime"))?;
     let now_ms = node_time_ms(output)?;
     let booted_at = UNIX_EPOCH + Duration::from_millis(now_ms.unsigned_abs()).saturating_sub(uptime);
-    // The parsers expect the format of Talos's kernel log.
-    let to_dmesg_line = |line: &str| {
+    let convert = |line: &str| {
         let (time, message) = line.strip_prefix('[')?.split_once("] ")?;
-        let time = humantime::format_rfc3339_millis(booted_at + parse_seconds(time.trim())?);
-        Some(format!("kern: info: [{time}]: {message}"))
+        Some(to_dmesg_line(booted_at + parse_seconds(time.trim())?, message))
     };
     let mut parsers = KernelLogParsers::default();
-    output.lines().filter_map(to_dmesg_line).for_each(|line| parsers.push_line(&line));
+    output.lines().filter_map(convert).for_each(|line| parsers.push_line(&line));
     Ok(parsers.finish(&[], now_ms))
+}
+
+/// Formats a kernel message as Talos does, which is the format that the kernel log parsers read.
+pub(super) fn to_dmesg_line(time: SystemTime, message: &str) -> String {
+    format!("kern: info: [{}]: {message}", humantime::format_rfc3339_millis(time))
 }
 
 /// Parses the `maintenance` response: systemd's state (`system`), and signs of an operator at work. These are a running

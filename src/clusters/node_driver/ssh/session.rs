@@ -17,7 +17,7 @@ use super::SshRole;
 use super::responses::value_of;
 
 /// Changes whenever defib and an installed script no longer understand each other.
-const PROTOCOL_VERSION: &str = "1";
+const PROTOCOL_VERSION: &str = "2";
 /// Every request is padded with spaces to this length.
 pub(super) const REQUEST_BYTES: usize = 64;
 /// Includes any text before the response.
@@ -113,7 +113,7 @@ impl ScriptSession {
         if let Some(hostname) = &self.hostname {
             return Ok(hostname.clone());
         }
-        let version = self.resume_or_send("version").await?.into_output()?;
+        let version = self.resume_or_send("version", |_| {}).await?.into_output()?;
         if value_of(&version, "protocol") != Some(PROTOCOL_VERSION) {
             return Err(ssh_setup_error("the node script belongs to another version of defib"));
         }
@@ -125,16 +125,21 @@ impl ScriptSession {
 
     /// Sends a request once the previous one has been answered. Cancel safe. After an error, the session is unusable.
     pub(super) async fn request(&mut self, request: &str) -> Result<ScriptResponse, ProbeError> {
+        self.stream(request, |_| {}).await
+    }
+
+    /// Like [`Self::request`], and passes each line of the output to `on_line` as it arrives.
+    pub(super) async fn stream(&mut self, request: &str, on_line: impl Fn(&str)) -> Result<ScriptResponse, ProbeError> {
         self.log_in().await?;
         if self.pending.is_some() {
             // Discard the response to an earlier request whose caller has stopped waiting.
-            self.resume_or_send(request).await?;
+            self.resume_or_send(request, |_| {}).await?;
         }
-        self.resume_or_send(request).await
+        self.resume_or_send(request, on_line).await
     }
 
     /// Returns the response to the pending request. If there is none, sends `request` first.
-    async fn resume_or_send(&mut self, request: &str) -> Result<ScriptResponse, ProbeError> {
+    async fn resume_or_send(&mut self, request: &str, on_line: impl Fn(&str)) -> Result<ScriptResponse, ProbeError> {
         let pending = match &mut self.pending {
             Some(pending) => pending,
             empty => {
@@ -160,9 +165,13 @@ impl ScriptSession {
             if read.unwrap_or(0) == 0 {
                 return Err(self.read_exit_reason().await);
             }
+            let line_start = pending.line_start;
             if let Some(response) = pending.response_if_complete() {
                 self.pending = None;
                 return Ok(response);
+            }
+            if pending.output_start.is_some_and(|start| start <= line_start) {
+                on_line(String::from_utf8_lossy(&pending.bytes[line_start..]).trim_end());
             }
         }
     }

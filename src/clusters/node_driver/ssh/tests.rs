@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const FAKE_NODE_FUNCTIONS: &str = r#"
 receive() { set -- $(head -c 64); tag=$1; shift; request=$*; }
 respond() { printf '\n%s begin\n%b\n%s end %s\n' "$tag" "$2" "$tag" "$1"; }
-log_in() { receive; respond 0 "protocol=${3:-1}\nrole=$1\nhostname=${2:-cp1}"; }
+log_in() { receive; respond 0 "protocol=${3:-2}\nrole=$1\nhostname=${2:-cp1}"; }
 "#;
 
 fn fake_node(script: &str, role: SshRole) -> Result<ScriptSession, ProbeError> {
@@ -53,7 +53,39 @@ async fn rejected_key_is_not_retried_at_once() {
     let channel = SshChannel::default();
     let rejection = read(&channel, "echo 'Permission denied (publickey).' >&2", "services", TIMEOUT).await;
     assert!(rejection.is_err());
-    assert_eq!(read(&channel, "log_in reader; receive; respond 0", "services", TIMEOUT).await, rejection);
+    for channel in [channel.with_same_key(), channel] {
+        assert_eq!(read(&channel, "log_in reader; receive; respond 0", "services", TIMEOUT).await, rejection);
+    }
+}
+
+#[tokio::test]
+async fn stream_delivers_lines_before_the_response_ends() {
+    let script = r"log_in reader; receive; printf 'banner\n%s begin\nfirst\nsecond\n' $tag";
+    let lines = Mutex::new(Vec::new());
+    let mut session = fake_node(script, SshRole::Reader).unwrap();
+    session.stream("watch", |line| lines.lock().unwrap().push(line.to_owned())).await.unwrap_err();
+    assert_eq!(*lines.lock().unwrap(), ["first", "second"]);
+}
+
+#[test]
+fn watch_lines_select_the_probes_to_repeat() {
+    use ProbeKind::{KernelLog, MachineIdentity, NodeContainers, NodeServices};
+    let cases: [(&str, &[ProbeKind]); 10] = [
+        ("UNIT=haproxy.service", &[NodeServices]),
+        ("UNIT=cri-containerd-4f2a.scope", &[NodeContainers, NodeServices]),
+        ("UNIT=run-containerd-runc-k8s.io-4f2a-runc.mount", &[]),
+        ("MESSAGE=level=info msg=\"shim disconnected\" id=4f2a", &[NodeContainers, NodeServices]),
+        ("MESSAGE=Out of memory: Killed process 7 (etcd) anon-rss:8kB", &[KernelLog]),
+        ("MESSAGE=I/O error, dev sda, sector 2048 op 0x1:(WRITE)", &[KernelLog]),
+        ("MESSAGE=heartbeat", &[]),
+        ("curl: (28) Operation timed out after 800 milliseconds with 0 bytes received", &[NodeServices]),
+        ("curl: (1) Received HTTP/0.9 when not allowed", &[]),
+        ("[ADDR]Deleted 2: eth0    inet 192.0.2.100/32 scope global eth0", &[MachineIdentity]),
+    ];
+    for (line, kinds) in cases {
+        let expected = (!kinds.is_empty()).then_some(watch::SshWatchEvent::Changed(kinds));
+        assert_eq!(watch::parse_watch_line(line), expected, "{line}");
+    }
 }
 
 #[tokio::test]

@@ -14,8 +14,8 @@ const MAX_FAILING_START_S: f64 = 60.0;
 const ALWAYS_RESTARTED_UNITS: [&str; 4] =
     ["kubelet.service", "containerd.service", "k3s.service", "rke2-server.service"];
 // The script reports each health check as curl's exit code.
-const CURL_HTTP_ERROR: &str = "22";
-const CURL_TIMEOUT: &str = "28";
+pub(super) const CURL_HTTP_ERROR: &str = "22";
+pub(super) const CURL_TIMEOUT: &str = "28";
 
 /// Returns the services that the node uses. The message of a failed service is empty if its log may have the cause.
 ///

@@ -1,0 +1,209 @@
+//! Reuses the results of SSH probes while a node is healthy and its watch reports no change, because each request
+//! starts processes on the node.
+//!
+//! A reused result keeps the time of its request, so no safety check treats it as fresh. Without a watch, every
+//! scheduled probe sends a request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use defib_engine::observation::{
+    LifecycleStage, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
+};
+use defib_engine::time::MonotonicTime;
+use defib_system::clock::Clock;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::watch_cache::{CHANGE_VISIBILITY_DELAY, FAULT_WINDOW, locked, shows_fault};
+use crate::node_driver::ssh::SshDriver;
+use crate::node_driver::ssh::watch::SshWatchEvent;
+
+const WATCHED_KINDS: &[ProbeKind] = &[
+    ProbeKind::NodeServices,
+    ProbeKind::NodeContainers,
+    ProbeKind::KernelLog,
+    ProbeKind::LifecycleStage,
+    ProbeKind::MachineIdentity,
+];
+/// Limits the delay if journald drops an event. Not a multiple of a probe interval, to avoid a race with a probe.
+const MAX_RESULT_AGE: Duration = Duration::from_secs(57);
+/// The heartbeat interval, the timeouts of the health checks between two heartbeats, and a margin.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The watch of one node, and the results that it keeps valid.
+#[derive(Debug)]
+pub(super) struct SshWatchCache {
+    driver: Arc<SshDriver>,
+    clock: Clock,
+    /// Receives the probes whose results may have changed.
+    changes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
+    results: Arc<Mutex<WatchedResults>>,
+    /// Ends the watch when dropped.
+    watch_task: Mutex<JoinSet<()>>,
+}
+
+#[derive(Debug, Default)]
+struct WatchedResults {
+    latest: BTreeMap<ProbeKind, Observation>,
+    changed_at: BTreeMap<ProbeKind, MonotonicTime>,
+    watch_alive_until: MonotonicTime,
+    faulty_until: MonotonicTime,
+}
+
+impl SshWatchCache {
+    pub(super) fn new(
+        driver: Arc<SshDriver>,
+        clock: Clock,
+        changes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
+    ) -> SshWatchCache {
+        SshWatchCache { driver, clock, changes, results: Arc::default(), watch_task: Mutex::default() }
+    }
+
+    pub(super) fn cached_observation(&self, kind: ProbeKind) -> Option<Observation> {
+        let finished_at = self.clock.monotonic_now();
+        let observation = locked(&self.results).valid_result(kind, finished_at)?.clone();
+        Some(Observation { access_route: ProbeAccessRoute::Cached, finished_at, ..observation })
+    }
+
+    /// Records any observation of the node, including those of its API server and etcd.
+    pub(super) fn record_observation(&self, observation: &Observation) {
+        locked(&self.results).record_observation(observation);
+    }
+
+    /// Starts the watch, once a probe has shown that the login works.
+    pub(super) fn start_watch_if_missing(&self, target: &ProbeTarget) {
+        let mut watch_task = locked(&self.watch_task);
+        if !watch_task.is_empty() || locked(&self.results).latest.is_empty() {
+            return;
+        }
+        let driver = Arc::clone(&self.driver);
+        let results = Arc::clone(&self.results);
+        let changes = self.changes.clone();
+        let clock = self.clock;
+        let target = target.clone();
+        let on_event = move |event| {
+            for kind in locked(&results).record_event(event, clock.monotonic_now()) {
+                // If the queue is full, the next scheduled probe sees the change.
+                let _ = changes.try_send((target.clone(), *kind));
+            }
+        };
+        watch_task.spawn(async move { driver.watch(on_event).await });
+    }
+}
+
+impl WatchedResults {
+    fn valid_result(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&Observation> {
+        let result = self.latest.get(&kind)?;
+        let is_unchanged = *self.changed_at.get(&kind)? + CHANGE_VISIBILITY_DELAY <= result.sent_at;
+        let is_recent = now.duration_since(result.sent_at) < MAX_RESULT_AGE;
+        (is_unchanged && is_recent && now < self.watch_alive_until && now >= self.faulty_until).then_some(result)
+    }
+
+    fn record_observation(&mut self, observation: &Observation) {
+        let Observation { kind, outcome, finished_at, .. } = observation;
+        if shows_fault(*kind, outcome) {
+            self.faulty_until = *finished_at + FAULT_WINDOW;
+        }
+        if WATCHED_KINDS.contains(kind) && is_steady_state(outcome) {
+            self.latest.insert(*kind, observation.clone());
+        } else {
+            self.latest.remove(kind);
+        }
+    }
+
+    /// Returns the probes whose results may have changed.
+    fn record_event(&mut self, event: SshWatchEvent, now: MonotonicTime) -> &'static [ProbeKind] {
+        let was_alive = now < self.watch_alive_until;
+        let changed_kinds = match event {
+            SshWatchEvent::Changed(kinds) => kinds,
+            SshWatchEvent::Heartbeat => {
+                self.watch_alive_until = now + HEARTBEAT_TIMEOUT;
+                if was_alive { &[] } else { WATCHED_KINDS }
+            }
+            SshWatchEvent::Interrupted => {
+                self.watch_alive_until = now;
+                WATCHED_KINDS
+            }
+        };
+        self.changed_at.extend(changed_kinds.iter().map(|kind| (*kind, now)));
+        changed_kinds
+    }
+}
+
+/// Whether a result may be reused. No event marks the end of maintenance, or the recovery of a service.
+fn is_steady_state(outcome: &ProbeOutcome) -> bool {
+    match outcome {
+        ProbeOutcome::Healthy(ProbeData::LifecycleStage(stage)) => *stage == LifecycleStage::Running,
+        ProbeOutcome::Healthy(ProbeData::NodeServices(listed)) => {
+            listed.services.iter().all(|service| service.is_running())
+        }
+        ProbeOutcome::Healthy(_) => true,
+        ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::observation::ProbeFailure;
+
+    use super::*;
+
+    const KIND: ProbeKind = ProbeKind::NodeServices;
+
+    fn observation(kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
+        Observation {
+            target: ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()),
+            access_route: ProbeAccessRoute::Ssh,
+            kind,
+            sent_at: MonotonicTime(2_000),
+            finished_at: MonotonicTime(2_100),
+            outcome,
+        }
+    }
+
+    /// The watch began at 0 s, and the services were read at 2 s.
+    fn watched_results() -> WatchedResults {
+        let mut results = WatchedResults::default();
+        results.record_event(SshWatchEvent::Heartbeat, MonotonicTime(0));
+        results.record_observation(&observation(KIND, ProbeOutcome::Healthy(KIND.empty_probe_data())));
+        results
+    }
+
+    #[test]
+    fn result_keeps_its_request_time_until_it_expires() {
+        let mut results = watched_results();
+        for now_ms in (5_000..=60_000).step_by(5_000) {
+            assert_eq!(results.record_event(SshWatchEvent::Heartbeat, MonotonicTime(now_ms)), []);
+            let sent_at = results.valid_result(KIND, MonotonicTime(now_ms)).map(|result| result.sent_at);
+            assert_eq!(sent_at, (now_ms < 60_000).then_some(MonotonicTime(2_000)), "{now_ms}");
+        }
+    }
+
+    #[test]
+    fn change_or_gap_in_the_watch_invalidates_the_result() {
+        let other_change = SshWatchEvent::Changed(&[ProbeKind::KernelLog]);
+        for (event, now_ms, is_valid) in [
+            (other_change, 3_000, true),
+            (SshWatchEvent::Changed(&[KIND]), 3_000, false),
+            (SshWatchEvent::Interrupted, 3_000, false),
+            (other_change, 9_000, false),
+            (SshWatchEvent::Heartbeat, 9_000, false),
+        ] {
+            let mut results = watched_results();
+            results.record_event(event, MonotonicTime(now_ms));
+            assert_eq!(results.valid_result(KIND, MonotonicTime(now_ms)).is_some(), is_valid, "{event:?} {now_ms}");
+        }
+    }
+
+    #[test]
+    fn fault_on_the_node_invalidates_the_result() {
+        for (failed_kind, is_valid) in [(ProbeKind::EtcdMetrics, true), (ProbeKind::Apiserver, false), (KIND, false)] {
+            let mut results = watched_results();
+            let outcome = ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused);
+            results.record_observation(&observation(failed_kind, outcome));
+            assert_eq!(results.valid_result(KIND, MonotonicTime(3_000)).is_some(), is_valid, "{failed_kind:?}");
+        }
+    }
+}
