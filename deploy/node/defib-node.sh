@@ -17,6 +17,12 @@ PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
 MANIFESTS=/etc/kubernetes/manifests
 RKE2=/var/lib/rancher/rke2/agent
 [ ! -f $RKE2/etc/crictl.yaml ] || export CRI_CONFIG_FILE=$RKE2/etc/crictl.yaml
+CERTIFICATES='/etc/kubernetes/pki/*.crt /etc/kubernetes/pki/etcd/*.crt /etc/kubernetes/*.conf
+  /etc/etcd/*.crt /etc/etcd/pki/*.crt /etc/ssl/etcd/ssl/*.pem
+  /var/lib/kubelet/pki/kubelet-*-current.pem /var/lib/rancher/*/agent/*.crt /var/lib/rancher/*/server/tls/*.crt
+  /var/lib/rancher/*/server/tls/etcd/*.crt /var/lib/rancher/*/server/tls/kube-*/*.crt'
+KUBELET_SETTINGS='/var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet
+  /etc/sysconfig/kubelet /etc/kubernetes/kubelet* /etc/systemd/system/kubelet.service* /lib/systemd/system/kubelet.*'
 CURL_OPTIONS='--silent --show-error --fail --noproxy * --max-time 0.8'
 KUBELET_HEALTH="$CURL_OPTIONS http://127.0.0.1:10248/healthz"
 CONTAINERD_HEALTH="$CURL_OPTIONS --unix-socket /run/containerd/containerd.sock http://localhost/"
@@ -47,6 +53,33 @@ check_health() {
   echo "$key=$?"
 }
 
+# Prints only the path and the validity dates of each certificate. Without the trust store, openssl starts faster.
+list_certificates() (
+  set +f
+  export SSL_CERT_FILE=/dev/null
+  for file in $CERTIFICATES; do
+    [ -f "$file" ] || continue
+    printf '\nfile=%s\n' "$file"
+    case $file in
+      *.conf) limited sed -n 's/^ *client-certificate-data: *//p' "$file" | base64 -d | openssl x509 -noout -dates ;;
+      *) limited openssl x509 -noout -dates -in "$file" ;;
+    esac 2> /dev/null || true
+  done
+)
+
+# /proc/swaps has a header line, and one line for each active device.
+# shellcheck disable=SC2086 # The list is split into words.
+print_swap() {
+  [ -f /var/lib/kubelet/config.yaml ] && { read -r _ && read -r _; } < /proc/swaps || return 0
+  (set +f; limited grep -RqsiE '^[^#]*fail-?swap-?on"?[:=] *false' $KUBELET_SETTINGS) || echo kubelet_rejects_swap=yes
+}
+
+print_watchdogs() (
+  set +f
+  [ -e /dev/watchdog ] || echo watchdog=missing
+  for file in /sys/class/watchdog/*/state; do read -r state < "$file" && echo "watchdog=$state"; done 2> /dev/null
+)
+
 # Streams the log lines of systemd, the kernel and containerd, address changes and failed health checks.
 # shellcheck disable=SC2086 # The options are split into words.
 watch_changes() {
@@ -72,6 +105,7 @@ read_state() {
       limited ip -o address show scope global || true ;;
     services)
       print_uptime
+      echo "kernel=$(uname -r)"
       find_processes etcd
       [ ! -e $MANIFESTS/etcd.yaml ] && [ ! -e $RKE2/pod-manifests/etcd.yaml ] || echo manifest=etcd
       check_health kubelet_health $KUBELET_HEALTH
@@ -79,6 +113,7 @@ read_state() {
       echo
       limited systemctl show $UNITS -p Id,LoadState,UnitFileState,ConditionResult,ActiveState,SubState,Result \
         -p NRestarts,ExecMainStatus,ExecMainStartTimestampMonotonic ;;
+    certificates) requires openssl && list_certificates ;;
     watch) watch_changes ;;
     maintenance)
       echo "system=$(limited systemctl is-system-running)"
@@ -92,7 +127,9 @@ read_state() {
       limited find $MANIFESTS/ -maxdepth 1 -mmin -5 -exec echo changed=yes ';' ;;
     metrics)
       print_time
-      grep -hE '^(Mem|cpu |btime |procs_|[0-9])' /proc/meminfo /proc/stat /proc/loadavg
+      grep -hE '^(Mem|Swap|cpu |btime |procs_|[0-9])' /proc/meminfo /proc/stat /proc/loadavg
+      print_swap
+      print_watchdogs
       limited df -Pk /var /var/log /var/lib/etcd /var/lib/kubelet /var/lib/containerd /var/lib/rancher || true ;;
     containers)
       requires crictl && limited crictl ps -a --label io.kubernetes.pod.namespace=kube-system -o json ;;

@@ -362,7 +362,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
     let node_driver = || Some(ProbeClient::Node(Arc::clone(node?.node_driver.as_ref()?)));
     let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.etcd_member.as_ref()?)));
     match spec.config_prerequisite {
-        ProbeConfigPrerequisite::NodeAccess => node_driver(),
+        ProbeConfigPrerequisite::NodeAccess | ProbeConfigPrerequisite::SshAccess => node_driver(),
         ProbeConfigPrerequisite::EtcdCredential if spec.kind == ProbeKind::NewWorkloads => {
             let members = cluster.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();
             Some(ProbeClient::Workloads(Box::new(WorkloadTracker::new(members))))

@@ -55,6 +55,7 @@ impl ClusterConfig {
                 self.kubernetes_credential.is_some() && self.talos_credential.is_none()
             }
             ProbeConfigPrerequisite::NodeAccess => self.talos_credential.is_some() || self.ssh.is_some(),
+            ProbeConfigPrerequisite::SshAccess => self.ssh.is_some(),
             ProbeConfigPrerequisite::EtcdCredential => self.etcd_credential.is_some(),
             ProbeConfigPrerequisite::EtcdOrTalosCredential => {
                 self.etcd_credential.is_some() || self.talos_credential.is_some()

@@ -26,7 +26,7 @@ mod probe_samples;
 mod tls;
 mod workers;
 
-pub use certificate::{ServerCertificate, TlsServer, certificate_renewal_margin};
+pub use certificate::{CertificateFile, ServerCertificate, TlsServer, certificate_renewal_margin};
 pub use cluster_api::{ClusterApiState, MachineReplacement};
 pub use cluster_change::{ClusterChange, ClusterChangeKind, NewWorkloads, StartedHostTask};
 pub use container_exit::{ContainerExit, ExitCause};
@@ -44,7 +44,7 @@ pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
 pub use probe_kind::{FromProbeData, PROBES, ProbeConfigPrerequisite, ProbeData, ProbeKind, ProbeScope, ProbeSpec};
 pub use probe_samples::{
     CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage,
-    HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus,
+    HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, SwapStatus,
 };
 pub use tls::TlsFault;
 pub use workers::{WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm};

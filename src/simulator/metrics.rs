@@ -114,6 +114,7 @@ impl ClusterModel {
                 size_bytes: 100 * GIB,
                 available_bytes: 60 * GIB,
             }],
+            swap: None,
             has_hardware_watchdog: Some(true),
             clock_offset_ms: Some(node.faults.clock_offset_ms),
             clock_uncertainty_ms: 2,

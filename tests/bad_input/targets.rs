@@ -19,7 +19,7 @@ use defib_clusters::hypervisor::proxmox::api::{
     ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxTaskId,
     ProxmoxVmConfig, ProxmoxVmStatus,
 };
-use defib_clusters::node_driver::ssh::{responses, units};
+use defib_clusters::node_driver::ssh::{responses, units, watch};
 use defib_config::playbook;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::time::UnixMs;
@@ -100,19 +100,25 @@ fn fuzz_playbook(bytes: &[u8]) {
 
 fn fuzz_node_script_response(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let services = units::parse_services(&text, defib_engine::platform::Platform::Kubeadm).unwrap_or_default().services;
+    let platform = defib_engine::platform::Platform::Kubeadm;
+    let services = units::parse_services(&text, platform).unwrap_or_default().services;
     let containers = responses::parse_containers(&text).unwrap_or_default();
-    let metrics = responses::parse_metrics(&text, std::time::UNIX_EPOCH, Default::default()).unwrap_or_default();
+    let metrics =
+        responses::parse_metrics(&text, platform, std::time::UNIX_EPOCH, Default::default()).unwrap_or_default();
     let mut shown = Vec::from_iter(fatal_line::find_fatal_error(&text));
     shown.extend(services.into_iter().map(|service| service.last_event_message));
     shown.extend(containers.into_iter().flat_map(|container| [container.name, container.pod, container.id]));
     shown.extend(metrics.filesystems.into_iter().map(|filesystem| filesystem.mount_point));
+    shown.extend(responses::parse_certificate_files(&text).into_iter().map(|file| file.path));
     shown.extend(responses::parse_identity(&text, None).map(|identity| identity.host_name));
     shown.extend(responses::parse_boot_stage(&text, true).map(|stage| stage.to_string()));
     shown.extend(responses::parse_kubelet_log(&text).unwrap_or_default().pod_start_failure.map(|error| error.message));
     for text in shown {
         assert_printable(&text);
         assert!(text.len() < 2_000, "{} bytes", text.len());
+    }
+    for line in text.lines() {
+        assert_eq!(watch::parse_watch_line(line) == Some(watch::SshWatchEvent::Heartbeat), line == "heartbeat");
     }
     assert!(responses::parse_kernel_log(&text).unwrap_or_default().oom_kills.len() <= 64);
 }

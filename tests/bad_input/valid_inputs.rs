@@ -159,7 +159,9 @@ fn sample_certificate() -> Vec<u8> {
 }
 
 /// Output of the script that defib runs on a node over SSH.
-const NODE_SCRIPT_RESPONSES: [&str; 5] = [
+const NODE_SCRIPT_RESPONSES: [&str; 7] = [
+    "\nfile=/etc/kubernetes/admin.conf\nnotBefore=Mar  1 10:00:00 2026 GMT\nnotAfter=Mar 11 10:00:00 2027 GMT\n",
+    "heartbeat\ncurl: (28) timed out\nUNIT=kubelet.service\nMESSAGE=I/O error, dev sda, sector 8\n[ADDR]2: eth0\n",
     "uptime=9.5\nmanifest=etcd\nkubelet_health=28\n\nId=kubelet.service\nActiveState=active\nNRestarts=2\n\
      Result=signal\nExecMainStatus=9\nExecMainStartTimestampMonotonic=9000000\n",
     "system=running\nmissing=etcd\nhostname=cp1\nuuid=\n2: eth0    inet 192.0.2.1/24 scope global eth0\n",

@@ -20,15 +20,14 @@ use super::watch_cache::{CHANGE_VISIBILITY_DELAY, FAULT_WINDOW, locked, shows_fa
 use crate::node_driver::ssh::SshDriver;
 use crate::node_driver::ssh::watch::SshWatchEvent;
 
-const WATCHED_KINDS: &[ProbeKind] = &[
+const CACHED_KINDS: &[ProbeKind] = &[
     ProbeKind::NodeServices,
     ProbeKind::NodeContainers,
     ProbeKind::KernelLog,
     ProbeKind::LifecycleStage,
     ProbeKind::MachineIdentity,
+    ProbeKind::CertificateFiles,
 ];
-/// Limits the delay if journald drops an event. Not a multiple of a probe interval, to avoid a race with a probe.
-const MAX_RESULT_AGE: Duration = Duration::from_secs(57);
 /// The heartbeat interval, the timeouts of the health checks between two heartbeats, and a margin.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -97,7 +96,7 @@ impl WatchedResults {
     fn valid_result(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&Observation> {
         let result = self.latest.get(&kind)?;
         let is_unchanged = *self.changed_at.get(&kind)? + CHANGE_VISIBILITY_DELAY <= result.sent_at;
-        let is_recent = now.duration_since(result.sent_at) < MAX_RESULT_AGE;
+        let is_recent = now.duration_since(result.sent_at) < max_result_age(kind);
         (is_unchanged && is_recent && now < self.watch_alive_until && now >= self.faulty_until).then_some(result)
     }
 
@@ -106,7 +105,7 @@ impl WatchedResults {
         if shows_fault(*kind, outcome) {
             self.faulty_until = *finished_at + FAULT_WINDOW;
         }
-        if WATCHED_KINDS.contains(kind) && is_steady_state(outcome) {
+        if CACHED_KINDS.contains(kind) && is_steady_state(outcome) {
             self.latest.insert(*kind, observation.clone());
         } else {
             self.latest.remove(kind);
@@ -120,15 +119,26 @@ impl WatchedResults {
             SshWatchEvent::Changed(kinds) => kinds,
             SshWatchEvent::Heartbeat => {
                 self.watch_alive_until = now + HEARTBEAT_TIMEOUT;
-                if was_alive { &[] } else { WATCHED_KINDS }
+                if was_alive { &[] } else { CACHED_KINDS }
             }
             SshWatchEvent::Interrupted => {
                 self.watch_alive_until = now;
-                WATCHED_KINDS
+                CACHED_KINDS
             }
         };
         self.changed_at.extend(changed_kinds.iter().map(|kind| (*kind, now)));
         changed_kinds
+    }
+}
+
+/// Limits the delay for a change without an event. Not a multiple of a probe interval, to avoid a race with a probe.
+fn max_result_age(kind: ProbeKind) -> Duration {
+    match kind {
+        // The safety checks read the first two again before each action, and certificates rarely change.
+        ProbeKind::LifecycleStage | ProbeKind::MachineIdentity | ProbeKind::CertificateFiles => {
+            Duration::from_secs(257)
+        }
+        _ => Duration::from_secs(57),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Diagnosis rules for the nodes' machines.
 
 pub(super) mod being_removed;
+pub(super) mod certificate_file_expiring;
 pub(super) mod clock_skewed;
 pub(super) mod clock_source_unstable;
 pub(super) mod conntrack_full;
@@ -28,6 +29,7 @@ pub(super) mod serving_but_boot_unfinished;
 pub(super) mod slow_to_start;
 pub(super) mod ssh_failing;
 pub(crate) mod static_pods_not_written;
+pub(crate) mod swap_enabled;
 pub(super) mod talos_api_unresponsive;
 pub(super) mod talos_certificate_expiring;
 pub(super) mod talos_maintenance_mode;

@@ -22,8 +22,14 @@ pub(crate) fn describe_service_fault(service: &NodeService) -> String {
     }
 }
 
-/// Like [`describe_service_fault`], followed by the service's last event or error.
+/// Like [`describe_service_fault`], followed by the service's last event or error and its restart count.
 pub(crate) fn describe_service_fault_and_cause(service: &NodeService) -> String {
-    let fault = describe_service_fault(service);
-    if service.last_event_message.is_empty() { fault } else { format!("{fault} ({})", service.last_event_message) }
+    let mut text = describe_service_fault(service);
+    if !service.last_event_message.is_empty() {
+        text += &format!(" ({})", service.last_event_message);
+    }
+    match service.restart_count {
+        Some(count @ 2..) if service.has_failed() => format!("{text} after {count} automatic restarts"),
+        _ => text,
+    }
 }

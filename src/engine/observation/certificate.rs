@@ -1,4 +1,4 @@
-//! The certificates that a node's servers present to their clients.
+//! The certificates that a node's servers present to their clients, and those on its disk.
 
 use std::time::Duration;
 
@@ -14,6 +14,21 @@ pub struct ServerCertificate {
     pub not_after: UnixMs,
     /// That certificate's total validity period. `None` in recordings of older versions.
     pub validity_period: Option<Duration>,
+}
+
+/// A certificate on a node's disk, in a file of its own or in a kubeconfig.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateFile {
+    pub path: String,
+    pub not_after: UnixMs,
+    pub validity_period: Duration,
+}
+
+impl CertificateFile {
+    /// Whether the kubelet is responsible for this certificate. `kubeadm certs renew` does not renew those.
+    pub fn belongs_to_kubelet(&self) -> bool {
+        self.path.starts_with("/var/lib/kubelet/") || self.path == "/etc/kubernetes/kubelet.conf"
+    }
 }
 
 /// Returns how long before its expiry a certificate should have been renewed: `default_margin`, but at most a quarter

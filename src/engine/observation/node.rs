@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 /// The system services of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeServices {
-    /// The version of the operating system, such as `v1.13.2`.
+    /// The Talos version, such as `v1.13.2`, or the kernel release on other systems.
     pub os_version: String,
     pub services: Vec<NodeService>,
 }
@@ -58,6 +58,8 @@ pub struct NodeService {
     pub started_or_exited_at: Option<UnixMs>,
     /// The message of the last event in its history; empty if there is none.
     pub last_event_message: String,
+    /// The number of automatic restarts since the last manual start; `None` on Talos.
+    pub restart_count: Option<u64>,
     /// Whether it has passed the health check since it last started.
     pub was_healthy_since_start: bool,
 }

@@ -9,10 +9,11 @@
 use std::time::Duration;
 
 use super::{
-    ApiserverStatus, ClusterApiState, ClusterId, ControlPlaneObjects, CredentialInfo, DefibSubsystemHealth,
-    EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, LifecycleStage,
-    MachineIdentity, MachineMetrics, NewWorkloads, NodeLeases, NodeName, NodeServices, PodContainer, ProbeAccessRoute,
-    ProbeTarget, ReceivedLogsSummary, ServerCertificate, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
+    ApiserverStatus, CertificateFile, ClusterApiState, ClusterId, ControlPlaneObjects, CredentialInfo,
+    DefibSubsystemHealth, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog,
+    LeaderElectionLeases, LifecycleStage, MachineIdentity, MachineMetrics, NewWorkloads, NodeLeases, NodeName,
+    NodeServices, PodContainer, ProbeAccessRoute, ProbeTarget, ReceivedLogsSummary, ServerCertificate, SnapshotStatus,
+    VipStatus, VirtualMachine, WorkerPool,
 };
 
 /// One kind of probe.
@@ -67,6 +68,8 @@ pub enum ProbeConfigPrerequisite {
     KubernetesCredential,
     /// The credential for Talos, or SSH keys.
     NodeAccess,
+    /// SSH keys.
+    SshAccess,
     /// The credential for etcd.
     EtcdCredential,
     /// The credential for etcd, or the one for Talos, which passes the request on.
@@ -330,6 +333,13 @@ probes! {
         interval: ms(10_000), timeout: ms(4_000),
         empty_probe_data: || ProbeData::ControlPlaneObjects(Default::default()),
     }
+    /// The expiration dates of the control plane's and the kubelet's certificate files, over SSH.
+    CertificateFiles {
+        subject_text: "the certificate files",
+        name: "certificate-files", scope: ProbeScope::Node, access_route: ProbeAccessRoute::Ssh,
+        config_prerequisite: ProbeConfigPrerequisite::SshAccess,
+        interval: ms(100_000), timeout: ms(5_000), empty_probe_data: || ProbeData::CertificateFiles(Vec::new()),
+    }
 }
 
 /// The content of a successful probe response.
@@ -386,6 +396,7 @@ pub enum ProbeData {
     Workers(WorkerPool),
     NewWorkloads(NewWorkloads),
     ControlPlaneObjects(ControlPlaneObjects),
+    CertificateFiles(Vec<CertificateFile>),
 }
 
 /// Selects probe data by type, so that a rule cannot mix up the data of two probe kinds.
@@ -427,6 +438,7 @@ impl_from_probe_data! {
     KubeletLog: KubeletLog,
     EtcdNodeLeases: NodeLeases,
     Certificates: Vec<ServerCertificate>,
+    CertificateFiles: Vec<CertificateFile>,
     LeaderLeasesFromEtcd: LeaderElectionLeases,
 }
 
@@ -449,6 +461,7 @@ impl ProbeKind {
                 spec.config_prerequisite,
                 ProbeConfigPrerequisite::SnapshotSchedule
                     | ProbeConfigPrerequisite::KubernetesWithoutTalos
+                    | ProbeConfigPrerequisite::SshAccess
                     | ProbeConfigPrerequisite::Hypervisor
                     | ProbeConfigPrerequisite::DefibDaemonRunning
                     | ProbeConfigPrerequisite::LogReceiver
@@ -489,6 +502,7 @@ impl ProbeKind {
             ProbeConfigPrerequisite::KubernetesCredential => Some("`kubernetes`"),
             ProbeConfigPrerequisite::KubernetesWithoutTalos => Some("`kubernetes` without `talos`"),
             ProbeConfigPrerequisite::NodeAccess => Some("`talos` or `ssh`"),
+            ProbeConfigPrerequisite::SshAccess => Some("`ssh`"),
             ProbeConfigPrerequisite::EtcdCredential => Some("`etcd`"),
             ProbeConfigPrerequisite::EtcdOrTalosCredential => Some("`etcd` or `talos`"),
             ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some("`kubernetes` or `etcd`"),

@@ -105,12 +105,21 @@ pub struct MachineMetrics {
     pub disks: Vec<DiskStats>,
     /// The filesystems on its own disks. Bounded by the probe; empty if Talos did not report them.
     pub filesystems: Vec<FilesystemUsage>,
-    /// Whether Talos feeds a hardware watchdog; `None`: Talos did not report it.
+    /// `None` if swap is off, and on Talos.
+    pub swap: Option<SwapStatus>,
+    /// Whether a hardware watchdog is active; `None` if the node did not report it.
     pub has_hardware_watchdog: Option<bool>,
     /// Its clock minus defib's clock; `None` if the time was not queried.
     pub clock_offset_ms: Option<i64>,
     /// The offset may be wrong by this much: half the round trip.
     pub clock_uncertainty_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SwapStatus {
+    pub used_bytes: u64,
+    /// Whether the kubelet's settings lack `failSwapOn: false`, so that the kubelet exits at its next start.
+    pub is_rejected_by_kubelet: bool,
 }
 
 /// How all CPUs spent their time, in seconds since the kernel started.

@@ -18,6 +18,7 @@
 //! - etcd is still starting or waiting for a leader. A restart would start over.
 //! - The hypervisor cluster has no quorum. It would reject the request, which still counts against the limits.
 //! - The node does not use the systemd unit, or systemd is already restarting it.
+//! - Swap would keep the kubelet from starting again.
 //! - Several nodes have the fault ([`correlated_faults`]).
 //!
 //! An unreadable log proves nothing, so no machine is rebooted while Talos does not return its logs. A service restart
@@ -30,17 +31,20 @@
 pub(crate) mod correlated_faults;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::action::{Action, ActionRiskLevel, VmOperation};
+use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
 use crate::diagnosis::apiserver::node_leases_stopped;
 use crate::diagnosis::etcd::{corrupt, member_unresponsive_since_start, no_space, voter_state};
 use crate::diagnosis::host::hypervisor_quorum_lost;
 use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
-use crate::diagnosis::machine::{cpu_starved_by_host, kubelet_not_starting_apiserver, static_pods_not_written};
+use crate::diagnosis::machine::{
+    cpu_starved_by_host, kubelet_not_starting_apiserver, static_pods_not_written, swap_enabled,
+};
 use crate::finding::StackLayer;
 use crate::observation::{
     ContainerExit, ExitCause, HypervisorHost, NodeName, NodeServices, ProbeFailure, ProbeKind, ProbeTarget,
     ServiceState, VirtualMachine,
 };
+use crate::platform::Platform;
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 use crate::safety::action_ledger::INEFFECTIVE_RUN_BACKOFF;
 use crate::state::view::{DISK_ERROR_TTL, UnexpectedVipServer};
@@ -49,11 +53,12 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "curable",
     description: "no known fault rules out this repair. Such faults include a pod error reported by the \
                   kubelet, an API server crash that would recur, an API server that cannot connect to a healthy \
-                  etcd, CPU starvation of the API server or etcd, disk errors, an etcd that is still starting or \
-                  rejects writes, a Proxmox cluster without quorum, the same fault on several nodes within one \
-                  minute or on most nodes within five, most nodes failing to renew their leases, and another host \
-                  using the VIP. Before a reboot, the node's logs must be readable. If the cause of a crash is \
-                  unknown, a playbook that did not fix the problem is not repeated on that node for an hour",
+                  etcd, CPU starvation of the API server or etcd, disk errors, swap that the kubelet rejects, \
+                  an etcd that is still starting or rejects writes, a Proxmox cluster without quorum, the same fault \
+                  on several nodes within one minute or on most nodes within five, most nodes failing to renew their \
+                  leases, and another host using the VIP. Before a reboot, the node's logs must be readable. If the \
+                  cause of a crash is unknown, a playbook that did not fix the problem is not repeated on that node \
+                  for an hour",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -70,6 +75,8 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     }
     if only_speeds_up_apiserver_start(ctx) {
         kinds.extend([ProbeKind::MachineMetrics, ProbeKind::HypervisorVm]);
+    } else if starts_kubeadm_kubelet(ctx) {
+        kinds.push(ProbeKind::MachineMetrics);
     }
     if needs_hypervisor_quorum(ctx) {
         kinds.push(ProbeKind::HypervisorHost);
@@ -82,6 +89,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("not needed for a read-only playbook"));
     }
     check_systemd_unit(ctx)?;
+    check_kubelet_can_start(ctx)?;
     check_static_pods_written(ctx)?;
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
@@ -135,6 +143,32 @@ fn check_systemd_unit(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
             CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
         }
         Some(_) => Ok(()),
+    }
+}
+
+/// Whether the action starts a kubelet that checks for swap.
+fn starts_kubeadm_kubelet(ctx: &SafetyCheckContext<'_>) -> bool {
+    let starts_kubelet = ctx.playbook.mutating_step().is_some_and(|action| {
+        action.service() == Some(RestartableService::Kubelet) || matches!(action, Action::RebootNode { .. })
+    });
+    starts_kubelet && ctx.view.uses_ssh() && ctx.view.platform() == Platform::Kubeadm
+}
+
+fn check_kubelet_can_start(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    if !starts_kubeadm_kubelet(ctx) {
+        return Ok(());
+    }
+    match swap_enabled::kubelet_rejects_swap(&ctx.view, node) {
+        Ok(false) => Ok(()),
+        Ok(true) => {
+            let reason = reason!("swap is enabled on {node}, so the kubelet would fail to start", node);
+            CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(swap_enabled::RULE.name))
+        }
+        Err(cause) => {
+            let reason = reason!("defib cannot tell whether swap is enabled on {node} ({why})", node, why = cause);
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::MachineMetrics))
+        }
     }
 }
 

@@ -80,6 +80,7 @@ variants! {
         Workers: "Workers",
         NewWorkloads: "EtcdWorkloads",
         ControlPlaneObjects: "ControlPlaneObjects",
+        CertificateFiles: "CertificateFiles",
     }
     TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
     ProbeFailure {
@@ -131,6 +132,7 @@ variants! {
         Workers(data: "facts"): "Workers",
         NewWorkloads(data: "facts"): "EtcdWorkloads",
         ControlPlaneObjects(data: "facts"): "ControlPlaneObjects",
+        CertificateFiles(data: "facts"): "CertificateFiles",
     }
     VmState {
         Running: "Running",

@@ -10,13 +10,13 @@ use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
 use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology};
 use defib_engine::observation::{
-    ApiserverStatus, ClusterApiState, ContainerExit, ControlPlaneObjects, CpuTimes, CrashLoopBackOff, CredentialInfo,
-    DefibSubsystemHealth, DiskError, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage,
-    GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog, KubeletReport,
-    LeaderElectionLeases, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeLeases,
-    NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind,
-    ReceivedLogsSummary, ServerCertificate, SnapshotInfo, SnapshotStatus, StartedHostTask, VipStatus, VirtualMachine,
-    VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
+    ApiserverStatus, CertificateFile, ClusterApiState, ContainerExit, ControlPlaneObjects, CpuTimes, CrashLoopBackOff,
+    CredentialInfo, DefibSubsystemHealth, DiskError, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus,
+    FilesystemUsage, GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog,
+    KubeletReport, LeaderElectionLeases, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads,
+    NodeLeases, NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure,
+    ProbeKind, ReceivedLogsSummary, ServerCertificate, SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus,
+    VipStatus, VirtualMachine, VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -58,6 +58,7 @@ fields! {
         is_healthy: "healthy",
         started_or_exited_at: "ran_at",
         last_event_message: "said" or String::new(),
+        restart_count: "restart_count",
         was_healthy_since_start: "was_healthy" or false;
         role, state => derive_role_and_state
     }
@@ -202,10 +203,12 @@ fields! {
         processes_blocked: "processes_blocked",
         disks: "disks",
         filesystems: "filesystems",
+        swap: "swap",
         has_hardware_watchdog: "watchdog",
         clock_offset_ms: "clock_offset_ms",
         clock_uncertainty_ms: "clock_uncertainty_ms",
     }
+    SwapStatus { used_bytes: "used_bytes", is_rejected_by_kubelet: "rejected_by_kubelet" }
     HypervisorHost {
         name: "name",
         cpu_percent: "cpu_percent",
@@ -328,6 +331,7 @@ fields! {
         not_after: "not_after",
         validity_period: "lifetime",
     }
+    CertificateFile { path: "path", not_after: "not_after", validity_period: "lifetime" }
     SnapshotStatus { interval: "every", newest_snapshot: "newest", last_error: "failed" }
     SnapshotInfo { taken_at: "at", size_bytes: "bytes" }
     DefibSubsystemHealth { problems: "broken" }

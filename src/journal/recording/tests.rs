@@ -128,7 +128,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
 }
 
 /// Probe results for a snapshot directory, a log listener and subsystem health, which the simulation does not produce.
-fn optional_probe_events() -> [EngineEvent; 4] {
+fn optional_probe_events() -> [EngineEvent; 5] {
     use defib_engine::observation::{
         DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, ReceivedLogsSummary,
         SnapshotInfo, SnapshotStatus,
@@ -150,7 +150,13 @@ fn optional_probe_events() -> [EngineEvent; 4] {
         ProbeKind::DefibSubsystems,
         ProbeData::DefibSubsystems(DefibSubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
     );
+    let certificate_file = defib_engine::observation::CertificateFile {
+        path: "/etc/kubernetes/admin.conf".to_owned(),
+        not_after: defib_engine::time::UnixMs(1_798_452_000_000),
+        validity_period: std::time::Duration::from_secs(86_400),
+    };
     [
+        (ProbeKind::CertificateFiles, ProbeData::CertificateFiles(vec![certificate_file])),
         (ProbeKind::Snapshots, ProbeData::Snapshots(data)),
         (ProbeKind::Logs, ProbeData::Logs(logs)),
         subsystems,

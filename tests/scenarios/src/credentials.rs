@@ -39,6 +39,7 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
         ProbeConfigPrerequisite::NoCredentialNeeded
         | ProbeConfigPrerequisite::DefibDaemonRunning
         | ProbeConfigPrerequisite::SnapshotSchedule
+        | ProbeConfigPrerequisite::SshAccess
         | ProbeConfigPrerequisite::LogReceiver
         | ProbeConfigPrerequisite::ClusterApiManagementCluster => true,
     }

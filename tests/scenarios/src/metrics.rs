@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{
     CpuTimes, EtcdMetrics, FilesystemUsage, HistogramSample, MachineMetrics, MemoryConsumer, OomKill, OomReport,
-    OomScope,
+    OomScope, SwapStatus,
 };
 use defib_engine::time::MonotonicTime;
 
@@ -81,6 +81,7 @@ pub(crate) struct SimNodeMetrics {
     oom_scope: Option<OomScope>,
     disk_available_percent: u64,
     has_hardware_watchdog: bool,
+    has_swap: bool,
     pub(crate) clock_offset_ms: i64,
     steal_cpu_seconds: RateCounter,
     iowait_cpu_seconds: RateCounter,
@@ -111,6 +112,7 @@ impl SimNodeMetrics {
             oom_scope: None,
             disk_available_percent: 60,
             has_hardware_watchdog: true,
+            has_swap: false,
             clock_offset_ms: 0,
             steal_cpu_seconds: RateCounter::default(),
             iowait_cpu_seconds: RateCounter::default(),
@@ -177,6 +179,7 @@ impl SimNodeMetrics {
                 self.idle_cpu_seconds.set_rate(1.0 - self.steal_cpu_seconds.per_s - self.iowait_cpu_seconds.per_s, now);
             }
             ["watchdog", state @ ("off" | "on")] => self.has_hardware_watchdog = *state == "on",
+            ["swap", state @ ("off" | "on")] => self.has_swap = *state == "on",
             ["disk", percent, "%"] => self.disk_available_percent = parse_number(percent)? as u64,
             ["memory", percent, "%"] => self.memory_available_percent = parse_number(percent)? as u64,
             ["has", size, "MiB"] => self.memory_total_mib = parse_number(size)? as u64,
@@ -250,6 +253,7 @@ impl SimNodeMetrics {
                 size_bytes: 100 * GIB,
                 available_bytes: self.disk_available_percent * GIB,
             }],
+            swap: self.has_swap.then_some(SwapStatus { used_bytes: GIB, is_rejected_by_kubelet: true }),
             has_hardware_watchdog: Some(self.has_hardware_watchdog),
             memory_total_bytes: total,
             memory_available_bytes: total / 100 * self.memory_available_percent,

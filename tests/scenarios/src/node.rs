@@ -400,6 +400,7 @@ impl SimNode {
             ProbeKind::Certificates => {
                 ProbeData::Certificates(self.certificates.served_certificates(&self.name, sent_at))
             }
+            ProbeKind::CertificateFiles => ProbeData::CertificateFiles(self.certificates.certificate_files()),
             _ => kind.empty_probe_data(),
         }
     }

@@ -118,6 +118,7 @@ impl TalosClient {
             processes_blocked: stat.process_blocked,
             disks: disks.and_then(Result::ok).map_or_else(Vec::new, |disks| parse_disks(disks.devices)),
             filesystems,
+            swap: None,
             has_hardware_watchdog: watchdog_and_clock.has_watchdog,
             clock_offset_ms: watchdog_and_clock.clock_offset.map(|(offset_ms, _)| offset_ms),
             clock_uncertainty_ms: watchdog_and_clock.clock_offset.map_or(0, |(_, uncertainty_ms)| uncertainty_ms),

@@ -37,6 +37,10 @@ impl SshDriver {
                 let output = self.query(&self.runtime_channel, "containers", deadline).await?;
                 ProbeData::NodeContainers(responses::parse_containers(&output)?)
             }
+            ProbeKind::CertificateFiles => {
+                let output = self.query(&self.runtime_channel, "certificates", deadline).await?;
+                ProbeData::CertificateFiles(responses::parse_certificate_files(&output))
+            }
             ProbeKind::KubeletLog => ProbeData::KubeletLog(self.fetch_kubelet_log(deadline).await?),
             ProbeKind::KernelLog => {
                 ProbeData::KernelLog(responses::parse_kernel_log(&query_state("kernel-log").await?)?)
@@ -55,7 +59,12 @@ impl SshDriver {
                 let sent_at = SystemTime::now();
                 let output = query_state("metrics").await?;
                 let round_trip = sent_at.elapsed().unwrap_or_default();
-                ProbeData::MachineMetrics(Box::new(responses::parse_metrics(&output, sent_at, round_trip)?))
+                ProbeData::MachineMetrics(Box::new(responses::parse_metrics(
+                    &output,
+                    self.platform,
+                    sent_at,
+                    round_trip,
+                )?))
             }
             _ => ProbeData::NodeServices(self.fetch_services(deadline).await?),
         })

@@ -8,16 +8,19 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::{
-    CpuTimes, FilesystemUsage, KernelLog, KubeletLog, LifecycleStage, MachineIdentity, MachineMetrics, ManualChange,
-    PodContainer, ProbeFailure,
+    CertificateFile, CpuTimes, FilesystemUsage, KernelLog, KubeletLog, LifecycleStage, MachineIdentity, MachineMetrics,
+    ManualChange, PodContainer, ProbeFailure, SwapStatus,
 };
+use defib_engine::platform::Platform;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_node_logs::parsers::{klog, log_time};
+use defib_transport::certificate::to_unix_ms;
 use serde::Deserialize;
 
 use crate::node_driver::kernel_log::KernelLogParsers;
 
 const MAX_CONTAINERS: usize = 512;
+const MAX_CERTIFICATE_FILES: usize = 128;
 const MAX_FILESYSTEMS: usize = 8;
 /// The unit of the times in `/proc/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -109,7 +112,12 @@ pub fn parse_identity(output: &str, vip: Option<IpAddr>) -> Result<MachineIdenti
 }
 
 /// Parses lines from `/proc/meminfo`, `/proc/stat`, `/proc/loadavg` and `df -Pk`.
-pub fn parse_metrics(output: &str, sent_at: SystemTime, round_trip: Duration) -> Result<MachineMetrics, ProbeFailure> {
+pub fn parse_metrics(
+    output: &str,
+    platform: Platform,
+    sent_at: SystemTime,
+    round_trip: Duration,
+) -> Result<MachineMetrics, ProbeFailure> {
     let column = |name: &str, index: usize| {
         let fields = output.lines().find_map(|line| line.strip_prefix(name));
         let number = fields.and_then(|fields| fields.split_whitespace().nth(index)?.parse::<u64>().ok());
@@ -123,6 +131,13 @@ pub fn parse_metrics(output: &str, sent_at: SystemTime, round_trip: Duration) ->
     };
     let local_time = sent_at.duration_since(UNIX_EPOCH).unwrap_or_default() + round_trip / 2;
     let by_mount_point: BTreeMap<_, _> = output.lines().filter_map(parse_df_line).take(MAX_FILESYSTEMS).collect();
+    let [swap_kib, free_swap_kib] = ["SwapTotal:", "SwapFree:"].map(|name| column(name, 0).unwrap_or(0));
+    let swap = SwapStatus {
+        used_bytes: swap_kib.saturating_sub(free_swap_kib).saturating_mul(1024),
+        // k3s and RKE2 configure their kubelet to accept swap.
+        is_rejected_by_kubelet: platform == Platform::Kubeadm && value_of(output, "kubelet_rejects_swap").is_some(),
+    };
+    let has_active_watchdog = output.lines().any(|line| line == "watchdog=active");
     Ok(MachineMetrics {
         memory_total_bytes: column("MemTotal:", 0)?.saturating_mul(1024),
         memory_available_bytes: column("MemAvailable:", 0)?.saturating_mul(1024),
@@ -143,6 +158,8 @@ pub fn parse_metrics(output: &str, sent_at: SystemTime, round_trip: Duration) ->
         processes_running: column("procs_running ", 0)?,
         processes_blocked: column("procs_blocked ", 0)?,
         filesystems: by_mount_point.into_values().collect(),
+        swap: (swap_kib > 0 || swap.is_rejected_by_kubelet).then_some(swap),
+        has_hardware_watchdog: value_of(output, "watchdog").map(|_| has_active_watchdog),
         clock_offset_ms: Some(node_time_ms(output)? - to_ms(local_time)),
         clock_uncertainty_ms: to_ms(round_trip / 2).unsigned_abs(),
         ..MachineMetrics::default()
@@ -160,6 +177,27 @@ fn parse_df_line(line: &str) -> Option<(&str, FilesystemUsage)> {
         available_bytes: bytes(available)?,
     };
     capacity.ends_with('%').then_some((mount_point, usage))
+}
+
+/// Parses paragraphs of a `file` and the output of `openssl x509 -dates`. Skips files without a certificate.
+pub fn parse_certificate_files(output: &str) -> Vec<CertificateFile> {
+    let parse = |paragraph| {
+        let not_before = parse_openssl_time(value_of(paragraph, "notBefore")?)?;
+        let not_after = parse_openssl_time(value_of(paragraph, "notAfter")?)?;
+        Some(CertificateFile {
+            path: sanitize_server_text(value_of(paragraph, "file")?),
+            not_after: to_unix_ms(not_after)?,
+            validity_period: not_after.duration_since(not_before).unwrap_or_default(),
+        })
+    };
+    output.split("\n\n").filter_map(parse).take(MAX_CERTIFICATE_FILES).collect()
+}
+
+/// Parses `Mar  1 10:00:00 2026 GMT`. OpenSSL 1.1 has no other date format.
+fn parse_openssl_time(text: &str) -> Option<SystemTime> {
+    let [month, day, time, year, "GMT"] = Vec::from_iter(text.split_whitespace().take(6))[..] else { return None };
+    let month = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(' ').position(|name| name == month)? + 1;
+    humantime::parse_rfc3339(&format!("{year}-{month:02}-{day:0>2}T{time}Z")).ok()
 }
 
 #[derive(Deserialize)]

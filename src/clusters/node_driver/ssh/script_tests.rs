@@ -125,3 +125,24 @@ fn exits_when_idle() {
     let _open_stdin = child.stdin.take();
     assert!(child.wait().unwrap().success());
 }
+
+#[test]
+fn certificates_verb_prints_only_paths_and_dates() {
+    if !defib_harness::has_program_or_skip("openssl") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let create_files_and_run = r#"
+        openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -days 3 -keyout key -out crt 2> /dev/null
+        cat key crt > both
+        printf ' client-certificate-data: %s\n client-key-data: %s\n' $(base64 -w 0 crt) $(base64 -w 0 key) > a.conf
+        printf %-64s 'T certificates' | sh -c "$0""#;
+    let script = NODE_SCRIPT.replace("in $CERTIFICATES;", "in *;");
+    assert_ne!(script, NODE_SCRIPT);
+    let output = Command::new("sh").args(["-ec", create_files_and_run, &script]).current_dir(&dir).output().unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let keys = BTreeSet::from_iter(stdout.lines().filter_map(|line| line.split('=').next()));
+    assert_eq!(keys, ["", "T begin", "T end 0", "file", "notAfter", "notBefore"].into());
+    let files = super::responses::parse_certificate_files(&stdout);
+    assert_eq!(Vec::from_iter(files.iter().map(|file| &file.path)), ["a.conf", "both", "crt"]);
+}

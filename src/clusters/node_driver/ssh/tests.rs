@@ -180,3 +180,30 @@ fn log_ages_use_the_clock_and_time_zone_of_the_node() {
     let kills = responses::parse_kernel_log(&format!("{time}{kernel}")).unwrap().oom_kills;
     assert_eq!((kills[0].process_name.as_str(), kills[0].age), ("etcd", Duration::from_secs(60)));
 }
+
+#[test]
+fn files_without_a_certificate_are_skipped() {
+    let output = "\nfile=/kubelet.conf\n\nfile=/a.crt\n\
+                  notBefore=Dec  8 10:00:00 2026 GMT\nnotAfter=Dec 28 10:00:00 2026 GMT\n";
+    let [file] = &responses::parse_certificate_files(output)[..] else { panic!("expected one file") };
+    let expected = ("/a.crt", 1_798_452_000_000, 20 * 86_400);
+    assert_eq!((file.path.as_str(), file.not_after.0, file.validity_period.as_secs()), expected);
+}
+
+#[test]
+fn metrics_include_swap_and_the_watchdog() {
+    let required = "time=1 +0000\nMemTotal: 9\nMemAvailable: 8\ncpu  1 2 3 4 5 6 7 8\nbtime 1\nprocs_running 1\n\
+                    procs_blocked 0\n0.5 0.4 0.3 1/9 7\n";
+    let swap = "SwapTotal: 5 kB\nSwapFree: 3 kB\nkubelet_rejects_swap=yes";
+    for (lines, platform, expected_swap, expected_watchdog) in [
+        (swap, Platform::Kubeadm, Some((2048, true)), None),
+        (swap, Platform::K3s, Some((2048, false)), None),
+        ("SwapTotal: 0 kB\nwatchdog=missing", Platform::Kubeadm, None, Some(false)),
+        ("watchdog=inactive\nwatchdog=active", Platform::Kubeadm, None, Some(true)),
+    ] {
+        let output = format!("{required}{lines}");
+        let metrics = responses::parse_metrics(&output, platform, std::time::UNIX_EPOCH, Duration::ZERO).unwrap();
+        let swap = metrics.swap.map(|swap| (swap.used_bytes, swap.is_rejected_by_kubelet));
+        assert_eq!((swap, metrics.has_hardware_watchdog), (expected_swap, expected_watchdog), "{lines}");
+    }
+}

@@ -3,6 +3,7 @@
 use defib_engine::observation::{NodeService, NodeServices, ProbeFailure, ServiceRole, ServiceState};
 use defib_engine::platform::Platform;
 use defib_engine::platform::systemd::{self, ETCD_POD_ID, ROLES_BY_ID};
+use defib_formats::sanitize::sanitize_server_text;
 
 use super::responses::{missing_field, number_of, value_of};
 
@@ -34,7 +35,13 @@ pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, 
                 state => state,
             };
             let last_event_message = describe_result(unit);
-            services.push(NodeService { is_healthy, last_event_message, ..systemd::new_service(id, state) });
+            let restart_count = number_of(unit, "NRestarts");
+            services.push(NodeService {
+                is_healthy,
+                restart_count,
+                last_event_message,
+                ..systemd::new_service(id, state)
+            });
         }
     }
     // With a static pod manifest, etcd is not a unit. The response has `process` if any process is named etcd, which
@@ -45,7 +52,7 @@ pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, 
             services.push(systemd::new_service(ETCD_POD_ID, ServiceState::Failed));
         }
     }
-    Ok(NodeServices { os_version: String::new(), services })
+    Ok(NodeServices { os_version: sanitize_server_text(value_of(output, "kernel").unwrap_or_default()), services })
 }
 
 /// Whether the unit belongs to the control plane. A package may be installed without being used.

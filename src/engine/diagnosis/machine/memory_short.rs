@@ -87,10 +87,12 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let available_mib = available / MIB;
     let total_mib = total / MIB;
     let growth = memory::describe_memory_growth(view, node, Duration::ZERO);
+    let swap =
+        machine.swap.map(|swap| format!(", and {} MiB of swap is in use", swap.used_bytes / MIB)).unwrap_or_default();
     let bound =
         if percent < limit { format!("threshold {limit}") } else { format!("the finding resolves at {active_limit}") };
     RuleVerdict::raised(format!(
-        "available memory is {available_mib} MiB of {total_mib} MiB ({percent}%, {bound}%){growth}"
+        "available memory is {available_mib} MiB of {total_mib} MiB ({percent}%, {bound}%){swap}{growth}"
     ))
     .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
     .mark_severe_if(percent * 2 <= limit)

@@ -3,7 +3,7 @@
 //! Talos feeds a hardware watchdog if that is configured (`WatchdogTimerConfig`, 1 m by default). The hardware resets a
 //! machine whose Talos has stopped. In incident A (see `docs/incidents`) a node was frozen for hours, and nobody could
 //! reach it. defib reads the resource `WatchdogTimerStatuses.runtime.talos.dev`, which exists only while Talos feeds a
-//! watchdog.
+//! watchdog. Over SSH, defib reads `/sys/class/watchdog`.
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
@@ -16,7 +16,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "watchdog-off",
-    description: "Talos is not using a hardware watchdog on this node. If the node freezes, it stays frozen until it \
+    description: "no hardware watchdog is active on this node. If the node freezes, it stays frozen until it \
                   is reset",
     title: "{node} has no watchdog to recover from a freeze",
     troubleshooting_steps: &[
@@ -25,11 +25,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Enable the watchdog: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, \
          device: /dev/watchdog0, timeout: 1m}'`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        "If {node} has no `/dev/watchdog`, add a watchdog device to the VM or enable it in the machine's firmware.",
+        "Set `RuntimeWatchdogSec=60` in `/etc/systemd/system.conf`. The setting applies after the next reboot.",
+    ],
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} have no watchdog to recover from a freeze")],
+    tags: &[RuleTag::PluralTitle("{node} have no watchdog to recover from a freeze")],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(60_000),
     thresholds: &[],
@@ -43,10 +46,10 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     };
     match machine.has_hardware_watchdog {
         Some(true) => RuleVerdict::ConditionAbsent,
-        Some(false) => RuleVerdict::raised("Talos reports no active watchdog".to_owned()),
+        Some(false) => RuleVerdict::raised("the node reports no active watchdog".to_owned()),
         None => RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
-            reason!("Talos did not report the watchdog status"),
+            reason!("the node did not report the watchdog status"),
         )),
     }
 }

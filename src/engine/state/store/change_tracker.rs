@@ -14,6 +14,7 @@ use crate::observation::{
     ClusterChange, ClusterChangeKind, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation,
     ProbeData, ProbeOutcome, StartedHostTask,
 };
+use crate::platform::systemd;
 use crate::reason::join_with_and;
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
@@ -94,7 +95,10 @@ impl ChangeTracker {
         }
         let source = ChangeSource { node, sent_at: observation.sent_at, now };
         match probe_data {
-            ProbeData::NodeServices(services) => self.observe_version(source, "Talos", &services.os_version),
+            ProbeData::NodeServices(services) => {
+                let has_systemd = services.services.iter().any(|service| systemd::role_of(&service.id).is_some());
+                self.observe_version(source, if has_systemd { "Linux" } else { "Talos" }, &services.os_version);
+            }
             ProbeData::ApiserverVersion(version) => self.observe_version(source, "Kubernetes", version),
             ProbeData::EtcdStatus(status) => self.observe_version(source, "etcd", &status.version),
             ProbeData::EtcdMembers(list) if !list.members.is_empty() => self.observe_members(source, list),

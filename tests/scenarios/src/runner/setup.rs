@@ -118,7 +118,7 @@ impl ClusterSetup {
         self.configured_credentials.retain(|name| *name != "talos");
         self.can_read_api_objects = true;
         self.cluster_settings.ssh_access = Some(access);
-        self.cluster_settings.enabled_probes.insert(ProbeKind::ControlPlaneObjects);
+        self.cluster_settings.enabled_probes.extend([ProbeKind::ControlPlaneObjects, ProbeKind::CertificateFiles]);
     }
 
     /// Keeps only the probes that are possible with these credentials.

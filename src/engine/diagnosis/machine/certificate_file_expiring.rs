@@ -1,0 +1,87 @@
+//! A certificate on the node's disk has expired or expires soon. Client certificates are visible only there.
+
+use std::time::Duration;
+
+use crate::diagnosis::apiserver::certificate_expiring::EXPIRY_WARNING_PERIOD;
+use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{CertificateFile, NodeName, ProbeKind, certificate_renewal_margin};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static CONTROL_PLANE_RULE: DiagnosisRule = DiagnosisRule {
+    name: "certificate-file-expiring",
+    description: "a control plane certificate or kubeconfig on the node's disk has expired, or expires within the \
+                  threshold of `certificate-expiring`",
+    title: "a certificate file on {node} must be renewed now",
+    troubleshooting_steps: &[
+        "If no component uses the file, remove it. If a separate tool issued it, renew it with that tool. Otherwise, \
+         continue with the next step.",
+        RENEW_NODE_CERTS_STEP,
+        RESTART_STATIC_PODS_STEP,
+    ],
+    kubeadm_steps_override: &[],
+    component: Component::ApiserverCerts,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[
+        RuleTag::RequiresSsh,
+        RuleTag::AppliesToAllNodeRoles,
+        RuleTag::PluralTitle("certificate files on {node} must be renewed now"),
+    ],
+    probe_kinds: &[ProbeKind::CertificateFiles],
+    debounce_timing: DebounceTiming::open_after_ms(2_000),
+    thresholds: &[],
+    assessor: Assessor::Node(|view, node, _| assess(view, node, |file| !file.belongs_to_kubelet())),
+};
+
+pub(crate) static KUBELET_RULE: DiagnosisRule = DiagnosisRule {
+    name: "kubelet-certificate-expiring",
+    description: "the kubelet has not rotated a certificate that has expired, or that expires within the threshold \
+                  of `certificate-expiring`. Without a valid client certificate, the node becomes NotReady",
+    title: "the kubelet on {node} has not rotated its certificate",
+    troubleshooting_steps: &[
+        "Look for a pending certificate signing request from {node}: `kubectl get csr`.",
+        READ_SERVICE_LOGS_STEP,
+        "If the client certificate has expired, the kubelet cannot rotate it. Issue a new kubeconfig for the kubelet.",
+    ],
+    kubeadm_steps_override: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[RuleTag::RequiresSsh, RuleTag::PluralTitle("the kubelets on {node} have not rotated their certificates")],
+    probe_kinds: &[ProbeKind::CertificateFiles],
+    debounce_timing: DebounceTiming::open_after_ms(2_000),
+    thresholds: &[],
+    assessor: Assessor::Node(|view, node, _| assess(view, node, CertificateFile::belongs_to_kubelet)),
+};
+
+fn assess(view: &ClusterView<'_>, node: &NodeName, is_selected: fn(&CertificateFile) -> bool) -> RuleVerdict {
+    let files = match view.node_probe_data::<Vec<CertificateFile>>(node) {
+        Ok(files) => files,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    let mut expiring = Vec::new();
+    for file in files.iter().filter(|file| is_selected(file)) {
+        if let Some(expiry) = describe_upcoming_expiry(file.not_after, view.wall_clock_now, warning_period(view, file))
+        {
+            expiring.push((file.not_after, &file.path, expiry));
+        }
+    }
+    let Some((_, path, expiry)) = expiring.iter().min() else { return RuleVerdict::ConditionAbsent };
+    RuleVerdict::raised(match expiring.len() {
+        1 => format!("{path} {expiry}"),
+        count => format!("{path} {expiry}. In total, {count} files need renewal"),
+    })
+}
+
+fn warning_period(view: &ClusterView<'_>, file: &CertificateFile) -> Duration {
+    let configured = view.threshold_duration(&EXPIRY_WARNING_PERIOD);
+    if file.belongs_to_kubelet() {
+        // The kubelet rotates a certificate when 30% to 10% of its lifetime remain.
+        return configured.min(file.validity_period / 20);
+    }
+    certificate_renewal_margin(configured, Some(file.validity_period))
+}
