@@ -4,7 +4,7 @@
 use crate::diagnosis::{Component, DiagnosisRule, RuleTag};
 use crate::finding::{FindingSubject, StackLayer};
 use crate::interface::settings::{Datastore, NodeRoles, queries_etcd};
-use crate::observation::ProbeConfigPrerequisite;
+use crate::observation::{ProbeConfigPrerequisite, ProbeKind};
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 
@@ -48,6 +48,9 @@ pub(super) fn is_about_nonexistent_server(
     };
     if probe.spec().config_prerequisite == ProbeConfigPrerequisite::NodeAccess && !view.uses_ssh() {
         return false;
+    }
+    if probe == ProbeKind::NodeContainers && !view.settings.topology.has_control_plane_pods() {
+        return true;
     }
     let node = subject.node().map(String::as_str);
     !view.settings.topology.has_probe_target(node, probe) || queries_etcd(probe) && view.datastore() != Datastore::Etcd

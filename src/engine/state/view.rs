@@ -17,8 +17,8 @@ use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
     EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog, LifecycleStage,
-    MachineMetrics, NodeName, Observation, OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome,
-    ProbeTarget, SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
+    MachineMetrics, NodeName, Observation, OomKill, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
+    SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
 use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
@@ -445,7 +445,7 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the API server's container is running on a node; `None` if unknown.
     pub fn is_apiserver_running(&self, node: &NodeName) -> Option<bool> {
-        self.node_probe_data::<Vec<PodContainer>>(node).ok().map(|containers| is_apiserver_running(containers))
+        self.control_plane_containers(node).ok().map(is_apiserver_running)
     }
 
     pub fn apiserver_pod(&self, node: &NodeName) -> Option<&'a ApiserverPodState> {

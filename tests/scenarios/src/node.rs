@@ -11,7 +11,7 @@ use defib_engine::observation::{
     LeaderElectionLeases, LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, PodContainer,
     ProbeData, ProbeFailure, ProbeKind, TimeoutStage, TlsServer, VipStatus,
 };
-use defib_engine::platform::talos;
+use defib_engine::platform::{Platform, talos};
 use defib_engine::time::MonotonicTime;
 
 use super::certificates::SimCertificates;
@@ -342,7 +342,7 @@ impl SimNode {
     pub(super) fn probe_data(&self, kind: ProbeKind, world: &ScenarioWorld, sent_at: MonotonicTime) -> ProbeData {
         match kind {
             ProbeKind::NodeServices => self.services_data(world),
-            ProbeKind::NodeContainers => self.containers_data(),
+            ProbeKind::NodeContainers => self.containers_data(world),
             ProbeKind::KubeletLog => ProbeData::KubeletLog(KubeletLog {
                 apiserver_back_off: self.apiserver_back_off.map(|(wait_duration, logged_at)| CrashLoopBackOff {
                     wait_duration,
@@ -432,7 +432,7 @@ impl SimNode {
         ProbeData::NodeServices(NodeServices { os_version: "v1.13.2".to_owned(), services })
     }
 
-    fn containers_data(&self) -> ProbeData {
+    fn containers_data(&self, world: &ScenarioWorld) -> ProbeData {
         let apiserver = PodContainer {
             name: "kube-apiserver".to_owned(),
             pod: "kube-system/kube-apiserver".to_owned(),
@@ -463,6 +463,9 @@ impl SimNode {
                 id: format!("{name}-{starts}"),
                 is_running: running,
             });
+        }
+        if world.ssh_platform == Some(Platform::K3s) {
+            containers.retain(|container| container.name == "kube-vip");
         }
         ProbeData::NodeContainers(containers)
     }

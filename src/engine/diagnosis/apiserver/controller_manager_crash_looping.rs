@@ -11,7 +11,7 @@ use super::mirror_pods::{MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_po
 use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER_POD_NAME, NodeName, PodContainer, ProbeKind};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -59,7 +59,7 @@ pub(super) fn assess_crash_loop(
             None => RuleVerdict::ConditionAbsent,
         };
     }
-    let containers = match view.node_probe_data::<Vec<PodContainer>>(node) {
+    let containers = match view.control_plane_containers(node) {
         Ok(containers) => containers,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };

@@ -13,9 +13,7 @@ use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_po
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{
-    CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, PodContainer, ProbeKind,
-};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, ProbeKind};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -143,7 +141,7 @@ pub(super) fn assess_pod_down_on_all_nodes(view: &ClusterView<'_>, name: &str, f
     let mut runs_elsewhere = false;
     let mut unknown = None;
     for node in view.apiserver_nodes() {
-        let containers = match view.node_probe_data::<Vec<PodContainer>>(node) {
+        let containers = match view.control_plane_containers(node) {
             Ok(containers) => containers,
             Err(reason) => {
                 unknown = unknown.or_else(|| Some(reason.on_node(node)));

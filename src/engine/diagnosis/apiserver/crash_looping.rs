@@ -11,7 +11,7 @@ use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{APISERVER_POD_NAME, NodeName, ProbeKind};
+use crate::observation::{APISERVER_POD_NAME, NodeName, ProbeKind, is_apiserver_running};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -78,27 +78,28 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let start_count =
         view.observations.sample_windows.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - window).count()
             as u64;
-    let verdict = match (view.is_apiserver_running(node), view.apiserver_back_off(node)) {
-        (Some(false), Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
+    let is_running = match view.control_plane_containers(node) {
+        Ok(containers) => is_apiserver_running(containers),
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    let verdict = match (is_running, view.apiserver_back_off(node)) {
+        (false, Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
             "the restart backoff is {} ({} remaining){}",
             HumanDuration(back_off.total_duration),
             HumanDuration(back_off.remaining),
             describe_exit_cause(view, node)
         )),
         // Between the end of a back-off and the next crash, it is still the same loop.
-        (Some(_), Some(back_off)) if finding_was_open => RuleVerdict::raised(format!(
+        (_, Some(back_off)) if finding_was_open => RuleVerdict::raised(format!(
             "the API server is still not responding after a restart backoff of {}{}",
             HumanDuration(back_off.total_duration),
             describe_exit_cause(view, node)
         )),
-        (Some(_), _) if start_count >= view.threshold_as_integer(&START_COUNT_THRESHOLD) => {
-            RuleVerdict::raised(format!(
-                "the API server started {start_count} times in the last {} and is not responding{}",
-                HumanDuration(window),
-                describe_exit_cause(view, node)
-            ))
-        }
-        (None, _) => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeContainers)),
+        _ if start_count >= view.threshold_as_integer(&START_COUNT_THRESHOLD) => RuleVerdict::raised(format!(
+            "the API server started {start_count} times in the last {} and is not responding{}",
+            HumanDuration(window),
+            describe_exit_cause(view, node)
+        )),
         _ => RuleVerdict::ConditionAbsent,
     };
     verdict.mark_cause_identified_if(has_non_resource_cause(view, node))

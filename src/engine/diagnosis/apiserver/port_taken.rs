@@ -6,7 +6,7 @@
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{
-    ContainerExit, ExitCause, KubeletLog, NodeName, PodContainer, ProbeKind, apiserver_runs_without_port_conflict,
+    ContainerExit, ExitCause, KubeletLog, NodeName, ProbeKind, apiserver_runs_without_port_conflict,
 };
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
-    let containers = view.node_probe_data::<Vec<PodContainer>>(node);
+    let containers = view.control_plane_containers(node);
     if containers.as_ref().is_ok_and(|containers| apiserver_runs_without_port_conflict(containers)) {
         return RuleVerdict::ConditionAbsent;
     }

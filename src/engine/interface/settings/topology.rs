@@ -81,11 +81,15 @@ impl ControlPlaneTopology {
         self.has_etcd() && self.node_roles.values().all(|roles| *roles == NodeRoles::Stacked)
     }
 
+    /// Whether the API server, the controller manager and the scheduler run in containers. k3s embeds them.
+    pub fn has_control_plane_pods(&self) -> bool {
+        self.distribution != Some(Platform::K3s)
+    }
+
     /// Whether the server that a probe queries exists on `node`, or anywhere in the cluster if `node` is `None`.
     #[inline]
     pub fn has_probe_target(&self, node: Option<&str>, kind: ProbeKind) -> bool {
-        let runs_every_server =
-            self.node_roles.is_empty() && self.has_etcd() && self.distribution != Some(Platform::K3s);
+        let runs_every_server = self.node_roles.is_empty() && self.has_etcd() && self.has_control_plane_pods();
         runs_every_server || self.runs_probed_server(node, kind)
     }
 
@@ -93,11 +97,11 @@ impl ControlPlaneTopology {
         if queries_etcd(kind) {
             return node.map_or(self.has_etcd(), |node| self.runs_etcd(node));
         }
-        // These probes look for the API server's static pod, which k3s does not have.
-        let needs_static_pod = matches!(kind, ProbeKind::NodeContainers | ProbeKind::KubeletLog);
-        if needs_static_pod && self.distribution == Some(Platform::K3s) {
+        // The kubelet log is read only to explain a failure of the API server's static pod.
+        if kind == ProbeKind::KubeletLog && !self.has_control_plane_pods() {
             return false;
         }
+        let needs_static_pod = matches!(kind, ProbeKind::NodeContainers | ProbeKind::KubeletLog);
         !(needs_static_pod || queries_apiserver(kind)) || node.is_none_or(|node| self.runs_apiserver(node))
     }
 }

@@ -2,8 +2,9 @@
 
 use super::{ClusterView, ProbeLookup};
 use crate::interface::settings::Datastore;
-use crate::observation::{NodeName, ProbeKind};
+use crate::observation::{NodeName, PodContainer, ProbeKind};
 use crate::platform::Platform;
+use crate::reason::UnknownVerdictReason;
 
 impl<'a> ClusterView<'a> {
     /// The cluster's platform, from the configuration or the API server's version.
@@ -57,6 +58,14 @@ impl<'a> ClusterView<'a> {
 
     pub fn runs_apiserver(&self, node: &NodeName) -> bool {
         self.settings.topology.runs_apiserver(node)
+    }
+
+    /// Returns the node's containers, or an error on k3s, which has no control plane containers.
+    pub(crate) fn control_plane_containers(&self, node: &NodeName) -> Result<&'a [PodContainer], UnknownVerdictReason> {
+        if !self.settings.topology.has_control_plane_pods() {
+            return Err(UnknownVerdictReason::NotConfigured(ProbeKind::NodeContainers));
+        }
+        self.node_probe_data::<Vec<PodContainer>>(node).map(Vec::as_slice)
     }
 
     /// Whether defib probes an etcd member on this node.
