@@ -37,7 +37,7 @@ pub use hypervisor::{
 };
 pub use leader_election_leases::LeaderElectionLeases;
 pub use log_faults::{DiskError, KernelLogFault, KernelLogFaultKind, PodStartFailure, PodStartFailureKind};
-pub use machine_identity::MachineIdentity;
+pub use machine_identity::{MachineIdentity, same_host};
 pub use node::{LifecycleStage, ManualChange, NodeAccessLevel, NodeService, NodeServices, ServiceRole, ServiceState};
 pub use node_leases::NodeLeases;
 pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
 use defib_engine::interface::record::StepOutcome;
-use defib_engine::observation::{MachineIdentity, ProbeAccessRoute, ProbeKind, ProbeOutcome};
+use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, same_host};
 use defib_engine::platform::Platform;
 use defib_system::timeout_clock::{self, StallAwareInstant};
 use defib_transport::ProbeError;
@@ -44,6 +44,7 @@ const LOGIN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 pub struct SshDriver {
     config: SshConfig,
     node: NodeConfig,
+    other_nodes: Vec<String>,
     platform: Platform,
     vip: Option<IpAddr>,
     accepted_hostname: Mutex<Option<String>>,
@@ -56,9 +57,11 @@ impl SshDriver {
     /// Opens no files or connections. Returns `None` if the cluster has no `ssh` configuration.
     pub fn new(cluster: &ClusterConfig, node: &NodeConfig) -> Option<SshDriver> {
         let state_channel = SshChannel::default();
+        let names = cluster.nodes.iter().map(|node| node.name.clone());
         Some(SshDriver {
             config: cluster.ssh.clone()?,
             node: node.clone(),
+            other_nodes: names.filter(|name| !same_host(name, &node.name)).collect(),
             platform: cluster.platform(),
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
             accepted_hostname: Mutex::default(),
@@ -78,7 +81,10 @@ impl SshDriver {
 
     fn start_session(&self, role: SshRole) -> Result<ScriptSession, ProbeError> {
         let command = login::login_command(&self.config, self.node.address, role);
-        ScriptSession::spawn(command.map_err(ProbeError::from_local_error)?, self.node.address, role)
+        let mut session =
+            ScriptSession::spawn(command.map_err(ProbeError::from_local_error)?, self.node.address, role)?;
+        session.other_nodes.clone_from(&self.other_nodes);
+        Ok(session)
     }
 
     /// Returns `None` if the platform does not have the service.
@@ -95,12 +101,12 @@ impl SshDriver {
     async fn verify_machine(&self, session: &mut ScriptSession, send_before: Instant) -> Result<(), String> {
         let login = tokio::time::timeout_at(send_before.into(), session.log_in()).await;
         let login = login.ok().filter(|_| Instant::now() < send_before).ok_or("the SSH login took too long")?;
-        let identity = MachineIdentity { host_name: login.map_err(|error| error.to_string())?, ..Default::default() };
+        let hostname = login.map_err(|error| error.to_string())?;
         let accepted = self.accepted_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if accepted.iter().chain([&self.node.name]).any(|name| identity.has_hostname_of_node(name)) {
+        if accepted.iter().chain([&self.node.name]).any(|name| same_host(name, &hostname)) {
             return Ok(());
         }
-        Err(format!("the address of {} belongs to {}", self.node.name, identity.host_name))
+        Err(format!("the address of {} belongs to {hostname}", self.node.name))
     }
 
     async fn send_operation(&self, mut session: ScriptSession, request: NodeOperationRequest) -> StepOutcome {

@@ -29,7 +29,7 @@ impl MachineIdentity {
 }
 
 /// Whether both names mean the same host, with or without a domain.
-fn same_host(left: &str, right: &str) -> bool {
+pub fn same_host(left: &str, right: &str) -> bool {
     let first = left.split('.').next().unwrap_or_default();
     first.eq_ignore_ascii_case(right.split('.').next().unwrap_or_default())
 }

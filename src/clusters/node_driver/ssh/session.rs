@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause, same_host};
 use defib_formats::sanitize::sanitize_server_text;
 use defib_transport::ProbeError;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -35,6 +35,8 @@ pub(super) struct ScriptSession {
     role: SshRole,
     /// Set once the script has reported the right version and role.
     hostname: Option<String>,
+    /// The login fails if the machine has the hostname of one of these nodes.
+    pub(super) other_nodes: Vec<String>,
     pending: Option<PendingResponse>,
     pub(super) was_key_rejected: bool,
 }
@@ -93,6 +95,7 @@ impl ScriptSession {
             address,
             role,
             hostname: None,
+            other_nodes: Vec::new(),
             pending: None,
             was_key_rejected: false,
         })
@@ -120,7 +123,12 @@ impl ScriptSession {
         if value_of(&version, "role") != Some(self.role.name()) {
             return Err(ssh_setup_error(&format!("the {} key has another role on the node", self.role.name())));
         }
-        Ok(self.hostname.insert(sanitize_server_text(value_of(&version, "hostname").unwrap_or_default())).clone())
+        let hostname = sanitize_server_text(value_of(&version, "hostname").unwrap_or_default());
+        if self.other_nodes.iter().any(|node| same_host(node, &hostname)) {
+            let reason = format!("the host at {} reports the hostname of another node, {hostname}", self.address);
+            return Err(ssh_setup_error(&reason));
+        }
+        Ok(self.hostname.insert(hostname).clone())
     }
 
     /// Sends a request once the previous one has been answered. Cancel safe. After an error, the session is unusable.

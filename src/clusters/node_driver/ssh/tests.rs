@@ -17,7 +17,9 @@ log_in() { receive; respond 0 "protocol=${3:-2}\nrole=$1\nhostname=${2:-cp1}"; }
 fn fake_node(script: &str, role: SshRole) -> Result<ScriptSession, ProbeError> {
     let mut command = std::process::Command::new("sh");
     command.arg("-c").arg(format!("{FAKE_NODE_FUNCTIONS}{script}"));
-    ScriptSession::spawn(command, ADDRESS, role)
+    let mut session = ScriptSession::spawn(command, ADDRESS, role)?;
+    session.other_nodes.push("cp3".to_owned());
+    Ok(session)
 }
 
 async fn read(channel: &SshChannel, script: &str, request: &str, timeout: Duration) -> Result<String, ProbeError> {
@@ -35,6 +37,7 @@ async fn each_broken_node_has_its_own_error() {
     for (script, expected) in [
         ("log_in reader; exec head -c 1000000000 /dev/zero", "response too large"),
         ("log_in reader cp1 0", "the node script belongs to another version of defib"),
+        ("log_in reader cp3.example", "the host at 192.0.2.1 reports the hostname of another node, cp3.example"),
         ("log_in operator", "the reader key has another role on the node"),
         ("receive; respond 69 'systemd is not running'", "on the node, systemd is not running"),
         ("echo 'sh: 1: sudo: not found' >&2", "the SSH login failed with \"sh: 1: sudo: not found\""),
