@@ -23,12 +23,8 @@ set_up_arm_musl() {
   if [ ! -e "$musl/gcc.specs" ]; then
     echo "== fetching musl for ARM"
     rm -rf "$musl"
-    mkdir -p "$musl/lists/partial" "$musl/cache/archives/partial"
-    local arm=(-o APT::Architecture=arm64 -o APT::Architectures=arm64 -o "Dir::State::lists=$musl/lists" -o "Dir::Cache=$musl/cache"
-      -o APT::Sandbox::User=)
-    apt-get "${arm[@]}" update -qq
-    (cd "$musl" && apt-get "${arm[@]}" download -qq musl-dev && dpkg-deb --extract musl-dev_*.deb .)
-    rm -r "$musl/lists" "$musl/cache"
+    deploy/download-debs.sh arm64 "$musl" musl-dev
+    dpkg-deb --extract "$musl"/musl-dev_*.deb "$musl"
     sed "s,/usr/,$musl/usr/,g" "$musl"/usr/lib/*/musl-gcc.specs > "$musl/gcc.specs"
   fi
   export CC_aarch64_unknown_linux_musl=aarch64-linux-gnu-gcc AR_aarch64_unknown_linux_musl=aarch64-linux-gnu-ar
@@ -134,55 +130,6 @@ END
   dpkg-deb --root-owner-group --build "$root" "dist/defib_${version}_$arch.deb" > /dev/null
 }
 
-# Moves a file to the image's blobs and prints its checksum.
-store_blob() {
-  local sum
-  sum=$(sha256sum "$1" | cut -d ' ' -f 1)
-  mv "$1" "$blobs/$sum"
-  echo "$sum"
-}
-
-# Prints the OCI descriptor of a blob from its media type, checksum and optional extra keys.
-descriptor() {
-  printf '{"mediaType":"application/vnd.oci.image.%s","digest":"sha256:%s","size":%s%s}' \
-    "$1" "$2" "$(stat -c %s "$blobs/$2")" "${3:-}"
-}
-
-# Builds an OCI image that `docker load` and `podman load` also accept. It contains the binary, the public CA
-# certificates, and directories for the journal and for rehearsals.
-build_image() {
-  local arch=$1 binary=$2 root=$work/image-$1 tag=${version/\~/-}
-  local blobs=$root/layout/blobs/sha256
-  rm -rf "$root"
-  install -D -m 0755 "$binary" "$root/files/defib"
-  install -D -m 0644 /etc/ssl/certs/ca-certificates.crt -t "$root/files/etc/ssl/certs"
-  install -D -m 0644 "$work/shared/usr/share/doc/defib/copyright" -t "$root/files/usr/share/doc/defib"
-  install -d "$root/files/etc/defib" "$root/files/var/lib" "$root/state/var/lib/defib" "$blobs"
-  # Rehearsals keep their journal there.
-  install -d -m 1777 "$root/state/tmp"
-
-  local tar=(tar --format=ustar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --numeric-owner)
-  "${tar[@]}" --owner=0 --group=0 -C "$root/files" -cf "$root/layer" .
-  "${tar[@]}" --owner=65532 --group=65532 -C "$root/state" -rf "$root/layer" ./var/lib/defib ./tmp
-
-  local layer config manifest
-  layer=$(store_blob "$root/layer")
-  printf '{"architecture":"%s","os":"linux","created":"%s","config":%s,"rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' \
-    "$arch" "$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ)" \
-    '{"User":"65532:65532","Entrypoint":["/defib"],"Cmd":["run"],"WorkingDir":"/var/lib/defib"}' "$layer" > "$root/config"
-  config=$(store_blob "$root/config")
-  printf '{"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json","config":%s,"layers":[%s]}' \
-    "$(descriptor config.v1+json "$config")" "$(descriptor layer.v1.tar "$layer")" > "$root/manifest"
-  manifest=$(store_blob "$root/manifest")
-  printf '{"schemaVersion":2,"manifests":[%s]}' \
-    "$(descriptor manifest.v1+json "$manifest" ",\"annotations\":{\"org.opencontainers.image.ref.name\":\"defib:$tag\"}")" > "$root/layout/index.json"
-  printf '{"imageLayoutVersion":"1.0.0"}' > "$root/layout/oci-layout"
-  # Docker's manifest format, for the same blobs.
-  printf '[{"Config":"blobs/sha256/%s","RepoTags":["defib:%s"],"Layers":["blobs/sha256/%s"]}]' \
-    "$config" "$tag" "$layer" > "$root/layout/manifest.json"
-  "${tar[@]}" --owner=0 --group=0 -C "$root/layout" -cf "dist/defib-$version-image-$arch.tar" .
-}
-
 set_up_arm_musl
 echo "== building defib for x86-64 and for ARM (about 7 minutes each)"
 # Each architecture as RUST_NAME:DEBIAN_AND_OCI_NAME.
@@ -200,7 +147,8 @@ for arch in "${architectures[@]}"; do
   check_binary "$binary"
   install -m 0755 "$binary" "dist/defib-$version-linux-${arch#*:}"
   build_deb "${arch#*:}" "$binary"
-  build_image "${arch#*:}" "$binary"
+  deploy/image.sh "${arch#*:}" "$binary" "$work/shared/usr/share/doc/defib/copyright" "${version/\~/-}" \
+    "dist/defib-$version-image-${arch#*:}.tar"
 done
 (cd dist && sha256sum defib* > SHA256SUMS)
 ls -l dist

@@ -19,6 +19,8 @@ spec:
     metadata: { labels: { app: defib } }
     spec:
       automountServiceAccountToken: false
+      # The pause container then reaps the ssh processes that a connection through a jump host leaves behind.
+      shareProcessNamespace: true
       # On shutdown, defib waits for any Talos service restart that it started to finish.
       terminationGracePeriodSeconds: 150
       securityContext:
