@@ -10,9 +10,13 @@ mod faults;
 mod host_state;
 mod setup;
 mod slow_faults;
+mod ssh_back_off_drill;
+mod ssh_deployments;
 mod ssh_faults;
+mod ssh_maintenance;
 mod ssh_repairs;
 mod ssh_setup;
+mod ssh_watch;
 
 use cluster::KubeadmCluster;
 
@@ -20,6 +24,8 @@ use cluster::KubeadmCluster;
 const DEFAULT_KUBERNETES_VERSION: Option<&str> = None;
 /// The oldest version that README.md names.
 const OLDEST_KUBERNETES_VERSION: &str = "1.29.4";
+const KUBERNETES_VERSION_BEFORE_UPGRADE: &str = "1.33.4";
+const SERVICE_REPAIR_ROUNDS: usize = 5;
 
 pub(crate) fn sets_up_and_diagnoses() {
     KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
@@ -43,6 +49,8 @@ pub(crate) fn sets_up_and_diagnoses() {
 fn install_repair_and_uninstall(cluster: &KubeadmCluster) {
     let original_config = std::fs::read_to_string(cluster.home.join("defib.yaml")).unwrap();
     ssh_setup::install(cluster);
+    ssh_faults::swap_and_certificate_files_are_risks(cluster);
+    ssh_watch::reports_changes(cluster);
     ssh_repairs::allow_repairs(cluster);
     setup::run_successfully(cluster.defib_command(&["reload"]));
     ssh_repairs::keepalived_crashes(cluster);
@@ -51,41 +59,88 @@ fn install_repair_and_uninstall(cluster: &KubeadmCluster) {
     setup::run_successfully(cluster.defib_command(&["reload"]));
 }
 
-pub(crate) fn diagnoses_over_ssh() {
-    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+fn run_with_ssh_access(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
+    KubeadmCluster::run_on_new_cluster(kubernetes_version, |cluster| {
         setup::init_creates_read_only_credential(cluster);
         ssh_setup::install(cluster);
+        test(cluster);
+    });
+}
+
+pub(crate) fn diagnoses_over_ssh() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_setup::broken_access_is_only_a_risk(cluster);
-        let mut daemon = setup::start_healthy_daemon(cluster);
+        assert!(setup::start_healthy_daemon(cluster).terminate().success());
         ssh_faults::k3s_and_rke2_units_fail(cluster);
-        ssh_faults::services_stop(cluster);
-        ssh_faults::kubelets_fail_to_start(cluster);
-        ssh_faults::manifest_has_typos(cluster);
-        ssh_faults::etcd_loses_its_disk(cluster);
-        assert!(daemon.terminate().success());
+        // A single daemon would group these unrelated faults into one recurring incident.
+        for fault in [
+            ssh_faults::services_stop,
+            ssh_faults::kubelets_fail_to_start,
+            ssh_faults::manifest_has_typos,
+            ssh_faults::etcd_loses_its_disk,
+        ] {
+            cluster.with_new_daemon(|_| fault(cluster));
+        }
+    });
+}
+
+pub(crate) fn diagnoses_outages_over_ssh() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        cluster.with_new_daemon(|_| ssh_faults::back_off_outlives_cause(cluster));
+        cluster.with_new_daemon(|_| {
+            ssh_faults::two_nodes_powered_off(cluster);
+            cluster.await_recovery();
+        });
+        ssh_faults::certificates_expire(cluster);
     });
 }
 
 pub(crate) fn repairs_over_ssh() {
-    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
-        setup::init_creates_read_only_credential(cluster);
-        ssh_setup::install(cluster);
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_repairs(cluster);
-        let faults = [
-            ssh_repairs::three_services_fail,
-            ssh_repairs::maintenance_blocks_repairs,
-            ssh_repairs::apiserver_hangs,
-            ssh_repairs::back_off_outlives_cause,
-        ];
-        for fault in faults {
-            let mut daemon = cluster.spawn_daemon();
-            cluster.await_recovery();
-            fault(cluster);
-            assert!(daemon.terminate().success());
-            // With this journal, cooldowns and the check for regressions would block the next repair.
-            std::fs::remove_dir_all(&daemon.journal_dir).unwrap();
-            std::fs::remove_file(daemon.journal_dir.with_extension("mark")).unwrap();
+        for _ in 0..SERVICE_REPAIR_ROUNDS {
+            cluster.with_new_daemon(|daemon| {
+                ssh_repairs::three_services_fail(cluster);
+                let expected = ["restart-containerd cp2", "start-haproxy cp1", "start-keepalived cp3"];
+                assert_eq!(daemon.journaled_actions(), expected);
+            });
         }
+        cluster.with_new_daemon(|_| ssh_repairs::maintenance_blocks_repairs(cluster));
+        cluster.with_new_daemon(|_| ssh_repairs::apiserver_hangs(cluster));
+        cluster.with_new_daemon(|_| ssh_repairs::back_off_outlives_cause(cluster));
+    });
+}
+
+pub(crate) fn passes_back_off_drill() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, ssh_back_off_drill::run_series);
+}
+
+pub(crate) fn waits_for_upgrade_and_restore() {
+    run_with_ssh_access(Some(KUBERNETES_VERSION_BEFORE_UPGRADE), |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        cluster.with_new_daemon(|daemon| ssh_maintenance::upgrade(cluster, daemon));
+        cluster.with_new_daemon(|daemon| ssh_maintenance::restore_etcd(cluster, daemon));
+    });
+}
+
+pub(crate) fn monitors_healthy_nodes_over_ssh() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        cluster.with_new_daemon(|daemon| {
+            ssh_watch::measure_node_cpu_usage(cluster);
+            ssh_watch::measure_detection_times(cluster, daemon);
+        });
+        ssh_setup::bad_responses_are_only_a_risk(cluster);
+        ssh_repairs::reboot_request_shuts_node_down(cluster);
+    });
+}
+
+pub(crate) fn repairs_as_service_and_as_pod() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_repairs(cluster);
+        ssh_deployments::install_config(cluster);
+        ssh_deployments::systemd_service_repairs(cluster);
+        ssh_deployments::pod_repairs(cluster);
     });
 }
 

@@ -132,6 +132,11 @@ const NIGHTLY: &[&str] = &[
     "kubeadm::diagnoses_etcd_and_certificate_faults",
     "kubeadm::diagnoses_over_ssh",
     "kubeadm::repairs_over_ssh",
+    "kubeadm::diagnoses_outages_over_ssh",
+    "kubeadm::passes_back_off_drill",
+    "kubeadm::waits_for_upgrade_and_restore",
+    "kubeadm::monitors_healthy_nodes_over_ssh",
+    "kubeadm::repairs_as_service_and_as_pod",
     "kubeadm::oldest_kubernetes_is_healthy",
 ];
 
@@ -157,6 +162,11 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ("kubeadm::diagnoses_etcd_and_certificate_faults", kubeadm::diagnoses_etcd_and_certificate_faults),
     ("kubeadm::diagnoses_over_ssh", kubeadm::diagnoses_over_ssh),
     ("kubeadm::repairs_over_ssh", kubeadm::repairs_over_ssh),
+    ("kubeadm::diagnoses_outages_over_ssh", kubeadm::diagnoses_outages_over_ssh),
+    ("kubeadm::passes_back_off_drill", kubeadm::passes_back_off_drill),
+    ("kubeadm::waits_for_upgrade_and_restore", kubeadm::waits_for_upgrade_and_restore),
+    ("kubeadm::monitors_healthy_nodes_over_ssh", kubeadm::monitors_healthy_nodes_over_ssh),
+    ("kubeadm::repairs_as_service_and_as_pod", kubeadm::repairs_as_service_and_as_pod),
     ("kubeadm::oldest_kubernetes_is_healthy", kubeadm::oldest_kubernetes_is_healthy),
 ];
 

@@ -143,7 +143,15 @@ impl DaemonProcess {
     }
 
     pub(crate) fn journaled_action_count(&self) -> usize {
-        JournalReader::open(&self.journal_dir).unwrap().recent_step_intents(1000).unwrap().rows.len()
+        self.journaled_actions().len()
+    }
+
+    /// Returns each action as `PLAYBOOK NODE`, sorted.
+    pub(crate) fn journaled_actions(&self) -> Vec<String> {
+        let rows = JournalReader::open(&self.journal_dir).unwrap().recent_step_intents(1000).unwrap().rows;
+        let mut actions = Vec::from_iter(rows.iter().map(|row| format!("{} {}", row.playbook, row.node)));
+        actions.sort();
+        actions
     }
 
     /// Whether the finding was `raised` or `cleared` (see `change`) at least once.

@@ -12,7 +12,8 @@ use defib_lab::{Lab, LabNode};
 use serde_json::Value;
 
 use super::host_state::HostState;
-use crate::support::{DEFIB_BIN, DaemonProcess, wait_until};
+use super::setup::run_successfully;
+use crate::support::{DEFIB_BIN, DaemonProcess, remove_journal, wait_until};
 use crate::teardown::leftover_lab_resources;
 
 /// Longer than a node's grace period or a container's backoff in these tests, on a busy machine.
@@ -67,7 +68,7 @@ impl KubeadmCluster {
         println!("[{:3} s] {}", self.started.elapsed().as_secs(), text.trim_end());
     }
 
-    fn node_shell(&self, node: LabNode, line: &str) -> Output {
+    pub(super) fn node_shell(&self, node: LabNode, line: &str) -> Output {
         self.lab.command_on_node(node, "bash").args(["-c", line]).output().unwrap()
     }
 
@@ -82,6 +83,13 @@ impl KubeadmCluster {
         for node in LabNode::CONTROL_PLANES {
             self.run_on_node(node, line);
         }
+    }
+
+    /// Copies a file of this machine to a node, where it is executable.
+    pub(super) fn copy_to_node(&self, node: LabNode, source: &Path, destination: &str) {
+        let mut command = self.lab.command_on_node(node, "install");
+        command.args(["-D", "/dev/stdin", destination]).stdin(std::fs::File::open(source).unwrap());
+        run_successfully(command);
     }
 
     /// Repeats a shell command on a node until it succeeds.
@@ -117,6 +125,17 @@ impl KubeadmCluster {
     pub(super) fn spawn_daemon(&self) -> DaemonProcess {
         let child = self.defib_command(&["run"]).stdout(Stdio::null()).spawn().unwrap();
         DaemonProcess { child, journal_dir: self.home.join("journal") }
+    }
+
+    /// Runs a test on the recovered cluster, with a daemon whose journal has no earlier repair. Cooldowns and rate
+    /// limits would otherwise block the next one.
+    pub(super) fn with_new_daemon<T>(&self, test: impl FnOnce(&DaemonProcess) -> T) -> T {
+        let mut daemon = self.spawn_daemon();
+        self.await_recovery();
+        let result = test(&daemon);
+        assert!(daemon.terminate().success());
+        remove_journal(&daemon.journal_dir);
+        result
     }
 
     /// Polls `check` or `status` until the report on the cluster satisfies the condition, and returns that report.

@@ -13,6 +13,7 @@ use super::faults::{container_pid, edit_manifest, restore_manifest};
 pub(super) const ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
     /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }";
+pub(super) const ENABLE_SWAP: &str = "cp /etc/lab-swaps no-swaps; echo '/swapfile file 1048572 0 -2' >> /etc/lab-swaps";
 
 /// keepalived prefers cp1. Without keepalived the VIP moves at once, and without HAProxy after 30 s.
 pub(super) fn vip_holder_fails(cluster: &KubeadmCluster) {
@@ -43,7 +44,7 @@ pub(super) fn kubelets_fail_to_start(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp2, "rm /etc/default/kubelet; systemctl restart kubelet");
     cluster.await_recovery();
 
-    cluster.run_on_node(Cp3, "cp /etc/lab-swaps no-swaps; echo '/swapfile file 1048572 0 -2' >> /etc/lab-swaps");
+    cluster.run_on_node(Cp3, ENABLE_SWAP);
     cluster.lab.reboot_node(Cp3).unwrap();
     cluster.retry_on_node(Cp3, "journalctl -b -u kubelet | grep 'Failed with result'");
     let down = ("etcd-member-down", "cp3");
@@ -137,14 +138,7 @@ pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
 /// The API servers and etcd load new certificates without a restart. This starts its own daemon, whose connections
 /// must be opened with the certificates that expire.
 pub(super) fn certificates_expire(cluster: &KubeadmCluster) {
-    let config = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\ncertificateValidityPeriod: 120s\n\
-                  kubernetesVersion: $(kubeadm version -o short)";
-    cluster.run_on_all_nodes(&format!("echo \"{config}\" > short.yaml; kubeadm certs renew all --config short.yaml"));
-    let serves_new_certificate =
-        "openssl s_client -connect 127.0.0.1:6443 | openssl x509 -checkend 999 | grep 'will expire'";
-    for node in LabNode::CONTROL_PLANES {
-        cluster.retry_on_node(node, serves_new_certificate);
-    }
+    issue_short_lived_certificates(cluster);
     let mut daemon = cluster.spawn_daemon();
     cluster.await_report(cluster.defib_command(&["status"]), "a warning before the expiry", |report| {
         report["state"] == "risk"
@@ -161,4 +155,15 @@ pub(super) fn certificates_expire(cluster: &KubeadmCluster) {
     }
     cluster.await_recovery();
     assert!(daemon.terminate().success());
+}
+
+pub(super) fn issue_short_lived_certificates(cluster: &KubeadmCluster) {
+    let config = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\ncertificateValidityPeriod: 120s\n\
+                  kubernetesVersion: $(kubeadm version -o short)";
+    cluster.run_on_all_nodes(&format!("echo \"{config}\" > short.yaml; kubeadm certs renew all --config short.yaml"));
+    let serves_new_certificate =
+        "openssl s_client -connect 127.0.0.1:6443 | openssl x509 -checkend 999 | grep 'will expire'";
+    for node in LabNode::CONTROL_PLANES {
+        cluster.retry_on_node(node, serves_new_certificate);
+    }
 }

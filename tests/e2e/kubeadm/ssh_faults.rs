@@ -1,24 +1,59 @@
-//! With SSH access, the first screen of `defib check` shows the real cause of a node's fault.
+//! With SSH access, the first screen of `defib check` and of `defib status` shows the real cause of a node's fault.
 
 use defib_lab::LabNode::{Cp1, Cp2, Cp3};
 
-use super::cluster::{KubeadmCluster, TIMEOUT, is_finding, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, TIMEOUT, find_finding, is_finding, stdout_and_stderr};
 use super::faults::{container_pid, edit_manifest, restore_manifest};
-use super::slow_faults::ETCDCTL;
-use super::ssh_setup::edit_config;
+use super::slow_faults::{ENABLE_SWAP, ETCDCTL, issue_short_lived_certificates};
+use super::ssh_setup::{edit_config, send_request};
 use crate::support::wait_until;
 
 const SCREEN_LINES: usize = 24;
 
-/// Waits until `check` names this root cause, and its first screen contains `cause`.
+/// Waits until the daemon and `check` both name this root cause, and their first screens contain `cause`.
 fn await_cause(cluster: &KubeadmCluster, finding: &str, node: &str, cause: &str) {
-    cluster
-        .await_report(cluster.defib_command(&["check"]), finding, |report| is_finding(&report["root"], finding, node));
-    wait_until(&format!("the first screen shows {cause:?}"), TIMEOUT, || {
-        let text = stdout_and_stderr(&cluster.defib_command(&["check"]).output().unwrap());
-        cluster.log(&text);
+    for command in ["status", "check"] {
+        await_cause_in(cluster, command, finding, node, cause);
+    }
+}
+
+fn await_cause_in(cluster: &KubeadmCluster, command: &str, finding: &str, node: &str, cause: &str) {
+    cluster.await_report(cluster.defib_command(&[command]), finding, |report| {
+        // Among nodes with the same fault, the daemon names the one that it noticed first.
+        let is_root_on_peer = command == "status" && report["root"]["finding"] == finding;
+        is_finding(&report["root"], finding, node) || is_root_on_peer && find_finding(report, finding, node).is_some()
+    });
+    wait_until(&format!("the first screen of {command} shows {cause:?}"), TIMEOUT, || {
+        let text = stdout_and_stderr(&cluster.defib_command(&[command]).output().unwrap());
+        cluster.log(&format!("defib {command}\n{text}"));
         Vec::from_iter(text.lines().take(SCREEN_LINES).flat_map(str::split_whitespace)).join(" ").contains(cause)
     });
+}
+
+/// Each of these faults shows only at a later restart or expiry. No component reads the two new files.
+pub(super) fn swap_and_certificate_files_are_risks(cluster: &KubeadmCluster) {
+    let kubeconfig = "/etc/kubernetes/backup.conf";
+    let kubelet_certificate = "/var/lib/kubelet/pki/kubelet-server-current.pem";
+    cluster.run_on_node(
+        Cp2,
+        &format!(
+            "openssl req -new -newkey ed25519 -nodes -subj /CN=expired -keyout expired.key -out expired.csr; \
+             openssl x509 -req -in expired.csr -key expired.key -days -1 -out {kubelet_certificate}; \
+             echo \"    client-certificate-data: $(base64 -w 0 {kubelet_certificate})\" > {kubeconfig}; {ENABLE_SWAP}"
+        ),
+    );
+    let expected = [
+        ("certificate-file-expiring", kubeconfig),
+        ("kubelet-certificate-expiring", kubelet_certificate),
+        ("swap-enabled", "failSwapOn"),
+    ];
+    cluster.await_report(cluster.defib_command(&["check"]), "three risks, only on cp2", |report| {
+        expected.iter().all(|(name, text)| {
+            find_finding(report, name, "cp2").is_some_and(|finding| finding.to_string().contains(text))
+                && find_finding(report, name, "cp1").is_none()
+        })
+    });
+    cluster.run_on_node(Cp2, &format!("rm {kubeconfig} {kubelet_certificate}; cat no-swaps > /etc/lab-swaps"));
 }
 
 pub(super) fn services_stop(cluster: &KubeadmCluster) {
@@ -32,7 +67,11 @@ pub(super) fn services_stop(cluster: &KubeadmCluster) {
         cluster.await_recovery();
     }
     for unit in ["haproxy", "keepalived"] {
+        // First only on the node that holds the VIP.
+        cluster.run_on_node(Cp1, &format!("systemctl stop {unit}"));
+        await_cause(cluster, &format!("{unit}-down"), "cp1", &format!("{unit}.service as stopped"));
         cluster.run_on_all_nodes(&format!("systemctl stop {unit}"));
+        cluster.await_report(cluster.defib_command(&["status"]), "an outage", |report| report["state"] == "outage");
         await_cause(cluster, &format!("{unit}-down"), "cp1", &format!("{unit}.service as stopped"));
         cluster.run_on_all_nodes(&format!("systemctl start {unit}"));
         cluster.await_recovery();
@@ -45,9 +84,10 @@ pub(super) fn kubelets_fail_to_start(cluster: &KubeadmCluster) {
         "echo KUBELET_EXTRA_ARGS=--network-plugin=cni > /etc/default/kubelet; systemctl restart kubelet",
     );
     await_cause(cluster, "kubelet-down", "cp2", "unknown flag: --network-plugin");
+    await_cause(cluster, "kubelet-down", "cp2", "automatic restarts");
     cluster.run_on_node(Cp2, "rm /etc/default/kubelet; systemctl restart kubelet");
 
-    cluster.run_on_node(Cp3, "cp /etc/lab-swaps no-swaps; echo '/swapfile file 1048572 0 -2' >> /etc/lab-swaps");
+    cluster.run_on_node(Cp3, ENABLE_SWAP);
     cluster.lab.reboot_node(Cp3).unwrap();
     await_cause(cluster, "kubelet-down", "cp3", "running with swap on is not supported");
     cluster.run_on_node(Cp3, "cat no-swaps > /etc/lab-swaps; systemctl restart kubelet");
@@ -80,8 +120,20 @@ pub(super) fn k3s_and_rke2_units_fail(cluster: &KubeadmCluster) {
         );
         let line = format!("distribution: {distribution}");
         edit_config(cluster, |config| config.replace("distribution: kubeadm", &line));
-        await_cause(cluster, "kubelet-down", "cp1", &format!("{unit}.service as restarting (passwd newer than"));
+        await_cause_in(
+            cluster,
+            "check",
+            "kubelet-down",
+            "cp1",
+            &format!("{unit}.service as restarting (passwd newer than"),
+        );
         edit_config(cluster, |config| config.replace(&line, "distribution: kubeadm"));
+
+        // Without quorum, the service never reports that it is ready. The restart must return anyway.
+        cluster.run_on_node(Cp1, &format!("systemctl stop {unit}; echo 'exec sleep 600' > /root/fail.sh"));
+        let response = send_request(cluster, "operator", Cp1, &format!("restart {unit}.service"));
+        assert!(response.ends_with("T end 0\n"), "{response}");
+        cluster.retry_on_node(Cp1, &format!("systemctl is-active {unit} | grep activating"));
         cluster.run_on_node(Cp1, &format!("systemctl stop {unit}; rm {file}"));
     }
 }
@@ -101,4 +153,31 @@ pub(super) fn etcd_loses_its_disk(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp2, &format!("{ETCDCTL}; etcdctl --endpoints {endpoints} move-leader {cp2_id}"));
     cluster.run_on_node(Cp3, &format!("pid={}; rm -r /var/lib/etcd/member; kill -KILL $pid", container_pid("etcd")));
     await_cause(cluster, "etcd-member-down", "cp3", "Was the raft log corrupted");
+}
+
+/// Every API server crashes because a file is missing. The file is restored while the kubelets are waiting.
+pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
+    cluster
+        .run_on_all_nodes(&format!("mv /etc/kubernetes/pki/sa.pub .; kill -KILL {}", container_pid("kube-apiserver")));
+    await_cause(cluster, "apiserver-crash-looping", "cp1", "sa.pub: no such file or directory");
+    cluster.retry_on_node(Cp1, "journalctl -u kubelet -n 20 | grep -E 'back-off [1-5]m.* container=kube-apiserver'");
+    cluster.run_on_all_nodes("mv sa.pub /etc/kubernetes/pki/");
+    await_cause(cluster, "apiserver-crash-looping", "cp1", "the restart backoff is");
+    cluster.run_on_all_nodes("systemctl restart kubelet");
+}
+
+pub(super) fn two_nodes_powered_off(cluster: &KubeadmCluster) {
+    for node in [Cp2, Cp3] {
+        cluster.lab.power_off(node).unwrap();
+    }
+    await_cause(cluster, "machine-unreachable", "cp2", "etcd has lost quorum");
+    for node in [Cp2, Cp3] {
+        cluster.lab.power_on(node).unwrap();
+    }
+}
+
+/// Leaves the certificates expired. The daemon's connections must be opened with those certificates.
+pub(super) fn certificates_expire(cluster: &KubeadmCluster) {
+    issue_short_lived_certificates(cluster);
+    cluster.with_new_daemon(|_| await_cause(cluster, "certificate-expired", "cluster", "certificates have expired"));
 }

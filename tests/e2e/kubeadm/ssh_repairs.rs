@@ -7,22 +7,32 @@ use defib_lab::LabNode::{Cp1, Cp2, Cp3};
 use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
 use super::faults::container_pid;
 use super::setup::run_successfully;
-use super::ssh_setup::edit_config;
+use super::ssh_setup::{edit_config, send_request};
 use crate::support::wait_until;
 
 const ALLOWED_PLAYBOOKS: &str =
     "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, start-keepalived]\n";
 /// Saves the five minutes for which a changed manifest blocks repairs.
-const BACKDATE_MANIFESTS: &str = "touch -d '-1 hour' /etc/kubernetes/manifests{,/*}";
-const KILL_KEEPALIVED: &str = "pkill -STOP -x keepalived; pkill -KILL -x keepalived";
+pub(super) const BACKDATE_MANIFESTS: &str = "touch -d '-1 hour' /etc/kubernetes/manifests{,/*}";
+pub(super) const KILL_KEEPALIVED: &str =
+    "systemctl kill --signal=STOP keepalived; systemctl kill --signal=KILL keepalived";
 
 pub(super) fn allow_repairs(cluster: &KubeadmCluster) {
     edit_config(cluster, |config| config.replace("\nmode: observe", "\nmode: act") + ALLOWED_PLAYBOOKS);
     cluster.run_on_all_nodes(BACKDATE_MANIFESTS);
 }
 
+pub(super) fn allow_every_playbook(cluster: &KubeadmCluster) {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/playbooks")).unwrap();
+    let mut names = Vec::from_iter(files.map(|file| file.unwrap().path().file_stem().unwrap().display().to_string()));
+    // Only `defib recover` may replace an etcd member.
+    names.retain(|name| !name.starts_with("replace-"));
+    allow_repairs(cluster);
+    edit_config(cluster, |config| config.replace(ALLOWED_PLAYBOOKS, &format!("    arm-unproven: {names:?}\n")));
+}
+
 /// Waits until the journal has a successful run with this result.
-fn await_repair(cluster: &KubeadmCluster, result: &str) {
+pub(super) fn await_repair(cluster: &KubeadmCluster, result: &str) {
     let started = Instant::now();
     wait_until(result, TIMEOUT * 2, || {
         let history = stdout_and_stderr(&cluster.defib_command(&["history", "--output", "json"]).output().unwrap());
@@ -32,7 +42,7 @@ fn await_repair(cluster: &KubeadmCluster, result: &str) {
     cluster.log(result);
 }
 
-fn await_blocker(cluster: &KubeadmCluster, reason: &str) {
+pub(super) fn await_blocker(cluster: &KubeadmCluster, reason: &str) {
     cluster.await_report(cluster.defib_command(&["status"]), reason, |report| report.to_string().contains(reason));
     cluster.log(&format!("blocked: {reason}"));
 }
@@ -46,9 +56,9 @@ pub(super) fn keepalived_crashes(cluster: &KubeadmCluster) {
 pub(super) fn three_services_fail(cluster: &KubeadmCluster) {
     let etcd_pid = || cluster.run_on_node(Cp2, "pgrep -x etcd");
     let etcd_pid_before = etcd_pid();
-    cluster.run_on_node(Cp2, "pkill -STOP -x containerd");
+    cluster.run_on_node(Cp2, "systemctl kill --kill-who=main --signal=STOP containerd");
     // systemd restarts HAProxy until it reaches the start limit.
-    let kill_haproxy = "until systemctl -q is-failed haproxy; do pkill -KILL -x haproxy; sleep 0.2; done";
+    let kill_haproxy = "until systemctl -q is-failed haproxy; do systemctl kill --signal=KILL haproxy; sleep 0.2; done";
     cluster.run_on_node(Cp1, &format!("timeout 60 sh -c '{kill_haproxy}'"));
     keepalived_crashes(cluster);
     await_repair(cluster, "HAProxy on cp1 is running again");
@@ -108,4 +118,12 @@ pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
     cluster.retry_on_node(Cp1, "curl -skf https://cp1:6443/readyz");
     cluster.log(&format!("an API server was ready {:.1?} after the cause ended", resumed_at.elapsed()));
     await_repair(cluster, "the API server on cp1 is running again");
+}
+
+/// Tests only the request, and leaves cp3 off. A playbook could not verify the reboot, because the lab's nodes report
+/// the host's boot time.
+pub(super) fn reboot_request_shuts_node_down(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp3, "systemctl is-active kubelet");
+    cluster.log(&send_request(cluster, "operator", Cp3, "reboot"));
+    wait_until("systemd on cp3 exits", TIMEOUT, || !cluster.node_shell(Cp3, "true").status.success());
 }

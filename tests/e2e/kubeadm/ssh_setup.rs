@@ -15,7 +15,7 @@ use super::setup::run_successfully;
 const IGNORE_HOST_STEAL: &str =
     "thresholds: { host-starved: { raised-from-percent: 100, clear-below-percent: 100 } }\n";
 
-fn shell_on_defib_host(cluster: &KubeadmCluster, line: &str) -> Command {
+pub(super) fn shell_on_defib_host(cluster: &KubeadmCluster, line: &str) -> Command {
     let mut command = cluster.command_on_defib_host(Path::new("bash"));
     command.args(["-ec", line]);
     command
@@ -29,6 +29,15 @@ fn run_node_command(cluster: &KubeadmCluster, arguments: &[&str]) {
 pub(super) fn edit_config(cluster: &KubeadmCluster, edit: impl FnOnce(String) -> String) {
     let file = cluster.home.join("defib.yaml");
     std::fs::write(&file, edit(std::fs::read_to_string(&file).unwrap())).unwrap();
+}
+
+/// Sends one request to the node script, and returns the response. sshd must ignore the requested command.
+pub(super) fn send_request(cluster: &KubeadmCluster, role: &str, node: LabNode, request: &str) -> String {
+    let line = format!(
+        "printf %-64s 'T {request}' | ssh -F admin-config -i ssh/*-{role} defib-node@{} 'touch /tmp/x'",
+        node.address()
+    );
+    String::from_utf8(shell_on_defib_host(cluster, &line).output().unwrap().stdout).unwrap()
 }
 
 /// Installs first the reader alone and then everything, as an administrator with sudo.
@@ -47,11 +56,7 @@ pub(super) fn install(cluster: &KubeadmCluster) {
     run_node_command(cluster, &["install", "--operator", "--etcd"]);
     assert_eq!(grants().matches("defib-node operator").count(), 2, "{}", grants());
 
-    let restart_as_reader = format!(
-        "printf %-64s 'T restart haproxy.service' | ssh -F admin-config -i ssh/*-reader defib-node@{} 'touch /tmp/x'",
-        Cp1.address()
-    );
-    let response = run_successfully(shell_on_defib_host(cluster, &restart_as_reader));
+    let response = send_request(cluster, "reader", Cp1, "restart haproxy.service");
     assert!(response.ends_with("this key is read-only\n\nT end 77\n"), "{response}");
     cluster.run_on_node(Cp1, "test ! -e /tmp/x");
     cluster.await_report(cluster.defib_command(&["check"]), "every node can be inspected", |report| {
@@ -67,19 +72,43 @@ pub(super) fn uninstall(cluster: &KubeadmCluster) {
     assert!(!std::fs::read_to_string(cluster.home.join("defib.yaml")).unwrap().contains("reader-key"));
 }
 
+/// Waits until `ssh-failing` has these reasons on cp1, cp2 and cp3, and nothing is worse than a risk.
+fn await_ssh_failures(cluster: &KubeadmCluster, command: &str, reasons: [&str; 3]) {
+    cluster.await_report(cluster.defib_command(&[command]), "a reason for each node", |report| {
+        let has_reason = |(node, reason): (LabNode, &str)| {
+            find_finding(report, "ssh-failing", node.name()).is_some_and(|finding| finding.to_string().contains(reason))
+        };
+        report["state"] == "risk" && LabNode::CONTROL_PLANES.into_iter().zip(reasons).all(has_reason)
+    });
+    cluster.log(&stdout_and_stderr(&cluster.defib_command(&[command]).output().unwrap()));
+}
+
+/// Alters the node script to simulate each problem. The daemon opens no incident and takes no action.
+pub(super) fn bad_responses_are_only_a_risk(cluster: &KubeadmCluster) {
+    let hangs = ("2i exec sleep 100", "timed out");
+    let sends_a_gigabyte = ("2i exec head -c 1G /dev/zero", "response too large");
+    let has_wrong_name = ("s/$(uname -n)/cp1/", "the hostname of another node");
+    let lacks_systemd = ("s,/run/systemd/system,/missing,", "systemd is not running");
+    let lacks_crictl = ("s/crictl/no-crictl/g", "crictl is not installed");
+    let prints_only_a_banner = ("2i echo Password change required >&2; exit 1", "Password change required");
+    for problems in [[hangs, sends_a_gigabyte, has_wrong_name], [lacks_systemd, lacks_crictl, prints_only_a_banner]] {
+        for (node, (edit, _)) in LabNode::CONTROL_PLANES.into_iter().zip(problems) {
+            cluster.run_on_node(node, &format!("sed -i '{edit}' /usr/local/sbin/defib-node"));
+        }
+        cluster.with_new_daemon(|daemon| {
+            await_ssh_failures(cluster, "status", problems.map(|(_, reason)| reason));
+            assert_eq!((daemon.journal_records("incident").len(), daemon.journaled_action_count()), (0, 0));
+        });
+        run_node_command(cluster, &["install"]);
+    }
+}
+
 /// Each node has another problem. None is a fault of the cluster, and a new installation fixes all three.
 pub(super) fn broken_access_is_only_a_risk(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp1, "rm /etc/ssh/ssh_host_*; systemctl restart ssh");
     cluster.run_on_node(Cp2, "sed -i s/protocol=2/protocol=1/ /usr/local/sbin/defib-node");
     cluster.run_on_node(Cp3, "rm /etc/sudoers.d/defib-node");
-    let expected = [("cp1", "host key is unknown or has changed"), ("cp2", "another version"), ("cp3", "sudo: ")];
-    cluster.await_report(cluster.defib_command(&["check"]), "a reason for each node", |report| {
-        let has_reason = |(node, reason)| {
-            find_finding(report, "ssh-failing", node).is_some_and(|finding| finding.to_string().contains(reason))
-        };
-        report["state"] == "risk" && expected.into_iter().all(has_reason)
-    });
-    cluster.log(&stdout_and_stderr(&cluster.defib_command(&["check"]).output().unwrap()));
+    await_ssh_failures(cluster, "check", ["host key is unknown or has changed", "another version", "sudo: "]);
     std::fs::remove_file(cluster.home.join("admin-hosts")).unwrap();
     run_node_command(cluster, &["install"]);
 

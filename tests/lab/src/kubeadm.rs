@@ -20,9 +20,9 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use crate::binaries::query_binary_version;
+use crate::binaries::{provide_kubeadm_node_binaries, query_binary_version};
 use crate::exec::detached_exec_command;
-use crate::lab::{Lab, PROCESS_POLL_INTERVAL};
+use crate::lab::{Lab, LabError, PROCESS_POLL_INTERVAL};
 use crate::layout::{HAPROXY_PORT, LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
 use crate::node_components::NodeFileError;
 use crate::node_components::image::ImageBuildError;
@@ -38,7 +38,7 @@ const DROPPED_CAPABILITIES: &str = "-sys_boot,-sys_module,-sys_time,-sys_rawio,-
 /// The timeout for systemd to accept commands.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The kernel is the host's: a node cannot read its configuration or load its modules.
-const IGNORED_PREFLIGHT_CHECKS: &str =
+pub const IGNORED_PREFLIGHT_CHECKS: &str =
     "--ignore-preflight-errors=SystemVerification,FileContent--proc-sys-net-bridge-bridge-nf-call-iptables";
 const ADMIN_KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
 /// The processes that run on every node.
@@ -91,8 +91,7 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     let started = Instant::now();
     let report = |step: &str| progress(&format!("{step} after {:.1} s", started.elapsed().as_secs_f64()));
     let layout = lab.layout();
-    let version_flag =
-        format!("--kubernetes-version=v{}", query_binary_version(&layout.binary_symlink("kube-apiserver"))?);
+    let version_flag = version_flag(layout)?;
     let sandbox_image = images::write_archive(layout, &version_flag)?;
     for node in LabNode::CONTROL_PLANES {
         node_files::install_node(layout, node, debian_archive, &sandbox_image)?;
@@ -100,9 +99,7 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     }
     for node in LabNode::CONTROL_PLANES {
         run_on_node(lab, node, &["systemctl", "start", "containerd", "haproxy", "keepalived", "ssh"], Stdio::null())?;
-        let path = layout.container_image_file();
-        let archive = File::open(&path).map_err(|source| NodeFileError { path, source })?;
-        run_on_node(lab, node, &["ctr", "--namespace=k8s.io", "images", "import", "-"], archive.into())?;
+        import_images(lab, node)?;
     }
     report("the nodes have booted");
 
@@ -120,6 +117,26 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
         report(&format!("kubeadm join finished on {node}"));
     }
     copy_admin_credentials(layout)
+}
+
+impl Lab {
+    /// Prepares the upgrade of an older kubeadm lab to the default version: points the lab's binary symlinks to that
+    /// version, and imports its images on every node. Running nodes keep their old binaries.
+    pub fn prepare_kubernetes_upgrade(&self) -> Result<(), LabError> {
+        self.link_binaries(&provide_kubeadm_node_binaries(None, &|_| {})?)?;
+        images::write_archive(self.layout(), &version_flag(self.layout())?)?;
+        Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| import_images(self, node))?)
+    }
+}
+
+fn version_flag(layout: &LabLayout) -> Result<String, KubeadmLabError> {
+    Ok(format!("--kubernetes-version=v{}", query_binary_version(&layout.binary_symlink("kube-apiserver"))?))
+}
+
+fn import_images(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError> {
+    let path = lab.layout().container_image_file();
+    let archive = File::open(&path).map_err(|source| NodeFileError { path, source })?;
+    run_on_node(lab, node, &["ctr", "--namespace=k8s.io", "images", "import", "-"], archive.into()).map(drop)
 }
 
 /// Starts systemd on a node, and waits until it accepts commands.

@@ -451,13 +451,14 @@ impl Lab {
     }
 
     /// Creates the lab's directories, and a symlink to each binary.
-    fn link_binaries(&self, binaries: &[AvailableLabBinary]) -> Result<(), LabError> {
+    pub(crate) fn link_binaries(&self, binaries: &[AvailableLabBinary]) -> Result<(), LabError> {
         let layout = &self.layout;
         for dir in [layout.pki_dir(), layout.run_dir().join("namespaces"), layout.run_dir().join("programs")] {
             std::fs::create_dir_all(&dir).map_err(|source| LabError::FileWrite { path: dir, source })?;
         }
         for program in binaries {
             let link = layout.binary_symlink(&program.name);
+            let _ = std::fs::remove_file(&link);
             let linked = std::os::unix::fs::symlink(&program.path, &link);
             linked.map_err(|source| LabError::FileWrite { path: link, source })?;
         }
