@@ -10,6 +10,9 @@
 //! in such outages. The machine's metrics, its kernel log and etcd's metrics are also probed once: they show the cause,
 //! and a freezing machine may not respond at their next interval.
 //!
+//! Over SSH, each request starts processes on a node that may be short of CPU. Unless such a probe started the burst,
+//! it is sent only to the burst's target, and only in the last round, when the runtime has recorded a container's exit.
+//!
 //! Limits: [`ROUND_OFFSETS`] rounds per burst, [`MAX_BURSTS`] bursts per target within [`BURST_WINDOW`], and
 //! [`ProbeRateLimiter`] for all clusters together. Beyond these, the regular interval applies. This module does not
 //! evaluate the results.
@@ -56,6 +59,9 @@ const LIVENESS_PROBES: [ProbeKind; 6] = [
 
 /// The probe kinds that show why something failed. They cost more, so a burst sends them once and only to its target.
 const DIAGNOSTIC_PROBES: [ProbeKind; 3] = [ProbeKind::MachineMetrics, ProbeKind::KernelLog, ProbeKind::EtcdMetrics];
+
+/// The liveness probes that use node access.
+const NODE_ACCESS_PROBES: [ProbeKind; 2] = [ProbeKind::NodeServices, ProbeKind::NodeContainers];
 
 /// The bursts of one cluster.
 #[derive(Debug, Default)]
@@ -223,6 +229,13 @@ impl BurstScheduler {
                 }
             }
             for (related, kind) in related_probes(cluster, settings) {
+                if settings.ssh_access.is_some() && NODE_ACCESS_PROBES.contains(&kind) {
+                    let is_last_round = burst.next_due().is_none();
+                    if related == *target && (is_last_round || burst.trigger == Some(kind)) {
+                        requests.insert((related, kind));
+                    }
+                    continue;
+                }
                 let latest = store.latest_observation(&related, kind);
                 let is_old = latest.is_none_or(|latest| now.duration_since(latest.sent_at) > REPROBE_AGE);
                 // Talos reports a process as exited only a moment after its port closes, so keep listing the services.
@@ -315,7 +328,7 @@ impl ProbeRateLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::ProbeData;
+    use crate::observation::{NodeAccessLevel, ProbeData};
     use crate::testing::observation_at;
 
     fn cluster() -> ClusterId {
@@ -346,6 +359,7 @@ mod tests {
     struct BurstFixture {
         bursts: BurstScheduler,
         store: ObservationStore,
+        settings: ClusterSettings,
         rate_limiter: ProbeRateLimiter,
     }
 
@@ -356,7 +370,8 @@ mod tests {
             for (target, kind) in related_probes(&cluster(), &settings()) {
                 store.observe(observation_at(target, kind, MonotonicTime(0), healthy()));
             }
-            BurstFixture { bursts: BurstScheduler::default(), store, rate_limiter: ProbeRateLimiter::default() }
+            let rate_limiter = ProbeRateLimiter::default();
+            BurstFixture { bursts: BurstScheduler::default(), store, settings: settings(), rate_limiter }
         }
 
         fn observe(&mut self, target: &ProbeTarget, kind: ProbeKind, at_ms: u64, outcome: ProbeOutcome) {
@@ -366,7 +381,18 @@ mod tests {
         }
 
         fn due_probes(&mut self, at_ms: u64) -> Vec<(ProbeTarget, ProbeKind)> {
-            self.bursts.due_probes(&cluster(), &self.store, &settings(), &mut self.rate_limiter, MonotonicTime(at_ms))
+            let now = MonotonicTime(at_ms);
+            self.bursts.due_probes(&cluster(), &self.store, &self.settings, &mut self.rate_limiter, now)
+        }
+
+        /// Returns the time and target of each service probe in a burst that begins at `start_ms`.
+        fn service_probes(&mut self, start_ms: u64) -> Vec<(u64, ProbeTarget)> {
+            let mut sent = Vec::new();
+            for at_ms in [0, 50, 100, 200, 400].map(|offset_ms| start_ms + offset_ms) {
+                let services = self.due_probes(at_ms).into_iter().filter(|(_, kind)| *kind == ProbeKind::NodeServices);
+                sent.extend(services.map(|(target, _)| (at_ms, target)));
+            }
+            sent
         }
     }
 
@@ -401,6 +427,18 @@ mod tests {
         assert_eq!(fixture.bursts.next_probe_round_at(), None);
         fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 10_000, refused());
         assert_eq!(fixture.bursts.next_probe_round_at(), None, "a continuing outage must not start another burst");
+    }
+
+    #[test]
+    fn burst_sends_ssh_probes_once_and_only_to_its_target() {
+        let mut fixture = BurstFixture::new();
+        fixture.settings.ssh_access = Some(NodeAccessLevel::Read);
+        fixture.bursts.on_rule_raised(ProbeTarget::Vip(cluster()), MonotonicTime(5_000));
+        assert_eq!(fixture.service_probes(5_000), []);
+        fixture.observe(&node("cp1"), ProbeKind::Apiserver, 7_000, refused());
+        assert_eq!(fixture.service_probes(7_000), [(7_400, node("cp1"))]);
+        fixture.observe(&node("cp2"), ProbeKind::NodeServices, 9_000, refused());
+        assert_eq!(fixture.service_probes(9_000).len(), ROUND_OFFSETS.len(), "a failed probe is repeated");
     }
 
     #[test]
