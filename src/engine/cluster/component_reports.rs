@@ -1,9 +1,14 @@
 //! Requests and receives the reports for `component_evidence`.
 
+use std::time::Duration;
+
 use super::{ClusterEngine, ObservationState, PollContext, RunPhase};
 use crate::interface::status::ClusterStatus;
 use crate::observation::{Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
-use crate::time::ClockReading;
+use crate::time::{ClockReading, MonotonicTime};
+
+/// No report is requested in this first part of a verification, because the restarted component needs the CPU.
+const DELAY_AFTER_REPAIR: Duration = Duration::from_secs(15);
 
 impl ClusterEngine {
     pub(super) fn record_component_report(&mut self, observation: Observation, now: ClockReading) {
@@ -17,11 +22,9 @@ impl ClusterEngine {
     pub(super) fn update_component_evidence(&mut self, status: &mut ClusterStatus, poll: &mut PollContext) {
         let ObservationState { component_evidence, store, .. } = &mut self.observation_state;
         status.component_evidence = component_evidence.update(status, store);
-        // A report must not delay the preflight probes or the steps of a repair.
-        let is_acting = self.run_state.active_run.as_ref().is_some_and(|run| {
-            !matches!(run.phase, RunPhase::AwaitingScheduledStart { .. } | RunPhase::Verifying { .. })
-        });
-        if is_acting || !self.settings.enabled_probes.contains(&ProbeKind::ComponentReport) {
+        let active_run = self.run_state.active_run.as_ref();
+        let would_delay_repair = active_run.is_some_and(|run| would_report_delay(&run.phase, poll.now.monotonic));
+        if would_delay_repair || !self.settings.enabled_probes.contains(&ProbeKind::ComponentReport) {
             return;
         }
         let is_one_shot_check = self.action_policy.is_one_shot_check;
@@ -31,5 +34,26 @@ impl ClusterEngine {
                 poll.output.probes_to_send.push((target, ProbeKind::ComponentReport));
             }
         }
+    }
+}
+
+/// Whether a report would compete with a run's preflight probes, its steps, or the component that it restarted.
+fn would_report_delay(phase: &RunPhase, now: MonotonicTime) -> bool {
+    match phase {
+        RunPhase::AwaitingScheduledStart { .. } => false,
+        RunPhase::Verifying { step_ended_at, .. } => now < *step_ended_at + DELAY_AFTER_REPAIR,
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_resume_during_a_long_verification() {
+        let phase = RunPhase::Verifying { step_ended_at: MonotonicTime(60_000), findings_clear_since: None };
+        assert!(would_report_delay(&phase, MonotonicTime(70_000)));
+        assert!(!would_report_delay(&phase, MonotonicTime(80_000)));
     }
 }
