@@ -54,7 +54,7 @@ case $purpose in
     packages=(mmdebstrap debian-archive-keyring openssh-client) ;;
   judges)
     packages=(prometheus prometheus-alertmanager python3-jsonschema python3-yaml python3-pip
-      systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy openssh-client) ;;
+      systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy openssh-client curl) ;;
   lab)
     needs_go="building etcd and the Talos components requires Go 1.26.6 or newer"
     command -v go > /dev/null || fail "$needs_go, but go was not found"

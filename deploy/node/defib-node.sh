@@ -30,6 +30,7 @@ CONFIGS="$MANIFESTS/*.yaml $RKE2/pod-manifests/*.yaml /etc/rancher/*/config.yaml
 CURL_OPTIONS='--silent --show-error --fail --noproxy * --max-time 0.8'
 KUBELET_HEALTH="$CURL_OPTIONS http://127.0.0.1:10248/healthz"
 CONTAINERD_HEALTH="$CURL_OPTIONS --unix-socket /run/containerd/containerd.sock http://localhost/"
+HEALTH_RATE=24/m # Both checks every 5 s.
 
 # Statuses, as in sysexits.h and timeout(1).
 INVALID=64 UNAVAILABLE=69 FORBIDDEN=77 TIMED_OUT=124
@@ -109,16 +110,30 @@ print_watchdogs() (
   for file in /sys/class/watchdog/*/state; do read -r state < "$file" && echo "watchdog=$state"; done 2> /dev/null
 )
 
-# Streams the log lines of systemd, the kernel and containerd, address changes and failed health checks.
+# Checks the kubelet and containerd every 5 s. Starting curl costs far more than a check, so one process runs all checks
+# of a watch if curl has --rate (7.84 and later).
 # shellcheck disable=SC2086 # The options are split into words.
+poll_health() {
+  checks="$KUBELET_HEALTH --next $CONTAINERD_HEALTH"
+  rounds=$(seq 5 5 $IDLE_SECONDS)
+  if curl --disable --rate 1 --version 2> /dev/null; then
+    for _ in $rounds; do set -- "$@" $checks --next; done
+    exec curl --disable --rate $HEALTH_RATE "$@" $checks
+  fi
+  for _ in 0 $rounds; do curl --disable $checks; sleep 5; done
+}
+
+# Streams the log lines of systemd, the kernel and containerd, address changes and failed health checks.
 watch_changes() {
-  while printf '\nheartbeat\n'; do curl --disable $KUBELET_HEALTH --next $CONTAINERD_HEALTH > /dev/null; sleep 5; done &
+  while printf '\nheartbeat\n'; do sleep 5; done &
+  heartbeat_loop=$!
+  poll_health > /dev/null &
   health_loop=$!
   timeout $IDLE_SECONDS ip -o monitor label address &
   timeout $IDLE_SECONDS journalctl -q -b -f --since=-5s -n 200 -o export --output-fields=UNIT,MESSAGE \
     _PID=1 + _TRANSPORT=kernel + _SYSTEMD_UNIT=containerd.service
   status=$?
-  kill $health_loop $! 2> /dev/null
+  kill $heartbeat_loop $health_loop $! 2> /dev/null
   wait
   [ $status = $TIMED_OUT ]
 }

@@ -28,7 +28,7 @@ const CACHED_KINDS: &[ProbeKind] = &[
     ProbeKind::MachineIdentity,
     ProbeKind::CertificateFiles,
 ];
-/// The heartbeat interval, the timeouts of the health checks between two heartbeats, and a margin.
+/// The heartbeat interval, and a margin for a busy node.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The watch of one node, and the results that it keeps valid.

@@ -58,6 +58,15 @@ fn run_requests(role: &str, replacements: &[(&str, &str)], requests: &[String]) 
     (statuses, calls.lines().map(str::to_owned).collect())
 }
 
+/// Runs shell commands in `dir` after the script's definitions, with the real programs. Returns their stdout.
+fn run_with_script_functions(dir: &Path, commands: &str) -> String {
+    let (definitions, _) = NODE_SCRIPT.split_once("\nwhile request=").unwrap();
+    let script = format!("{definitions}\n{commands}");
+    let output = Command::new("/bin/sh").args(["-c", &script]).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
 #[test]
 fn unlisted_verbs_and_names_run_nothing() {
     let words = [
@@ -174,11 +183,8 @@ fn configs_response_has_option_names_but_no_values() {
     let manifest = "  - command:\n    - --token=letters\n    # - --old\n    image: etcd:3.6\n";
     std::fs::write(dir.path().join("etcd.yaml"), manifest).unwrap();
     std::fs::write(dir.path().join("rke2/config.yaml"), "token: letters\netcd-arg:\n  - key=letters\n").unwrap();
-    let (functions, _) = NODE_SCRIPT.split_once("\nwhile request=").unwrap();
-    let script = format!("{functions}\nCONFIGS='./*.yaml ./*/config.yaml'; read_state configs");
-    let output = Command::new("/bin/sh").args(["-c", &script]).current_dir(&dir).output().unwrap();
-    let stdout = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success() && !stdout.contains("letters"), "{stdout}");
+    let stdout = run_with_script_functions(dir.path(), "CONFIGS='./*.yaml ./*/config.yaml'; read_state configs");
+    assert!(!stdout.contains("letters"), "{stdout}");
     let [rke2, etcd] = &super::component_report::parse_configs(&stdout, super::Platform::Rke2, 0)[..] else {
         panic!("{stdout}")
     };
@@ -189,31 +195,42 @@ fn configs_response_has_option_names_but_no_values() {
 
 #[test]
 fn manifest_restored_with_its_old_modification_time_counts_as_changed() {
-    let (functions, _) = NODE_SCRIPT.split_once("\nwhile request=").unwrap();
     for manifest_dir in ["kubeadm", "rke2/pod-manifests"] {
         let dir = tempfile::tempdir().unwrap();
-        let script = format!(
-            "{functions}\nMANIFESTS=kubeadm RKE2=rke2; systemctl() {{ :; }}; limited() {{ \"$@\"; }}
+        let commands = format!(
+            "MANIFESTS=kubeadm RKE2=rke2; systemctl() {{ :; }}; limited() {{ \"$@\"; }}
             read_state maintenance; echo restored
             mkdir -p {manifest_dir}; touch -t 200001010000 {manifest_dir}/etcd.yaml {manifest_dir}
             read_state maintenance"
         );
-        let output = Command::new("/bin/sh").args(["-c", &script]).current_dir(&dir).output().unwrap();
-        let stdout = String::from_utf8(output.stdout).unwrap();
+        let stdout = run_with_script_functions(dir.path(), &commands);
         let (before, after) = stdout.split_once("restored").unwrap();
-        assert!(output.status.success() && !before.contains("changed=") && after.contains("changed=yes"), "{stdout}");
+        assert!(!before.contains("changed=") && after.contains("changed=yes"), "{stdout}");
     }
 }
 
 #[test]
 fn moved_manifest_directory_counts_as_missing_manifests() {
     let dir = tempfile::tempdir().unwrap();
-    let (functions, _) = NODE_SCRIPT.split_once("\nwhile request=").unwrap();
-    let script = format!(
-        "{functions}\nMANIFESTS=moved RKE2=rke2; systemctl() {{ false; }}; limited() {{ \"$@\"; }}
-        read_state maintenance"
-    );
-    let output = Command::new("/bin/sh").args(["-c", &script]).current_dir(&dir).output().unwrap();
-    let stdout = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success() && stdout.contains("missing=kube-apiserver\n"), "{stdout}");
+    let commands = r#"MANIFESTS=moved RKE2=rke2; systemctl() { false; }; limited() { "$@"; }; read_state maintenance"#;
+    let stdout = run_with_script_functions(dir.path(), commands);
+    assert!(stdout.contains("missing=kube-apiserver\n"), "{stdout}");
+}
+
+/// A failed check must not end the later ones. Missing files stand in for the failing endpoints.
+#[test]
+fn watch_repeats_both_health_checks_with_new_and_old_curl() {
+    if !defib_harness::has_program_or_skip("curl") {
+        return;
+    }
+    let old_curl = r#"curl() { [ "$2" != --rate ] && command curl "$@"; }"#;
+    for curl_function in ["", old_curl] {
+        let dir = tempfile::tempdir().unwrap();
+        let commands = format!(
+            r#"IDLE_SECONDS=5 HEALTH_RATE=100/s; sleep() {{ :; }}; {curl_function}
+            KUBELET_HEALTH="$CURL_OPTIONS file://$PWD/kubelet" CONTAINERD_HEALTH="$CURL_OPTIONS file://$PWD/containerd"
+            (poll_health) 2>&1 > /dev/null | grep -oE '[a-z]+$'"#
+        );
+        assert_eq!(run_with_script_functions(dir.path(), &commands), "kubelet\ncontainerd\n".repeat(2));
+    }
 }
