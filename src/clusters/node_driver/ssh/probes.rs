@@ -3,7 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use defib_engine::interface::settings::NodeRoles;
-use defib_engine::observation::{APISERVER_POD_NAME, ContainerExit, KubeletLog, NodeServices, ProbeData, ProbeKind};
+use defib_engine::observation::{
+    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, ContainerExit, KubeletLog, NodeServices, ProbeData, ProbeKind,
+    SCHEDULER_POD_NAME,
+};
 use defib_engine::platform::Platform;
 use defib_engine::platform::systemd::ETCD_POD_ID;
 use defib_node_logs::parsers::{apiserver_exit_reason, fatal_line, image_pull};
@@ -16,16 +19,14 @@ use super::{SshDriver, SshRole, responses, units};
 
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_EVIDENCE_BYTES_PER_REQUEST: usize = 256 << 10;
+/// etcd comes first, because a node with external etcd has only the others.
+static KUBEADM_STATIC_PODS: [&str; 4] = ["etcd", APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME];
 
 /// Returns the static pods whose kubeadm manifest is missing only during maintenance.
 pub(super) fn required_static_pods(platform: Platform, roles: NodeRoles) -> &'static [&'static str] {
     match (platform, roles) {
-        (Platform::Kubeadm, NodeRoles::Stacked) => {
-            &["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"]
-        }
-        (Platform::Kubeadm, NodeRoles::ApiserverOnly) => {
-            &["kube-apiserver", "kube-controller-manager", "kube-scheduler"]
-        }
+        (Platform::Kubeadm, NodeRoles::Stacked) => &KUBEADM_STATIC_PODS,
+        (Platform::Kubeadm, NodeRoles::ApiserverOnly) => &KUBEADM_STATIC_PODS[1..],
         _ => &[],
     }
 }
