@@ -43,7 +43,7 @@ use rusqlite::{Connection, params};
 type FuzzTarget = fn(&[u8]);
 
 /// The fuzz targets by name.
-pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 14] = [
+pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 17] = [
     ("playbook", fuzz_playbook),
     ("configuration", fuzz_config),
     ("scenario", fuzz_scenario),
@@ -55,7 +55,10 @@ pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 14] = [
     ("proxmox", fuzz_proxmox),
     ("kubelet-log", fuzz_kubelet_log),
     ("node-script", fuzz_node_script_response),
-    ("component-report", fuzz_component_report),
+    ("kubeadm-node", |bytes| fuzz_platform_specific_responses(bytes, Platform::Kubeadm)),
+    ("k3s-node", |bytes| fuzz_platform_specific_responses(bytes, Platform::K3s)),
+    ("rke2-node", |bytes| fuzz_platform_specific_responses(bytes, Platform::Rke2)),
+    ("component-log", fuzz_component_log),
     ("yaml", fuzz_yaml),
     ("query", fuzz_query),
 ];
@@ -102,42 +105,41 @@ fn fuzz_playbook(bytes: &[u8]) {
     }
 }
 
-/// Lets the input select the platform, because defib parses each response for only one.
-fn platform_named_in(text: &str) -> Platform {
-    let platforms = [("k3s", Platform::K3s), ("rke2", Platform::Rke2)];
-    platforms.into_iter().find(|(name, _)| text.contains(name)).map_or(Platform::Kubeadm, |(_, platform)| platform)
-}
-
-fn fuzz_component_report(bytes: &[u8]) {
-    let text = String::from_utf8_lossy(bytes);
-    let configs = component_report::parse_configs(&text, platform_named_in(&text), NOW.0);
-    let log = summarize_log(NodeProgram::Kubelet, &text, NodeClock { now_ms: NOW.0, utc_offset_ms: 0 });
-    let options = configs.into_iter().flat_map(|config| config.option_names.into_iter().chain([config.image]));
-    for text in options.chain(log.into_iter().flat_map(|log| log.messages).map(|message| message.text)) {
+fn assert_printable_and_short(texts: impl IntoIterator<Item = String>) {
+    for text in texts {
         assert_printable(&text);
         assert!(text.len() < 2_000, "{} bytes", text.len());
+    }
+}
+
+fn fuzz_component_log(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let log = summarize_log(NodeProgram::Kubelet, &text, NodeClock { now_ms: NOW.0, utc_offset_ms: 0 });
+    assert_printable_and_short(log.into_iter().flat_map(|log| log.messages).map(|message| message.text));
+}
+
+fn fuzz_platform_specific_responses(bytes: &[u8], platform: Platform) {
+    let text = String::from_utf8_lossy(bytes);
+    let services = units::parse_services(&text, platform).unwrap_or_default().services;
+    assert_printable_and_short(services.into_iter().map(|service| service.last_event_message));
+    let metrics =
+        responses::parse_metrics(&text, platform, std::time::UNIX_EPOCH, Default::default()).unwrap_or_default();
+    assert_printable_and_short(metrics.filesystems.into_iter().map(|filesystem| filesystem.mount_point));
+    for config in component_report::parse_configs(&text, platform, NOW.0) {
+        assert_printable_and_short(config.option_names.into_iter().chain([config.image]));
     }
 }
 
 fn fuzz_node_script_response(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let platform = platform_named_in(&text);
-    let services = units::parse_services(&text, platform).unwrap_or_default().services;
     let containers = responses::parse_containers(&text).unwrap_or_default();
-    let metrics =
-        responses::parse_metrics(&text, platform, std::time::UNIX_EPOCH, Default::default()).unwrap_or_default();
     let mut shown = Vec::from_iter(fatal_line::find_fatal_error(&text));
-    shown.extend(services.into_iter().map(|service| service.last_event_message));
     shown.extend(containers.into_iter().flat_map(|container| [container.name, container.pod, container.id]));
-    shown.extend(metrics.filesystems.into_iter().map(|filesystem| filesystem.mount_point));
     shown.extend(responses::parse_certificate_files(&text).into_iter().map(|file| file.path));
     shown.extend(responses::parse_identity(&text, None).map(|identity| identity.host_name));
     shown.extend(responses::parse_boot_stage(&text, &["etcd"]).map(|stage| stage.to_string()));
     shown.extend(responses::parse_kubelet_log(&text).unwrap_or_default().pod_start_failure.map(|error| error.message));
-    for text in shown {
-        assert_printable(&text);
-        assert!(text.len() < 2_000, "{} bytes", text.len());
-    }
+    assert_printable_and_short(shown);
     for line in text.lines() {
         assert_eq!(watch::parse_watch_line(line) == Some(watch::SshWatchEvent::Heartbeat), line == "heartbeat");
     }

@@ -53,7 +53,9 @@ pub(crate) fn seed_inputs(name: &str) -> Vec<Vec<u8>> {
         "credentials" => vec![TALOSCONFIG.into(), sample_certificate()],
         "proxmox" => proxmox_responses(),
         "kubelet-log" => vec![KUBELET_LOG.into()],
-        "node-script" | "component-report" => NODE_SCRIPT_RESPONSES.map(Into::into).into(),
+        "node-script" | "kubeadm-node" | "k3s-node" | "rke2-node" | "component-log" => {
+            NODE_SCRIPT_RESPONSES.map(Into::into).into()
+        }
         "yaml" => {
             vec![CONFIGURATION.into(), TALOSCONFIG.into(), builtin_playbook_yaml("restart-kubelet").unwrap().into()]
         }
