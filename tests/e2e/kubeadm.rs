@@ -112,7 +112,7 @@ pub(crate) fn repairs_over_ssh() {
         }
         cluster.with_new_daemon(|_| ssh_repairs::maintenance_blocks_repairs(cluster));
         cluster.with_new_daemon(|_| ssh_repairs::apiserver_hangs(cluster));
-        cluster.with_new_daemon(|_| ssh_repairs::back_off_outlives_cause(cluster));
+        cluster.with_new_daemon(|daemon| ssh_repairs::back_off_outlives_cause(cluster, daemon));
     });
 }
 

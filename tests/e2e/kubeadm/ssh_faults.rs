@@ -65,8 +65,13 @@ pub(super) fn swap_and_certificate_files_are_risks(cluster: &KubeadmCluster) {
 
 /// The API servers keep running, so only node access shows these faults.
 pub(super) fn services_stop_without_effect(cluster: &KubeadmCluster) {
+    stop_each_service(cluster, "true");
+}
+
+/// Runs `then` after each stop, with the API server's process ID in `$pid`.
+fn stop_each_service(cluster: &KubeadmCluster, then: &str) {
     for (node, unit, finding) in STOPPED_SERVICES {
-        cluster.run_on_node(node, &format!("systemctl stop {unit}"));
+        cluster.run_on_node(node, &format!("pid={}; systemctl stop {unit}; {then}", container_pid("kube-apiserver")));
         await_cause(cluster, finding, node.name(), &format!("{unit}.service as stopped"));
         cluster.run_on_node(node, &format!("systemctl start {unit}"));
         cluster.await_recovery();
@@ -74,15 +79,7 @@ pub(super) fn services_stop_without_effect(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn services_stop(cluster: &KubeadmCluster) {
-    for (node, unit, finding) in STOPPED_SERVICES {
-        cluster.run_on_node(
-            node,
-            &format!("pid={}; systemctl stop {unit}; kill -KILL $pid", container_pid("kube-apiserver")),
-        );
-        await_cause(cluster, finding, node.name(), &format!("{unit}.service as stopped"));
-        cluster.run_on_node(node, &format!("systemctl start {unit}"));
-        cluster.await_recovery();
-    }
+    stop_each_service(cluster, "kill -KILL $pid");
     for unit in ["haproxy", "keepalived"] {
         // First only on the node that holds the VIP.
         cluster.run_on_node(Cp1, &format!("systemctl stop {unit}"));

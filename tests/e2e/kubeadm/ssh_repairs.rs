@@ -8,7 +8,7 @@ use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
 use super::faults::container_pid;
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, send_request};
-use crate::support::wait_until;
+use crate::support::{DaemonProcess, wait_until};
 
 const ALLOWED_PLAYBOOKS: &str =
     "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, start-keepalived]\n";
@@ -99,7 +99,7 @@ pub(super) fn apiserver_hangs(cluster: &KubeadmCluster) {
 }
 
 /// Kills every API server until its backoff is at least 160 s.
-pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
+pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     run_successfully(cluster.defib_command(&["pause", "--reason", "the cause has not ended"]));
     cluster
         .run_on_all_nodes("systemd-run --unit killer sh -c 'while sleep 0.5; do pkill -KILL -x kube-apiserver; done'");
@@ -120,7 +120,9 @@ pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
     // defib may choose any of the nodes.
     cluster.retry_on_node(Cp1, "for node in cp1 cp2 cp3; do curl -skf https://$node:6443/readyz && exit; done");
     cluster.log(&format!("an API server was ready {:.1?} after the cause ended", resumed_at.elapsed()));
-    await_repair(cluster, "is running again");
+    wait_until("defib verifies its repair", TIMEOUT, || daemon.has_successful_repair());
+    let actions = daemon.journaled_actions();
+    assert!(matches!(&actions[..], [action] if action.starts_with("restart-kubelet ")), "{actions:?}");
 }
 
 /// Tests only the request, and leaves cp3 off. A playbook could not verify the reboot, because the lab's nodes report
