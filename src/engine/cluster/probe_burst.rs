@@ -10,8 +10,9 @@
 //! in such outages. The machine's metrics, its kernel log and etcd's metrics are also probed once: they show the cause,
 //! and a freezing machine may not respond at their next interval.
 //!
-//! Over SSH, each request starts processes on a node that may be short of CPU. Unless such a probe started the burst,
-//! it is sent only to the burst's target, and only in the last round, when the runtime has recorded a container's exit.
+//! Over SSH, each request starts processes on a node that may be short of CPU. If such a probe last succeeded, it is
+//! sent only to the burst's target, and only in the last round, when the runtime has recorded a container's exit. A
+//! failed one is repeated as usual, so that packet loss is not mistaken for an unreachable machine.
 //!
 //! Limits: [`ROUND_OFFSETS`] rounds per burst, [`MAX_BURSTS`] bursts per target within [`BURST_WINDOW`], and
 //! [`ProbeRateLimiter`] for all clusters together. Beyond these, the regular interval applies. This module does not
@@ -229,19 +230,20 @@ impl BurstScheduler {
                 }
             }
             for (related, kind) in related_probes(cluster, settings) {
-                if settings.ssh_access.is_some() && NODE_ACCESS_PROBES.contains(&kind) {
+                let latest = store.latest_observation(&related, kind);
+                let has_answered = latest.is_some_and(|latest| has_target_answered(&latest.outcome));
+                if has_answered && settings.ssh_access.is_some() && NODE_ACCESS_PROBES.contains(&kind) {
                     let is_last_round = burst.next_due().is_none();
-                    if related == *target && (is_last_round || burst.trigger == Some(kind)) {
+                    if related == *target && is_last_round {
                         requests.insert((related, kind));
                     }
                     continue;
                 }
-                let latest = store.latest_observation(&related, kind);
                 let is_old = latest.is_none_or(|latest| now.duration_since(latest.sent_at) > REPROBE_AGE);
                 // Talos reports a process as exited only a moment after its port closes, so keep listing the services.
                 let is_services_probe = kind == ProbeKind::NodeServices;
-                let succeeded_during_burst = latest
-                    .is_some_and(|latest| has_target_answered(&latest.outcome) && latest.sent_at >= burst.started_at);
+                let succeeded_during_burst =
+                    has_answered && latest.is_some_and(|latest| latest.sent_at >= burst.started_at);
                 if is_old || (related == *target && (is_services_probe || !succeeded_during_burst)) {
                     requests.insert((related, kind));
                 }
@@ -439,6 +441,8 @@ mod tests {
         assert_eq!(fixture.service_probes(7_000), [(7_400, node("cp1"))]);
         fixture.observe(&node("cp2"), ProbeKind::NodeServices, 9_000, refused());
         assert_eq!(fixture.service_probes(9_000).len(), ROUND_OFFSETS.len(), "a failed probe is repeated");
+        fixture.observe(&node("cp2"), ProbeKind::Apiserver, 11_000, refused());
+        assert_eq!(fixture.service_probes(11_000).len(), ROUND_OFFSETS.len(), "also if another probe starts the burst");
     }
 
     #[test]
