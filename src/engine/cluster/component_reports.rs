@@ -23,8 +23,8 @@ impl ClusterEngine {
         let ObservationState { component_evidence, store, .. } = &mut self.observation_state;
         status.component_evidence = component_evidence.update(status, store);
         let active_run = self.run_state.active_run.as_ref();
-        let would_delay_repair = active_run.is_some_and(|run| would_report_delay(&run.phase, poll.now.monotonic));
-        if would_delay_repair || !self.settings.enabled_probes.contains(&ProbeKind::ComponentReport) {
+        let is_postponed = active_run.is_some_and(|run| should_postpone_reports(&run.phase, poll.now.monotonic));
+        if is_postponed || !self.settings.enabled_probes.contains(&ProbeKind::ComponentReport) {
             return;
         }
         let is_one_shot_check = self.action_policy.is_one_shot_check;
@@ -38,7 +38,7 @@ impl ClusterEngine {
 }
 
 /// Whether a report would compete with a run's preflight probes, its steps, or the component that it restarted.
-fn would_report_delay(phase: &RunPhase, now: MonotonicTime) -> bool {
+fn should_postpone_reports(phase: &RunPhase, now: MonotonicTime) -> bool {
     match phase {
         RunPhase::AwaitingScheduledStart { .. } => false,
         RunPhase::Verifying { step_ended_at, .. } => now < *step_ended_at + DELAY_AFTER_REPAIR,
@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn reports_resume_during_a_long_verification() {
         let phase = RunPhase::Verifying { step_ended_at: MonotonicTime(60_000), findings_clear_since: None };
-        assert!(would_report_delay(&phase, MonotonicTime(70_000)));
-        assert!(!would_report_delay(&phase, MonotonicTime(80_000)));
+        assert!(should_postpone_reports(&phase, MonotonicTime(70_000)));
+        assert!(!should_postpone_reports(&phase, MonotonicTime(80_000)));
     }
 }
