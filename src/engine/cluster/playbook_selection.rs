@@ -123,9 +123,12 @@ impl ClusterEngine {
             candidates.push(evaluation);
         }
         // A cluster-wide fault may be repaired on any node. Prefer the node of the current run, then the node with the
-        // fewest blockers.
+        // fewest blockers, then a node to which the playbook applies.
         candidates.into_iter().min_by_key(|evaluation| {
-            (self.current_run_of(playbook, &evaluation.node).is_none(), evaluation.check_results.blockers.len())
+            let blockers = &evaluation.check_results.blockers;
+            let is_not_applicable =
+                blockers.iter().any(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicableToNode);
+            (self.current_run_of(playbook, &evaluation.node).is_none(), blockers.len(), is_not_applicable)
         })
     }
 
