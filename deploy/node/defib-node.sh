@@ -3,12 +3,14 @@
 #
 # A request is 64 bytes on stdin: "TAG VERB [NAME]", padded with spaces. NAME must be in one of the lists below.
 # The response is the line "TAG begin", the output, and the line "TAG end STATUS".
-set -uf
+# Only the function change_state changes the node. Lists are unquoted on purpose (SC2086).
+set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/var/lib/rancher/rke2/bin
-export LC_ALL=C
+# Without a trust store, openssl starts faster.
+export LC_ALL=C no_proxy='*' SSL_CERT_FILE=/dev/null
 role=${1:-reader}
 
-IDLE_SECONDS=120
+IDLE_SECONDS=120 POLL_SECONDS=5
 RESTARTABLE_UNITS='kubelet.service k3s.service rke2-server.service containerd.service
   haproxy.service keepalived.service'
 UNITS="$RESTARTABLE_UNITS crio.service etcd.service"
@@ -22,15 +24,15 @@ CERTIFICATES='/etc/kubernetes/pki/*.crt /etc/kubernetes/pki/etcd/*.crt /etc/kube
   /etc/etcd/*.crt /etc/etcd/pki/*.crt /etc/ssl/etcd/ssl/*.pem /var/lib/kubelet/pki/kubelet.crt
   /var/lib/kubelet/pki/kubelet-*-current.pem /var/lib/rancher/*/agent/*.crt /var/lib/rancher/*/server/tls/*.crt
   /var/lib/rancher/*/server/tls/etcd/*.crt /var/lib/rancher/*/server/tls/kube-*/*.crt'
-KUBELET_SETTINGS='/var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet
-  /etc/sysconfig/kubelet /etc/kubernetes/kubelet* /etc/systemd/system/kubelet.service* /lib/systemd/system/kubelet.*'
+TRUST_STORES='ca-(certificates|bundle)\.|(ssl|tls)/cert\.pem'
+KUBELET_CONFIGS='/var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet
+  /etc/sysconfig/kubelet'
+KUBELET_OVERRIDES='/etc/kubernetes/kubelet* /etc/systemd/system/kubelet.service* /lib/systemd/system/kubelet.*'
 CONFIGS="$MANIFESTS/*.yaml $RKE2/pod-manifests/*.yaml /etc/rancher/*/config.yaml /etc/systemd/system/k3s.service
-  /var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet /etc/sysconfig/kubelet
-  /etc/containerd/config.toml /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf"
-CURL_OPTIONS='--silent --show-error --fail --noproxy * --max-time 0.8'
+  $KUBELET_CONFIGS /etc/containerd/config.toml /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf"
+CURL_OPTIONS='--silent --show-error --fail --max-time 0.8'
 KUBELET_HEALTH="$CURL_OPTIONS http://127.0.0.1:10248/healthz"
 CONTAINERD_HEALTH="$CURL_OPTIONS --unix-socket /run/containerd/containerd.sock http://localhost/"
-HEALTH_RATE=24/m # Both checks every 5 s.
 
 # Statuses, as in sysexits.h and timeout(1).
 INVALID=64 UNAVAILABLE=69 FORBIDDEN=77 TIMED_OUT=124
@@ -46,23 +48,41 @@ is_listed() {
   fail $INVALID "expected one of: $2"
 }
 
-# Prints "process=NAME" for each process whose name matches. Command lines are not read: they may contain secrets.
-find_processes() {
-  for name in $(set +f; grep -shxE "$1" /proc/[0-9]*/comm); do echo "process=$name"; done
+find_container() {
+  limited crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name "^$1\$" "$2" | grep -m 1 .
 }
 
-# Prints curl's exit code under the given key.
-check_health() {
-  key=$1; shift
-  curl --disable "$@" > /dev/null 2>&1
-  echo "$key=$?"
+# systemd completes a job even if the connection breaks.
+change_state() {
+  [ "$role" = operator ] || fail $FORBIDDEN "this key is read-only" || return
+  case $1 in
+    start | restart)
+      is_listed "$2" "$RESTARTABLE_UNITS" || return
+      [ "$(limited systemctl show "$2" -p LoadState)" = LoadState=loaded ] ||
+        fail $UNAVAILABLE "$2 is not loaded" || return
+      [ "$2" != containerd.service ] || [ "$(limited systemctl show "$2" -p KillMode)" = KillMode=process ] ||
+        fail $UNAVAILABLE "$2 lacks KillMode=process, so a restart would stop its containers" || return
+      # HAProxy's master process would wait 90 s for a hung worker.
+      [ "$1 $2" != 'restart haproxy.service' ] || limited systemctl kill --signal=KILL "$2"
+      limited systemctl reset-failed "$2"
+      limited systemctl "$1" --no-block "$2" ;;
+    stop-container)
+      is_listed "$2" "$RESTARTABLE_PODS" && requires crictl || return
+      id=$(find_container "$2" --state=running) || fail $UNAVAILABLE "$2 is not running" || return
+      timeout 25 crictl --timeout 10s stop --timeout 10 "$id" ;;
+    reboot) limited systemctl reboot --no-block ;;
+  esac
 }
 
-# Prints only the path and the validity dates of each certificate. Without the trust store, openssl starts faster.
-list_certificates() (
-  set +f
-  export SSL_CERT_FILE=/dev/null
-  for file in $CERTIFICATES; do
+# Matches only names, because command lines may contain secrets.
+find_processes() { grep -shxE "$1" /proc/[0-9]*/comm | sed 's/^/process=/'; }
+check_health() { key=$1; shift; curl --disable "$@" > /dev/null 2>&1; echo "$key=$?"; }
+
+# Prints the path and validity dates of each certificate that is listed above or named in CONFIGS.
+# shellcheck disable=SC2086
+list_certificates() {
+  named=$(limited grep -shv '^ *#' $CONFIGS | grep -oE '/[[:alnum:]/._-]+\.(crt|pem)' | grep -vE "$TRUST_STORES")
+  for file in $(printf '%s\n' $CERTIFICATES $named | sort -u); do
     [ -f "$file" ] || continue
     printf '\nfile=%s\n' "$file"
     case $file in
@@ -70,24 +90,23 @@ list_certificates() (
       *) limited openssl x509 -noout -dates -in "$file" ;;
     esac 2> /dev/null || true
   done
-)
+}
 
 # Prints the change time, a short checksum, the image and the option names of each file, but no values.
-list_configs() (
-  set +f
+list_configs() {
   for file in $CONFIGS; do
     [ -f "$file" ] || continue
     content=$(limited grep -v '^ *#' "$file") || continue
     printf '\nfile=%s\nmodified=%s\n' "$file" "$(stat -Lc %Z "$file")"
     printf 'checksum=%.4s\n' "$(printf %s "$content" | sha256sum)"
-    printf %s "$content" | grep -oE "^[a-z][a-zA-Z0-9-]*:|[[:space:]\"'=]--[a-z][a-z0-9-]*|^[ -]+image: [^ ]+" || true
+    printf %s "$content" | sed -E 's/^([a-z][a-zA-Z0-9-]*:).*/\1/; s/(--[a-z0-9_.-]+)=("[^"]*"|[^ ]*)/\1/g' |
+      grep -oE "^[a-z][a-zA-Z0-9-]*:|[[:space:]\"'=]--[a-z][a-z0-9-]*|^[ -]+image: [^ ]+" || true
   done
-)
+}
 
 # A component logs to the files of its last two containers, to a file of k3s or RKE2, or to the journal.
 # shellcheck disable=SC2012,SC2086 # The kubelet names the log files.
-print_component_log() (
-  set +f
+print_component_log() {
   files=$(ls -tr /var/log/pods/kube-system_"$1"-*/"$1"/*.log /var/lib/rancher/*/agent/*/"$1".log | tail -n 2)
   if [ -n "$files" ]; then
     log=$(limited tail -qn 600 $files)
@@ -95,37 +114,36 @@ print_component_log() (
     log=$(limited journalctl -q -b -u "$1.service" -n 600 -o short-unix)
   fi
   [ $? -lt $TIMED_OUT ] && printf '%s\n' "$log" | tail -c 1000000
-) 2> /dev/null
+} 2> /dev/null
 
-# /proc/swaps has a header line, and one line for each active device.
-# shellcheck disable=SC2086 # The list is split into words.
+# The first line of /proc/swaps is a header.
+# shellcheck disable=SC2086
 print_swap() {
   [ -f /var/lib/kubelet/config.yaml ] && { read -r _ && read -r _; } < /proc/swaps || return 0
-  (set +f; limited grep -RqsiE '^[^#]*fail-?swap-?on"?[:=] *false' $KUBELET_SETTINGS) || echo kubelet_rejects_swap=yes
+  limited grep -RqsiE '^[^#]*fail-?swap-?on"?[:=] *false' $KUBELET_CONFIGS $KUBELET_OVERRIDES ||
+    echo kubelet_rejects_swap=yes
 }
 
-print_watchdogs() (
-  set +f
+print_watchdogs() {
   [ -e /dev/watchdog ] || echo watchdog=missing
   for file in /sys/class/watchdog/*/state; do read -r state < "$file" && echo "watchdog=$state"; done 2> /dev/null
-)
+}
 
-# Checks the kubelet and containerd every 5 s. Starting curl costs far more than a check, so one process runs all checks
-# of a watch if curl has --rate (7.84 and later).
-# shellcheck disable=SC2086 # The options are split into words.
+# Starting curl costs far more than a check, so one process runs all checks if curl has --rate (7.84 and later).
+# shellcheck disable=SC2086
 poll_health() {
   checks="$KUBELET_HEALTH --next $CONTAINERD_HEALTH"
-  rounds=$(seq 5 5 $IDLE_SECONDS)
+  rounds=$(seq $((IDLE_SECONDS / POLL_SECONDS)))
   if curl --disable --rate 1 --version 2> /dev/null; then
     for _ in $rounds; do set -- "$@" $checks --next; done
-    exec curl --disable --rate $HEALTH_RATE "$@" $checks
+    exec curl --disable --rate $((2 * 60 / POLL_SECONDS))/m "$@" $checks
   fi
-  for _ in 0 $rounds; do curl --disable $checks; sleep 5; done
+  for _ in 0 $rounds; do curl --disable $checks; sleep $POLL_SECONDS; done
 }
 
 # Streams the log lines of systemd, the kernel and containerd, address changes and failed health checks.
 watch_changes() {
-  while printf '\nheartbeat\n'; do sleep 5; done &
+  while printf '\nheartbeat\n'; do sleep $POLL_SECONDS; done &
   heartbeat_loop=$!
   poll_health > /dev/null &
   health_loop=$!
@@ -138,7 +156,7 @@ watch_changes() {
   [ $status = $TIMED_OUT ]
 }
 
-# shellcheck disable=SC2086,SC2012 # The lists are split into words, and the kubelet names the log files.
+# shellcheck disable=SC2012,SC2086 # The kubelet names the log files.
 read_state() {
   case $1 in
     version)
@@ -166,7 +184,7 @@ read_state() {
       find_processes 'kubeadm|etcdutl|apt|apt-get|dpkg|dnf|dnf5|yum|rpm|zypper|pacman'
       # Ansible and unattended upgrades run the package manager as a library.
       limited lslocks -u -o PATH | grep -qE '/dpkg/lock|/\.rpm\.lock' && echo process=package-manager
-      # The change time is used because `cp -p` and `rsync` keep the modification time of a restored manifest.
+      # Uses the change time, because `cp -p` and `rsync` keep the modification time.
       for dir in $MANIFESTS $RKE2/pod-manifests; do
         [ ! -d "$dir" ] || limited find "$dir/" -maxdepth 1 -cmin -5 -exec echo changed=yes ';' || return
       done
@@ -187,7 +205,7 @@ read_state() {
     pod-log)
       # Works without the container runtime.
       is_listed "$2" "$PODS" && print_time &&
-        file=$(set +f; ls -t /var/log/pods/kube-system_"$2"-*/"$2"/*.log | head -n 1) && limited tail -n 200 "$file" ;;
+        file=$(ls -t /var/log/pods/kube-system_"$2"-*/"$2"/*.log | head -n 1) && limited tail -n 200 "$file" ;;
     unit-log) is_listed "$2" "$UNITS" && print_time && limited journalctl -q -b -u "$2" -n 800 -o cat ;;
     rke2-kubelet-log) print_time && limited tail -n 800 $RKE2/logs/kubelet.log ;;
     # The ring buffer is readable even if the disk with the journal has failed.
@@ -196,33 +214,9 @@ read_state() {
   esac
 }
 
-find_container() {
-  limited crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name "^$1\$" "$2" | grep -m 1 .
-}
-
-# systemd completes a job even if the connection breaks.
-change_state() {
-  [ "$role" = operator ] || fail $FORBIDDEN "this key is read-only" || return
-  case $1 in
-    start | restart)
-      is_listed "$2" "$RESTARTABLE_UNITS" || return
-      [ "$(limited systemctl show "$2" -p LoadState)" = LoadState=loaded ] ||
-        fail $UNAVAILABLE "$2 is not loaded" || return
-      [ "$2" != containerd.service ] || [ "$(limited systemctl show "$2" -p KillMode)" = KillMode=process ] ||
-        fail $UNAVAILABLE "$2 lacks KillMode=process, so a restart would stop its containers" || return
-      limited systemctl reset-failed "$2"
-      limited systemctl "$1" --no-block "$2" ;;
-    stop-container)
-      is_listed "$2" "$RESTARTABLE_PODS" && requires crictl || return
-      id=$(find_container "$2" --state=running) || fail $UNAVAILABLE "$2 is not running" || return
-      timeout 25 crictl --timeout 10s stop --timeout 10 "$id" ;;
-    reboot) limited systemctl reboot --no-block ;;
-  esac
-}
-
 while request=$(timeout $IDLE_SECONDS head -c 64) && [ ${#request} = 64 ]; do
-  # shellcheck disable=SC2086 # Splits the request into words. Globbing is disabled.
-  set -- $request '' '' ''
+  # shellcheck disable=SC2086 # Splits the request into words, without globbing.
+  { set -f; set -- $request '' '' ''; set +f; }
   printf '\n%s begin\n' "$1"
   case $2 in
     start | restart | stop-container | reboot) change_state "$2" "$3" ;;

@@ -49,6 +49,10 @@ fn run_requests(role: &str, replacements: &[(&str, &str)], requests: &[String]) 
     // `T` is the tag that the script repeats around each response.
     let input = Vec::from_iter(requests.iter().map(|request| format!("{:REQUEST_BYTES$}", format!("T {request}"))));
     std::fs::write(dir.path().join("input"), input.concat()).unwrap();
+    // A pattern in a request would expand to these names.
+    for name in ["etcd", "kubelet.service"] {
+        std::fs::write(dir.path().join(name), "").unwrap();
+    }
     let stdin = std::fs::File::open(dir.path().join("input")).unwrap();
     let output = script_command(dir.path(), role, replacements).stdin(stdin).output().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();
@@ -73,6 +77,7 @@ fn unlisted_verbs_and_names_run_nothing() {
         "",
         "*",
         "etc?",
+        "*.service",
         "--help",
         "../../etc/shadow",
         "ssh.service",
@@ -138,6 +143,20 @@ fn only_the_operator_role_changes_the_node() {
 }
 
 #[test]
+fn only_a_restart_of_haproxy_kills_the_service() {
+    let requests = ["start haproxy.service", "restart kubelet.service", "restart haproxy.service"].map(str::to_owned);
+    let (_, calls) = run_requests("operator", &[], &requests);
+    let changes = Vec::from_iter(calls.iter().filter(|call| call.contains(" --")));
+    let expected = [
+        "systemctl start --no-block haproxy.service",
+        "systemctl restart --no-block kubelet.service",
+        "systemctl kill --signal=KILL haproxy.service",
+        "systemctl restart --no-block haproxy.service",
+    ];
+    assert_eq!(changes, expected);
+}
+
+#[test]
 fn refuses_without_systemd_crictl_or_a_safe_kill_mode() {
     let replacements = [("/run/systemd/system", "missing"), ("crictl()", "unused()")];
     let requests = ["version", "containers", "restart containerd.service"].map(str::to_owned);
@@ -165,24 +184,39 @@ fn certificates_verb_prints_only_paths_and_dates() {
         openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -days 3 -keyout key -out crt 2> /dev/null
         cat key crt > both
         printf ' client-certificate-data: %s\n client-key-data: %s\n' $(base64 -w 0 crt) $(base64 -w 0 key) > a.conf
-        printf %-64s 'T certificates' | sh -c "$0""#;
-    let script = NODE_SCRIPT.replace("in $CERTIFICATES;", "in *;");
-    assert_ne!(script, NODE_SCRIPT);
-    let output = Command::new("sh").args(["-ec", create_files_and_run, &script]).current_dir(&dir).output().unwrap();
-    let stdout = String::from_utf8(output.stdout).unwrap();
+        CERTIFICATES='*' CONFIGS=missing; read_state certificates"#;
+    let stdout = run_with_script_functions(dir.path(), create_files_and_run);
     let keys = BTreeSet::from_iter(stdout.lines().filter_map(|line| line.split('=').next()));
-    assert_eq!(keys, ["", "T begin", "T end 0", "file", "notAfter", "notBefore"].into());
+    assert_eq!(keys, ["", "file", "notAfter", "notBefore"].into());
     let files = super::responses::parse_certificate_files(&stdout);
     assert_eq!(Vec::from_iter(files.iter().map(|file| &file.path)), ["a.conf", "both", "crt"]);
+}
+
+#[test]
+fn certificates_verb_follows_paths_in_configuration_files() {
+    if !defib_harness::has_program_or_skip("openssl") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let create_files_and_run = r#"
+        openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -days 3 -keyout key -out listed.crt 2> /dev/null
+        for name in custom.crt haproxy.pem unused.crt ca-certificates.crt; do cp listed.crt $name; done
+        printf "    - --flag=$PWD/%s.crt\n" listed custom missing ca-certificates > manifest
+        printf "  bind :443 ssl crt $PWD/haproxy.pem\n  # crt $PWD/unused.crt\n" > haproxy.cfg
+        CERTIFICATES=$PWD/listed.crt CONFIGS='manifest *.cfg'; read_state certificates"#;
+    let files = super::responses::parse_certificate_files(&run_with_script_functions(dir.path(), create_files_and_run));
+    let names = Vec::from_iter(files.iter().filter_map(|file| file.path.rsplit('/').next()));
+    assert_eq!(names, ["custom.crt", "haproxy.pem", "listed.crt"]);
 }
 
 #[test]
 fn configs_response_has_option_names_but_no_values() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("rke2")).unwrap();
-    let manifest = "  - command:\n    - --token=letters\n    # - --old\n    image: etcd:3.6\n";
+    let manifest =
+        "  - command:\n    - --token=--letters\n    - --token=\"a --letters\"\n    # - --old\n    image: etcd:3.6\n";
     std::fs::write(dir.path().join("etcd.yaml"), manifest).unwrap();
-    std::fs::write(dir.path().join("rke2/config.yaml"), "token: letters\netcd-arg:\n  - key=letters\n").unwrap();
+    std::fs::write(dir.path().join("rke2/config.yaml"), "token: --letters\netcd-arg:\n  - key=letters\n").unwrap();
     let stdout = run_with_script_functions(dir.path(), "CONFIGS='./*.yaml ./*/config.yaml'; read_state configs");
     assert!(!stdout.contains("letters"), "{stdout}");
     let [rke2, etcd] = &super::component_report::parse_configs(&stdout, super::Platform::Rke2, 0)[..] else {
@@ -224,13 +258,17 @@ fn watch_repeats_both_health_checks_with_new_and_old_curl() {
         return;
     }
     let old_curl = r#"curl() { [ "$2" != --rate ] && command curl "$@"; }"#;
-    for curl_function in ["", old_curl] {
+    let has_rate = Command::new("curl").args(["--rate", "1", "--version"]).output().unwrap().status.success();
+    // The fallback pauses after each of its curl processes.
+    for (curl_function, expected_pauses) in [("", if has_rate { 0 } else { 2 }), (old_curl, 2)] {
         let dir = tempfile::tempdir().unwrap();
         let commands = format!(
-            r#"IDLE_SECONDS=5 HEALTH_RATE=100/s; sleep() {{ :; }}; {curl_function}
+            r#"IDLE_SECONDS=1 POLL_SECONDS=1; sleep() {{ echo pause >&2; }}; {curl_function}
             KUBELET_HEALTH="$CURL_OPTIONS file://$PWD/kubelet" CONTAINERD_HEALTH="$CURL_OPTIONS file://$PWD/containerd"
             (poll_health) 2>&1 > /dev/null | grep -oE '[a-z]+$'"#
         );
-        assert_eq!(run_with_script_functions(dir.path(), &commands), "kubelet\ncontainerd\n".repeat(2));
+        let output = run_with_script_functions(dir.path(), &commands);
+        assert_eq!(output.replace("pause\n", ""), "kubelet\ncontainerd\n".repeat(2));
+        assert_eq!(output.matches("pause").count(), expected_pauses);
     }
 }
