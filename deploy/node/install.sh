@@ -43,4 +43,5 @@ chmod 0440 $sudoers.new
 visudo -c -f $sudoers.new > /dev/null
 
 for file in $script $sudoers $home/.ssh/authorized_keys; do mv "$file.new" "$file"; done
+echo "hostname=$(uname -n)"
 sed 's/^/host_key=/' /etc/ssh/ssh_host_*_key.pub

@@ -21,8 +21,9 @@ use crate::hypervisor::DriverFuture;
 pub trait NodeDriver: Debug + Send + Sync {
     fn access_route(&self) -> ProbeAccessRoute;
 
-    /// Accepts this host name for the node, in addition to the node's name in the configuration.
-    fn accept_hostname(&self, hostname: Option<&str>);
+    /// Accepts this host name for the node, in addition to the node's name in the configuration. Has no effect on a
+    /// driver that pins the host name itself.
+    fn accept_hostname(&self, _hostname: Option<&str>) {}
 
     /// Runs one probe. With `bypass_cache`, no cached response is used.
     fn probe(&self, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome>;

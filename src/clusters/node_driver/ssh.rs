@@ -7,6 +7,7 @@
 mod channel;
 pub mod component_report;
 pub mod installation;
+pub mod known_hosts;
 mod login;
 mod probes;
 pub mod responses;
@@ -19,7 +20,6 @@ pub mod units;
 pub mod watch;
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
@@ -48,7 +48,6 @@ pub struct SshDriver {
     other_nodes: Vec<String>,
     platform: Platform,
     vip: Option<IpAddr>,
-    accepted_hostname: Mutex<Option<String>>,
     fast_query_channel: SshChannel,
     /// For the container runtime and for logs, so that neither delays the other requests if it hangs.
     slow_query_channel: SshChannel,
@@ -65,7 +64,6 @@ impl SshDriver {
             other_nodes: names.filter(|name| !same_host(name, &node.name)).collect(),
             platform: cluster.platform(),
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
-            accepted_hostname: Mutex::default(),
             slow_query_channel: fast_query_channel.with_same_key(),
             fast_query_channel,
         })
@@ -82,10 +80,16 @@ impl SshDriver {
 
     fn start_session(&self, role: SshRole) -> Result<ScriptSession, ProbeError> {
         let command = login::login_command(&self.config, self.node.address, role);
-        let mut session =
-            ScriptSession::spawn(command.map_err(ProbeError::from_local_error)?, self.node.address, role)?;
-        session.other_nodes.clone_from(&self.other_nodes);
-        Ok(session)
+        let command = command.map_err(ProbeError::from_local_error)?;
+        ScriptSession::spawn(command, self.node.address, role, self.expected_hostnames()?)
+    }
+
+    /// Returns the node's name, and the hostname that was pinned with its host key unless that names another node.
+    fn expected_hostnames(&self) -> Result<Vec<String>, ProbeError> {
+        let pinned = known_hosts::pinned_hostname(&self.config, self.node.address);
+        let pinned = pinned.map_err(ProbeError::from_local_error)?;
+        let pinned = pinned.filter(|hostname| !self.other_nodes.iter().any(|node| same_host(node, hostname)));
+        Ok([self.node.name.clone()].into_iter().chain(pinned).collect())
     }
 
     /// Returns `None` if the platform does not have the service.
@@ -98,23 +102,11 @@ impl SshDriver {
         })
     }
 
-    /// Checks that the session leads to the right machine. Cloned VMs often have the same host key.
-    async fn verify_machine(&self, session: &mut ScriptSession, send_before: Instant) -> Result<(), String> {
-        let login = tokio::time::timeout_at(send_before.into(), session.log_in()).await;
-        let login = login.ok().filter(|_| Instant::now() < send_before).ok_or("the SSH login took too long")?;
-        let hostname = login.map_err(|error| error.to_string())?;
-        let accepted = self.accepted_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if accepted.iter().chain([&self.node.name]).any(|name| same_host(name, &hostname)) {
-            return Ok(());
-        }
-        Err(format!("the address of {} belongs to {hostname}", self.node.name))
-    }
-
     async fn send_operation(&self, mut session: ScriptSession, request: NodeOperationRequest) -> StepOutcome {
         let Some(verb) = self.script_request(request.operation) else {
             return StepOutcome::Refused(format!("{} has no such service", self.platform.display_name()));
         };
-        if let Err(reason) = self.verify_machine(&mut session, request.send_before).await {
+        if let Err(reason) = log_in_before(&mut session, request.send_before).await {
             return StepOutcome::Failed(format!("request not sent: {reason}"));
         }
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
@@ -129,13 +121,15 @@ impl SshDriver {
     }
 }
 
+async fn log_in_before(session: &mut ScriptSession, deadline: Instant) -> Result<(), String> {
+    let login = tokio::time::timeout_at(deadline.into(), session.log_in()).await;
+    let login = login.ok().filter(|_| Instant::now() < deadline).ok_or("the SSH login took too long")?;
+    login.map_err(|error| error.to_string())
+}
+
 impl NodeDriver for SshDriver {
     fn access_route(&self) -> ProbeAccessRoute {
         ProbeAccessRoute::Ssh
-    }
-
-    fn accept_hostname(&self, hostname: Option<&str>) {
-        *self.accepted_hostname.lock().unwrap_or_else(PoisonError::into_inner) = hostname.map(str::to_owned);
     }
 
     fn probe(&self, kind: ProbeKind, _bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {

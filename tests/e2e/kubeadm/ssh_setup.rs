@@ -72,6 +72,24 @@ pub(super) fn add_operator(cluster: &KubeadmCluster) {
     await_node_access(cluster);
 }
 
+pub(super) fn revoke_operator(cluster: &KubeadmCluster) {
+    run_successfully(shell_on_defib_host(cluster, r#"sed -i 's/, operator-key: "[^"]*"//' defib.yaml"#));
+    run_node_command(cluster, &["install"]);
+    assert_eq!(send_request(cluster, "operator", Cp2, "version"), "");
+    let response = send_request(cluster, "reader", Cp2, "version");
+    assert!(response.contains("role=reader"), "{response}");
+}
+
+/// Leaves cp2 with another hostname.
+pub(super) fn new_hostname_needs_new_installation(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp2, "hostname renamed");
+    cluster.await_report(cluster.defib_command(&["check"]), "cp2 is rejected", |report| {
+        find_finding(report, "ssh-failing", "cp2").is_some_and(|finding| finding.to_string().contains("not cp2"))
+    });
+    run_node_command(cluster, &["install"]);
+    await_node_access(cluster);
+}
+
 fn await_node_access(cluster: &KubeadmCluster) {
     cluster.await_report(cluster.defib_command(&["check"]), "every node can be inspected", |report| {
         (report["state"] == "well" || report["state"] == "risk")
@@ -120,7 +138,7 @@ fn assert_daemon_only_reports(cluster: &KubeadmCluster, reasons: [&str; 3]) {
 pub(super) fn bad_responses_are_only_a_risk(cluster: &KubeadmCluster) {
     let hangs = ("2i exec sleep 100", "timed out");
     let sends_a_gigabyte = ("2i exec head -c 1G /dev/zero", "response too large");
-    let has_wrong_name = ("s/$(uname -n)/cp1/", "the hostname of another node");
+    let has_wrong_name = ("s/$(uname -n)/clone/", "reports the hostname clone, not cp3");
     let lacks_systemd = ("s,/run/systemd/system,/missing,", "systemd is not running");
     let lacks_crictl = ("s/crictl/no-crictl/g", "crictl is not installed");
     let prints_only_a_banner = ("2i echo Password change required >&2; exit 1", "Password change required");

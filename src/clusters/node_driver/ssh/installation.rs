@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use defib_config::DEFAULT_SSH_PORT;
 use defib_engine::platform::Platform;
+use defib_formats::sanitize::sanitize_server_text;
 
+use super::known_hosts::HostIdentity;
+use super::responses::value_of;
 use super::session::last_line;
 
 pub(super) const NODE_SCRIPT: &str = include_str!("../../../../deploy/node/defib-node.sh");
@@ -67,11 +69,6 @@ pub fn install_script(reader_key: &SshPublicKey, operator_key: Option<&SshPublic
         .replace("@NODE_SCRIPT@", NODE_SCRIPT.trim_end())
 }
 
-/// Returns the name of a node in a known hosts file.
-pub fn known_hosts_name(address: IpAddr, port: u16) -> String {
-    if port == DEFAULT_SSH_PORT { address.to_string() } else { format!("[{address}]:{port}") }
-}
-
 /// How the administrator logs in to the nodes. Their own keys, agent and known hosts apply.
 #[derive(Debug)]
 pub struct AdminLogin {
@@ -100,15 +97,19 @@ impl AdminLogin {
         run_with_input(command, &format!("{{\n{script}\n}} < /dev/null\n"))
     }
 
-    /// Runs an [`install_script`], and returns the node's lines for a known hosts file.
+    /// Runs an [`install_script`], and returns the node's host keys and hostname.
     ///
     /// # Errors
     /// The login or the script fails.
-    pub fn install(&self, address: IpAddr, script: &str) -> Result<Vec<String>, NodeSetupError> {
+    pub fn install(&self, address: IpAddr, script: &str) -> Result<HostIdentity, NodeSetupError> {
         let output = self.run_as_root(address, script)?;
         let keys = output.lines().filter_map(|line| SshPublicKey::parse(line.strip_prefix("host_key=")?));
-        let lines = Vec::from_iter(keys.map(|key| format!("{} {}", known_hosts_name(address, self.port), key.0)));
-        if lines.is_empty() { Err(NodeSetupError::MissingOutput("host key")) } else { Ok(lines) }
+        let keys = Vec::from_iter(keys.map(|key| key.0));
+        if keys.is_empty() {
+            return Err(NodeSetupError::MissingOutput("host key"));
+        }
+        let hostname = value_of(&output, "hostname").ok_or(NodeSetupError::MissingOutput("hostname"))?;
+        Ok(HostIdentity { keys, hostname: sanitize_server_text(hostname) })
     }
 
     /// Signs a certificate request with the etcd CA on a node. Returns the CA and the new certificate, in PEM.

@@ -6,10 +6,12 @@ use std::path::Path;
 use std::process::Command;
 
 use defib_config::SshConfig;
-use defib_system::input_file::readable_path;
+use defib_system::input_file::{read_with_size_limit, readable_path};
 
 /// The user that `deploy/node/install.sh` creates.
 const NODE_USER: &str = "defib-node";
+
+const MAX_CLIENT_CONFIG_BYTES: u64 = 64 << 10;
 
 /// These take precedence over the configured client configuration.
 const SSH_OPTIONS: [&str; 22] = [
@@ -63,6 +65,7 @@ pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole) 
         (SshRole::Operator, Some(file)) => file,
         (SshRole::Operator, None) => return Err(io::Error::other("`ssh` has no `operator-key`")),
     };
+    config.client_config_file.as_deref().map_or(Ok(()), check_jump_host_options)?;
     let mut command = Command::new("ssh");
     command.arg("-F").arg(readable_path(config.client_config_file.as_deref().unwrap_or(Path::new("/dev/null")))?);
     for (option, file) in [("IdentityFile", key_file), ("UserKnownHostsFile", &config.known_hosts_file)] {
@@ -76,4 +79,30 @@ pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole) 
     // ssh starts the client for a jump host through the shell, and a service user's shell is nologin.
     command.env("SHELL", "/bin/sh").env_remove("SSH_AUTH_SOCK");
     Ok(command)
+}
+
+/// ssh does not apply [`SSH_OPTIONS`] to a jump host. That connection forwards nothing, but the client configuration
+/// could make it join a shared connection or use an agent.
+fn check_jump_host_options(file: &Path) -> io::Result<()> {
+    let bytes = read_with_size_limit(file, MAX_CLIENT_CONFIG_BYTES)?;
+    if bytes.len() as u64 > MAX_CLIENT_CONFIG_BYTES {
+        return Err(io::Error::other(format!("{} is larger than 64 KiB", file.display())));
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    let find_option = |keyword: &str| {
+        text.lines().position(|line| {
+            let mut words = line.split([' ', '\t', '=', '"']).filter(|word| !word.is_empty());
+            words.next().is_some_and(|word| word.eq_ignore_ascii_case(keyword)) && words.next() != Some("none")
+        })
+    };
+    // An included file could contain any of the others.
+    let forbidden: &[&str] =
+        if find_option("ProxyJump").is_some() { &["Include", "ControlPath", "IdentityAgent"] } else { &["Include"] };
+    match forbidden.iter().find_map(|keyword| Some((keyword, find_option(keyword)? + 1))) {
+        Some((keyword, line)) => Err(io::Error::other(format!(
+            "{}:{line}: remove {keyword}, because defib cannot override it for a jump host",
+            file.display()
+        ))),
+        None => Ok(()),
+    }
 }

@@ -33,10 +33,10 @@ pub(super) struct ScriptSession {
     stdout: BufReader<ChildStdout>,
     address: IpAddr,
     role: SshRole,
-    /// Set once the script has reported the right version and role.
-    hostname: Option<String>,
-    /// The login fails if the machine has the hostname of one of these nodes.
-    pub(super) other_nodes: Vec<String>,
+    /// The login fails with any other hostname, because cloned VMs often have the same host key.
+    expected_hostnames: Vec<String>,
+    /// Whether the script has reported the right version, role and hostname.
+    is_logged_in: bool,
     pending: Option<PendingResponse>,
     pub(super) was_key_rejected: bool,
 }
@@ -80,7 +80,12 @@ pub(super) fn last_line(text: &str) -> String {
 }
 
 impl ScriptSession {
-    pub(super) fn spawn(command: Command, address: IpAddr, role: SshRole) -> Result<ScriptSession, ProbeError> {
+    pub(super) fn spawn(
+        command: Command,
+        address: IpAddr,
+        role: SshRole,
+        expected_hostnames: Vec<String>,
+    ) -> Result<ScriptSession, ProbeError> {
         let mut command = tokio::process::Command::from(command);
         // In its own process group, ssh does not receive the Ctrl-C that is meant for defib.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
@@ -94,15 +99,15 @@ impl ScriptSession {
             stdout: BufReader::new(stdout),
             address,
             role,
-            hostname: None,
-            other_nodes: Vec::new(),
+            expected_hostnames,
+            is_logged_in: false,
             pending: None,
             was_key_rejected: false,
         })
     }
 
     pub(super) fn is_logged_in(&self) -> bool {
-        self.hostname.is_some()
+        self.is_logged_in
     }
 
     /// Whether the session ended after a successful login, for example at the script's idle limit.
@@ -115,10 +120,10 @@ impl ScriptSession {
         self.pending.as_ref().map_or(Duration::ZERO, |pending| pending.requested_at.elapsed())
     }
 
-    /// Completes the login, and returns the node's host name. Cancel safe.
-    pub(super) async fn log_in(&mut self) -> Result<String, ProbeError> {
-        if let Some(hostname) = &self.hostname {
-            return Ok(hostname.clone());
+    /// Completes the login. Cancel safe.
+    pub(super) async fn log_in(&mut self) -> Result<(), ProbeError> {
+        if self.is_logged_in {
+            return Ok(());
         }
         let version = self.resume_or_send("version", |_| {}).await?.into_output()?;
         if value_of(&version, "protocol") != Some(PROTOCOL_VERSION) {
@@ -128,11 +133,13 @@ impl ScriptSession {
             return Err(ssh_setup_error(&format!("the {} key has another role on the node", self.role.name())));
         }
         let hostname = sanitize_server_text(value_of(&version, "hostname").unwrap_or_default());
-        if self.other_nodes.iter().any(|node| same_host(node, &hostname)) {
-            let reason = format!("the host at {} reports the hostname of another node, {hostname}", self.address);
+        if !self.expected_hostnames.iter().any(|expected| same_host(expected, &hostname)) {
+            let expected = self.expected_hostnames.last().map_or("", String::as_str);
+            let reason = format!("the host at {} reports the hostname {hostname}, not {expected}", self.address);
             return Err(ssh_setup_error(&reason));
         }
-        Ok(self.hostname.insert(hostname).clone())
+        self.is_logged_in = true;
+        Ok(())
     }
 
     /// Sends a request once the previous one has been answered. Cancel safe. After an error, the session is unusable.

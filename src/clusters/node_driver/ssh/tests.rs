@@ -1,5 +1,7 @@
 //! Tests the SSH driver with a local shell in place of `ssh`, and its parsers with constructed responses.
 
+use std::sync::Mutex;
+
 use defib_engine::action::{RebootMode, RestartableContainer, RestartableService};
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::observation::{LifecycleStage, ManualChange, ProbeFailure, ServiceState, TimeoutStage};
@@ -18,9 +20,7 @@ log_in() { receive; respond 0 "protocol=${3:-2}\nrole=$1\nhostname=${2:-cp1}"; }
 fn fake_node(script: &str, role: SshRole) -> Result<ScriptSession, ProbeError> {
     let mut command = std::process::Command::new("sh");
     command.arg("-c").arg(format!("{FAKE_NODE_FUNCTIONS}{script}"));
-    let mut session = ScriptSession::spawn(command, ADDRESS, role)?;
-    session.other_nodes.push("cp3".to_owned());
-    Ok(session)
+    ScriptSession::spawn(command, ADDRESS, role, vec!["cp1".to_owned()])
 }
 
 fn driver_with_settings(cluster_settings: &str) -> SshDriver {
@@ -47,7 +47,7 @@ async fn each_broken_node_has_its_own_error() {
     for (script, expected) in [
         ("log_in reader; exec head -c 1000000000 /dev/zero", "response too large"),
         ("log_in reader cp1 0", "the node script belongs to another version of defib"),
-        ("log_in reader cp3.example", "the host at 192.0.2.1 reports the hostname of another node, cp3.example"),
+        ("log_in reader cp3.example", "the host at 192.0.2.1 reports the hostname cp3.example, not cp1"),
         ("log_in operator", "the reader key has another role on the node"),
         ("receive; respond 69 'systemd is not running'", "on the node, systemd is not running"),
         ("echo 'sh: 1: sudo: not found' >&2", "the SSH login failed with \"sh: 1: sudo: not found\""),
@@ -130,6 +130,49 @@ fn client_configuration_cannot_enable_sharing_forwarding_or_an_agent() {
     }
 }
 
+#[test]
+fn jump_host_configuration_cannot_enable_sharing_or_an_agent() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("config");
+    let config = SshConfig {
+        known_hosts_file: file.clone(),
+        reader_key_file: file.clone(),
+        operator_key_file: None,
+        client_config_file: Some(file.clone()),
+        port: 22,
+    };
+    for (text, expected_error) in [
+        ("ProxyJump jump\n# ControlPath shared\nControlPath none\nIdentityAgent=none\n", None),
+        ("ProxyJump jump\r\n\tcontrolpath = shared-%C\r\n", Some("config:2: remove ControlPath")),
+        ("IdentityAgent \"my agent\"\nProxyJump=jump\n", Some("config:1: remove IdentityAgent")),
+        ("Include other\n", Some("config:1: remove Include")),
+        (&"#\n".repeat(40_000), Some("larger than 64 KiB")),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        match (login::login_command(&config, ADDRESS, SshRole::Reader), expected_error) {
+            (Ok(_), None) => {}
+            (Err(error), Some(expected)) => assert!(error.to_string().contains(expected), "{error}"),
+            (result, _) => panic!("{text}: {result:?}"),
+        }
+    }
+}
+
+#[test]
+fn pinned_hostname_is_expected_unless_it_names_another_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut driver = driver_with_settings("distribution: kubeadm");
+    driver.other_nodes.push("cp2".to_owned());
+    driver.config.known_hosts_file = dir.path().join("hosts");
+    for (known_hosts, expected) in [
+        ("192.0.2.1 ssh-ed25519 KEY", &["cp1"][..]),
+        ("192.0.2.10 ssh-ed25519 KEY vm-10\n192.0.2.1 ssh-ed25519 KEY vm-1\r\n", &["cp1", "vm-1"]),
+        ("192.0.2.1 ssh-ed25519 KEY cp2.example", &["cp1"]),
+    ] {
+        std::fs::write(&driver.config.known_hosts_file, known_hosts).unwrap();
+        assert_eq!(driver.expected_hostnames().unwrap(), expected, "{known_hosts}");
+    }
+}
+
 #[tokio::test]
 async fn stream_delivers_lines_before_the_response_ends() {
     let script = r"log_in reader; receive; printf 'banner\n%s begin\nfirst\nsecond\n' $tag";
@@ -187,7 +230,7 @@ async fn action_needs_the_right_machine_and_is_unknown_without_a_response() {
     for (script, time_to_send, expected) in [
         (accepting, TIMEOUT, "Done"),
         (accepting, Duration::ZERO, "Failed(\"request not sent: the SSH login took too long"),
-        ("log_in operator cp2", TIMEOUT, "Failed(\"request not sent: the address of cp1 belongs to cp2"),
+        ("log_in operator cp2", TIMEOUT, "Failed(\"request not sent: the host at 192.0.2.1 reports the hostname cp2"),
         ("log_in operator; receive; respond 77 no", TIMEOUT, "Refused"),
         ("log_in operator; receive; respond 124", TIMEOUT, "Unknown"),
         ("log_in operator; receive", TIMEOUT, "Unknown"),

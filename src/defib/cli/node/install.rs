@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use defib_clusters::certificate_authority::KeyAndCsr;
 use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
-use defib_clusters::node_driver::ssh::installation::{
-    AdminLogin, NodeSetupError, SshPublicKey, install_script, known_hosts_name,
-};
+use defib_clusters::node_driver::ssh::installation::{AdminLogin, NodeSetupError, SshPublicKey, install_script};
 use defib_clusters::node_driver::ssh::{SshDriver, SshRole};
 use defib_config::{ClusterConfig, Config, NodeConfig, PemFilePaths, SshConfig};
+use defib_engine::observation::same_host;
 use defib_system::private_files::{chown_to_dir_owner, create_private_dir_all, parent_dir};
 use rustix::fs::{Mode, OFlags};
 
@@ -109,9 +108,10 @@ fn print_plan(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig, etcd: O
 fn print_script(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig) -> Result<(), CliExit> {
     print_line(script_with_keys(ssh)?.trim_end());
     let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.address.to_string())).join(" ");
-    print_error("Run this script as root on every node. It prints the node's host keys.");
+    print_error("Run this script as root on every node. It prints the node's hostname and host keys.");
     print_error("Then save the host keys on this host, and check that they match the printed keys:");
     print_error(&format!("  ssh-keyscan -p {} {addresses} > {}", ssh.port, shell_quote(&ssh.known_hosts_file)));
+    print_error("If a node's name is not its hostname, append a space and the hostname to the node's lines.");
     print_error(&format!("Finally, add this to cluster \"{}\" in {}:", cluster.name, config.file.display()));
     print_error(&format!("    ssh: {}", config_edit::render_ssh(config, ssh)));
     Ok(())
@@ -143,13 +143,14 @@ fn install_on_nodes(login: &AdminLogin, cluster: &ClusterConfig, ssh: &SshConfig
     };
     let mut installed = Vec::new();
     let result = run_on_each_node(&cluster.nodes, "installed", |node| {
-        let new_lines = login.install(node.address, &script)?;
-        let name = known_hosts_name(node.address, login.port);
-        let old_lines = Vec::from_iter(known_hosts.extract_if(.., |line| line.split(' ').next() == Some(&name)));
-        if !old_lines.is_empty() && !old_lines.iter().any(|line| new_lines.contains(line)) {
+        let identity = login.install(node.address, &script)?;
+        if identity.conflicts_with(&known_hosts, node.address, login.port) {
             print_error(&format!("defib: warning: the host key of {} has changed; pinning the new key", node.name));
         }
-        known_hosts.extend(new_lines);
+        if !same_host(&identity.hostname, &node.name) {
+            print_error(&format!("defib: warning: {} has the hostname {}", node.name, identity.hostname));
+        }
+        identity.pin(&mut known_hosts, node.address, login.port);
         installed.push(node.clone());
         Ok::<_, NodeSetupError>(())
     });

@@ -15,8 +15,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "defib cannot inspect {node} over SSH",
     troubleshooting_steps: &[
         "Check that you can log in to {address} with your own SSH key, and that the node has sudo and crictl.",
-        "If you reinstalled {node} or upgraded defib, run `defib node install` again. If the host key changed for \
-         no known reason, investigate first.",
+        "If you reinstalled {node} or upgraded defib, run `defib node install` again. If the host key or the \
+         hostname changed for no known reason, investigate first.",
     ],
     kubeadm_steps_override: &[],
     component: Component::Ssh,
