@@ -68,10 +68,10 @@ pub(super) fn services_stop_without_effect(cluster: &KubeadmCluster) {
     stop_each_service(cluster, "true");
 }
 
-/// Runs `then` after each stop, with the API server's process ID in `$pid`.
+/// Runs `then` on the node after each stop.
 fn stop_each_service(cluster: &KubeadmCluster, then: &str) {
     for (node, unit, finding) in STOPPED_SERVICES {
-        cluster.run_on_node(node, &format!("pid={}; systemctl stop {unit}; {then}", container_pid("kube-apiserver")));
+        cluster.run_on_node(node, &format!("systemctl stop {unit}; {then}"));
         await_cause(cluster, finding, node.name(), &format!("{unit}.service as stopped"));
         cluster.run_on_node(node, &format!("systemctl start {unit}"));
         cluster.await_recovery();
@@ -79,7 +79,7 @@ fn stop_each_service(cluster: &KubeadmCluster, then: &str) {
 }
 
 pub(super) fn services_stop(cluster: &KubeadmCluster) {
-    stop_each_service(cluster, "kill -KILL $pid");
+    stop_each_service(cluster, "pkill -KILL -x kube-apiserver");
     for unit in ["haproxy", "keepalived"] {
         // First only on the node that holds the VIP.
         cluster.run_on_node(Cp1, &format!("systemctl stop {unit}"));
