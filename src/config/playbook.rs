@@ -38,6 +38,8 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("restart-apiserver", include_str!("../../playbooks/restart-apiserver.yaml")),
     ("release-vip", include_str!("../../playbooks/release-vip.yaml")),
     ("revive-vip", include_str!("../../playbooks/revive-vip.yaml")),
+    ("restart-haproxy", include_str!("../../playbooks/restart-haproxy.yaml")),
+    ("restart-keepalived", include_str!("../../playbooks/restart-keepalived.yaml")),
     ("prioritise-control-plane", include_str!("../../playbooks/prioritise-control-plane.yaml")),
     ("reclaim-space", include_str!("../../playbooks/reclaim-space.yaml")),
     ("move-leader", include_str!("../../playbooks/move-leader.yaml")),

@@ -33,6 +33,7 @@ mod quorum_preserved;
 mod talos_reachable;
 mod two_sources_confirm_fault;
 mod vip_not_flapping;
+mod vip_service_stuck;
 mod vm_cpu_starved;
 mod vm_hangs;
 pub(crate) mod within_rate_limits;
@@ -128,6 +129,8 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &kube_vip::KUBE_VIP_RUNNING_CHECK,
     &kube_vip::KUBE_VIP_ABSENT_CHECK,
     &vip_not_flapping::CHECK,
+    &vip_service_stuck::HAPROXY_CHECK,
+    &vip_service_stuck::KEEPALIVED_CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

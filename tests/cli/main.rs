@@ -540,7 +540,7 @@ fn all_flag_lists_every_playbook() {
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &builtin_playbooks {
             // These playbooks need SSH, which a Talos cluster does not have.
-            if ["restart-containerd", "start-haproxy", "start-keepalived"].contains(&name.as_str()) {
+            if ["-containerd", "-haproxy", "-keepalived"].iter().any(|service| name.ends_with(service)) {
                 assert!(!stdout.contains(name) && plans.iter().all(|plan| plan["playbook"] != name.as_str()), "{name}");
                 continue;
             }

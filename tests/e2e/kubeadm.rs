@@ -116,6 +116,16 @@ pub(crate) fn repairs_over_ssh() {
     });
 }
 
+pub(crate) fn restarts_hung_vip_services() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_repairs(cluster);
+        for _ in 0..SERVICE_REPAIR_ROUNDS {
+            cluster.with_new_daemon(|daemon| ssh_repairs::haproxy_hangs(cluster, daemon));
+            cluster.with_new_daemon(|daemon| ssh_repairs::keepalived_hangs(cluster, daemon));
+        }
+    });
+}
+
 pub(crate) fn passes_back_off_drill() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, ssh_back_off_drill::run_series);
 }
@@ -148,6 +158,9 @@ pub(crate) fn monitors_healthy_nodes_over_ssh() {
         cluster.with_new_daemon(|_| ssh_faults::services_stop_without_effect(cluster));
         ssh_setup::bad_responses_are_only_a_risk(cluster);
         ssh_setup::broken_access_is_only_a_risk(cluster);
+        ssh_setup::new_hostname_needs_new_installation(cluster);
+        ssh_setup::revoke_operator(cluster);
+        ssh_setup::add_operator(cluster);
         ssh_repairs::reboot_request_shuts_node_down(cluster);
     });
 }

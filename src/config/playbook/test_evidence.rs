@@ -85,16 +85,20 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
             is_tested_on_kubeadm: false,
         },
     ),
-    ("restart-containerd", TESTED_OVER_SSH),
-    ("start-haproxy", TESTED_OVER_SSH),
-    ("start-keepalived", TESTED_OVER_SSH),
+    ("restart-containerd", tested_over_ssh("kubeadm::repairs_over_ssh")),
+    ("start-haproxy", tested_over_ssh("kubeadm::repairs_over_ssh")),
+    ("start-keepalived", tested_over_ssh("kubeadm::repairs_over_ssh")),
+    ("restart-haproxy", tested_over_ssh("kubeadm::restarts_hung_vip_services")),
+    ("restart-keepalived", tested_over_ssh("kubeadm::restarts_hung_vip_services")),
 ];
 
-const TESTED_OVER_SSH: PlaybookTestEvidence = PlaybookTestEvidence::LabTested {
-    test_name: "kubeadm::repairs_over_ssh",
-    success_rate: "in every `make nightly` run, on a real kubeadm cluster",
-    is_tested_on_kubeadm: true,
-};
+const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {
+    PlaybookTestEvidence::LabTested {
+        test_name,
+        success_rate: "in every `make nightly` run, on a real kubeadm cluster",
+        is_tested_on_kubeadm: true,
+    }
+}
 
 /// In these tests the nodes' real components run in process groups, not in VMs.
 const SUCCESS_RATE_ON_MOCK_PROXMOX: &str = "in every `make test-lab` run, with a mock Proxmox VE API";

@@ -23,6 +23,7 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
     ("kubelet-down", "the kubelet on {node} is running again", "the kubelet on {node} is still down"),
     ("kubelet-left-stopped", "the kubelet on {node} is running again", "the kubelet on {node} is still stopped"),
     ("kubelet-wedged", "the kubelet on {node} is no longer stuck", "the kubelet on {node} is still stuck"),
+    ("load-balancer-down", "the load balancer is working again", "the load balancer is still failing"),
     ("machine-frozen", "{node} is no longer frozen", "{node} is still frozen"),
     ("machine-unreachable", "{node} is reachable again", "{node} is still unreachable"),
     (

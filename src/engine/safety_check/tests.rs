@@ -91,6 +91,11 @@ fn preflight_repeats_every_probe_a_requirement_reads() {
     );
     assert_eq!(probes_of("etcd-member-serving"), ["cp2 etcd.read-linearizable"]);
     assert_eq!(probes_of("holds-vip"), ["vip vip", "cp2 talos.identity"]);
+    for name in ["haproxy-stuck", "keepalived-stuck"] {
+        let identities = ["cp1 talos.identity", "cp2 talos.identity", "cp3 talos.identity"];
+        let apiservers = ["cp1 apiserver", "cp2 apiserver", "cp3 apiserver"];
+        assert_eq!(probes_of(name), [&["vip vip", "cp2 talos.services"][..], &identities, &apiservers].concat());
+    }
     assert_eq!(probes_of("no-ready-apiserver"), ["cp1 apiserver", "cp2 apiserver", "cp3 apiserver", "vip vip"]);
     assert_eq!(probes_of("memory-suffices"), ["cp2 talos.dmesg"]);
     assert_eq!(probes_of("pod-settled"), ["cp2 talos.containers"]);

@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use defib_lab::LabNode::{Cp1, Cp2, Cp3};
+use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
+use defib_lab::layout::{NETWORK_DEVICE, VIP};
 
 use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
 use super::faults::container_pid;
@@ -10,8 +11,8 @@ use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, send_request};
 use crate::support::{DaemonProcess, wait_until};
 
-const ALLOWED_PLAYBOOKS: &str =
-    "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, start-keepalived]\n";
+const ALLOWED_PLAYBOOKS: &str = "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, \
+                                 start-keepalived, restart-haproxy, restart-keepalived]\n";
 /// Saves the five minutes for which a changed manifest blocks repairs. A change time cannot be set, so a wrapper around
 /// `find` hides the manifests that are older than the wrapper.
 pub(super) const BACKDATE_MANIFESTS: &str = r#"printf '%s\n' '#!/bin/sh' 'dir=$1; shift' \
@@ -69,6 +70,27 @@ pub(super) fn three_services_fail(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp2, "crictl ps");
     assert_eq!(etcd_pid(), etcd_pid_before);
     cluster.await_recovery();
+}
+
+/// Freezes HAProxy on the node that holds the VIP. keepalived would move the VIP only after 30 s.
+pub(super) fn haproxy_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    let holds_vip = |node: &LabNode| cluster.run_on_node(*node, "ip -o address").contains(&format!(" {VIP}/"));
+    let holder = LabNode::CONTROL_PLANES.into_iter().find(holds_vip).unwrap();
+    let old_pid = cluster.run_on_node(holder, "systemctl kill --signal=STOP haproxy; pgrep -o -x haproxy");
+    await_repair(cluster, "the load balancer is working again");
+    assert_eq!(daemon.journaled_actions(), [format!("restart-haproxy {holder}")]);
+    assert_ne!(cluster.run_on_node(holder, "pgrep -o -x haproxy"), old_pid);
+    assert!(holds_vip(&holder), "keepalived moved the VIP before the restart had an effect");
+}
+
+/// Freezes every keepalived and removes the VIP, so that no node takes it over.
+pub(super) fn keepalived_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    cluster.run_on_all_nodes("systemctl kill --signal=STOP keepalived");
+    cluster.run_on_all_nodes(&format!("ip address flush dev {NETWORK_DEVICE} to {VIP}"));
+    await_repair(cluster, "the VIP is reachable again");
+    let actions = daemon.journaled_actions();
+    assert!(matches!(&actions[..], [action] if action.starts_with("restart-keepalived ")), "{actions:?}");
+    cluster.run_on_all_nodes("systemctl restart keepalived");
 }
 
 /// Each sign of maintenance on cp1 begins before the previous one ends. Meanwhile, keepalived on cp2 stays down.
