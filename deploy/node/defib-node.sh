@@ -92,14 +92,16 @@ list_certificates() {
   done
 }
 
-# Prints the change time, a short checksum, the image and the option names of each file, but no values.
+# Prints the change time, a short checksum, the image and the option names of each file. sed removes the values.
 list_configs() {
   for file in $CONFIGS; do
     [ -f "$file" ] || continue
     content=$(limited grep -v '^ *#' "$file") || continue
     printf '\nfile=%s\nmodified=%s\n' "$file" "$(stat -Lc %Z "$file")"
     printf 'checksum=%.4s\n' "$(printf %s "$content" | sha256sum)"
-    printf %s "$content" | sed -E 's/^([a-z][a-zA-Z0-9-]*:).*/\1/; s/(--[a-z0-9_.-]+)=("[^"]*"|[^ ]*)/\1/g' |
+    printf %s "$content" | sed -E -e 's/^([a-z][a-zA-Z0-9-]*:).*/\1/' \
+      -e '/^[ -]+image: /!s/^ *(- )?[a-z][a-zA-Z0-9_-]*(: [^[]| ?=).*//' \
+      -e "s/(--[a-z0-9_.-]+)=(\"[^\"]*\"|'[^']*'|[^ ]*)/\1/g" |
       grep -oE "^[a-z][a-zA-Z0-9-]*:|[[:space:]\"'=]--[a-z][a-z0-9-]*|^[ -]+image: [^ ]+" || true
   done
 }

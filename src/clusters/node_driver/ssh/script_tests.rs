@@ -213,10 +213,21 @@ fn certificates_verb_follows_paths_in_configuration_files() {
 fn configs_response_has_option_names_but_no_values() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("rke2")).unwrap();
-    let manifest =
-        "  - command:\n    - --token=--letters\n    - --token=\"a --letters\"\n    # - --old\n    image: etcd:3.6\n";
+    let manifest = r#"
+  - command:
+    - --token=--letters
+    - --token="a --letters"
+    - --token='a --letters'
+    # - --old
+    args: ["--token=a"]
+    env:
+    - name: TOKEN
+      value: "--letters"
+    - value: --letters
+    image: etcd:3.6
+"#;
     std::fs::write(dir.path().join("etcd.yaml"), manifest).unwrap();
-    std::fs::write(dir.path().join("rke2/config.yaml"), "token: --letters\netcd-arg:\n  - key=letters\n").unwrap();
+    std::fs::write(dir.path().join("rke2/config.yaml"), "token: --letters\netcd-arg:\n  - key=--letters\n").unwrap();
     let stdout = run_with_script_functions(dir.path(), "CONFIGS='./*.yaml ./*/config.yaml'; read_state configs");
     assert!(!stdout.contains("letters"), "{stdout}");
     let [rke2, etcd] = &super::component_report::parse_configs(&stdout, super::Platform::Rke2, 0)[..] else {
