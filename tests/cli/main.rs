@@ -519,6 +519,10 @@ fn unparsable_rows_are_reported_by_sequence_number() {
     }
 }
 
+/// A Talos cluster does not have these playbooks.
+const SSH_ONLY_PLAYBOOKS: &[&str] =
+    &["restart-containerd", "restart-haproxy", "restart-keepalived", "start-haproxy", "start-keepalived"];
+
 #[test]
 fn all_flag_lists_every_playbook() {
     let env = CliTestEnv::new();
@@ -539,8 +543,7 @@ fn all_flag_lists_every_playbook() {
         let (_, document) = env.run_defib_json(&with_args(&["--all", "--output", "json"]));
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &builtin_playbooks {
-            // These playbooks need SSH, which a Talos cluster does not have.
-            if ["-containerd", "-haproxy", "-keepalived"].iter().any(|service| name.ends_with(service)) {
+            if SSH_ONLY_PLAYBOOKS.contains(&name.as_str()) {
                 assert!(!stdout.contains(name) && plans.iter().all(|plan| plan["playbook"] != name.as_str()), "{name}");
                 continue;
             }

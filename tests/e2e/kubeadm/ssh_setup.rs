@@ -142,7 +142,12 @@ pub(super) fn bad_responses_are_only_a_risk(cluster: &KubeadmCluster) {
     let lacks_systemd = ("s,/run/systemd/system,/missing,", "systemd is not running");
     let lacks_crictl = ("s/crictl/no-crictl/g", "crictl is not installed");
     let prints_only_a_banner = ("2i echo Password change required >&2; exit 1", "Password change required");
-    for problems in [[hangs, sends_a_gigabyte, has_wrong_name], [lacks_systemd, lacks_crictl, prints_only_a_banner]] {
+    let has_name_of_cp1 = ("s/$(uname -n)/cp1/", "reports the hostname cp1, not cp3");
+    for problems in [
+        [hangs, sends_a_gigabyte, has_wrong_name],
+        [lacks_systemd, lacks_crictl, prints_only_a_banner],
+        [prints_only_a_banner, lacks_systemd, has_name_of_cp1],
+    ] {
         for (node, (edit, _)) in LabNode::CONTROL_PLANES.into_iter().zip(problems) {
             cluster.run_on_node(node, &format!("sed -i '{edit}' /usr/local/sbin/defib-node"));
         }

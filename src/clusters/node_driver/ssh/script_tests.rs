@@ -184,10 +184,11 @@ fn certificates_verb_prints_only_paths_and_dates() {
         openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -days 3 -keyout key -out crt 2> /dev/null
         cat key crt > both
         printf ' client-certificate-data: %s\n client-key-data: %s\n' $(base64 -w 0 crt) $(base64 -w 0 key) > a.conf
-        CERTIFICATES='*' CONFIGS=missing; read_state certificates"#;
-    let stdout = run_with_script_functions(dir.path(), create_files_and_run);
+        CERTIFICATES='*' CONFIGS=missing; printf %-64s 'T certificates' |"#;
+    let request_loop = &NODE_SCRIPT[NODE_SCRIPT.find("\nwhile request=").unwrap()..];
+    let stdout = run_with_script_functions(dir.path(), &format!("{create_files_and_run}{request_loop}"));
     let keys = BTreeSet::from_iter(stdout.lines().filter_map(|line| line.split('=').next()));
-    assert_eq!(keys, ["", "file", "notAfter", "notBefore"].into());
+    assert_eq!(keys, ["", "T begin", "T end 0", "file", "notAfter", "notBefore"].into());
     let files = super::responses::parse_certificate_files(&stdout);
     assert_eq!(Vec::from_iter(files.iter().map(|file| &file.path)), ["a.conf", "both", "crt"]);
 }
