@@ -64,8 +64,7 @@ fn blocker_record(key: &BlockerKey, blocker: Option<&Blocker>, now: MonotonicTim
         is_raised: blocker.is_some(),
         text: blocker.map(|blocker| blocker.reason.to_string()).unwrap_or_default(),
         unblock_condition: blocker.map(|blocker| blocker.unblock_condition.describe(now)).unwrap_or_default(),
-        is_not_applicable: blocker
-            .is_some_and(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicableToNode),
+        is_not_applicable: blocker.is_some_and(Blocker::is_not_applicable),
         lacks_operator_permission: blocker.is_some_and(|blocker| {
             matches!(
                 blocker.unblock_condition,

@@ -126,8 +126,7 @@ impl ClusterEngine {
         // fewest blockers, then a node to which the playbook applies.
         candidates.into_iter().min_by_key(|evaluation| {
             let blockers = &evaluation.check_results.blockers;
-            let is_not_applicable =
-                blockers.iter().any(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicableToNode);
+            let is_not_applicable = blockers.iter().any(Blocker::is_not_applicable);
             (self.current_run_of(playbook, &evaluation.node).is_none(), blockers.len(), is_not_applicable)
         })
     }

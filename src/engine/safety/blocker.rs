@@ -43,6 +43,11 @@ pub struct Blocker {
 }
 
 impl Blocker {
+    /// Whether the playbook has nothing to do on this node.
+    pub fn is_not_applicable(&self) -> bool {
+        self.unblock_condition == UnblockCondition::NotApplicableToNode
+    }
+
     /// Creates the blocker of a playbook that is not due: for example, its finding is not open or not old enough.
     pub(crate) fn not_triggered(reason: ReasonMessage, unblock_condition: UnblockCondition) -> Blocker {
         Blocker { check_name: TRIGGER_FINDING_CHECK_NAME, reason, unblock_condition }

@@ -4,12 +4,9 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::interface::settings::VipProvider;
-use crate::observation::{
-    MachineIdentity, NodeName, NodeService, NodeServices, ProbeFailure, ProbeKind, ProbeTarget, ServiceRole,
-    TimeoutStage,
-};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, ServiceRole, TimeoutStage};
 use crate::reason::{ReasonMessage, reason};
-use crate::state::view::{ClusterView, ProbeLookup};
+use crate::state::view::ProbeLookup;
 
 pub(crate) static HAPROXY_CHECK: SafetyCheck = SafetyCheck {
     name: "haproxy-stuck",
@@ -38,7 +35,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate_haproxy(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let (view, node) = (&ctx.view, ctx.target_node);
     let not_applicable = |reason| HAPROXY_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
-    if !is_running(ctx, ServiceRole::Haproxy) {
+    if !view.is_service_running(node, ServiceRole::Haproxy) {
         return not_applicable(reason!("{node} does not report a running HAProxy", node));
     }
     if view.vip_holder_from_nodes() != Some(node) {
@@ -62,28 +59,19 @@ fn evaluate_keepalived(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Bl
     if view.settings.vip_provider.is_some_and(|provider| provider != VipProvider::Keepalived) {
         return not_applicable(reason!("`vip-provider` is not keepalived, so this playbook does not apply"));
     }
-    if !is_running(ctx, ServiceRole::Keepalived) {
+    if !view.is_service_running(node, ServiceRole::Keepalived) {
         return not_applicable(reason!("{node} does not report a running keepalived", node));
     }
-    if let Some(holder) = view.nodes().iter().find(|holder| holds_vip(view, holder) == Some(true)) {
+    if let Some(holder) = view.nodes().iter().find(|holder| view.reports_holding_vip(holder) == Some(true)) {
         return not_applicable(reason!("{holder} holds the VIP", holder));
     }
-    if holds_vip(view, node).is_none() {
+    if view.reports_holding_vip(node).is_none() {
         return not_applicable(reason!("defib cannot tell whether {node} holds the VIP", node));
     }
     if view.lookup_vip_probe().failure().is_none_or(ProbeFailure::proves_machine_up) {
         return not_applicable(reason!("another host may hold the VIP"));
     }
     Ok(reason!("keepalived is running on {node}, but no node holds the VIP", node))
-}
-
-fn is_running(ctx: &SafetyCheckContext<'_>, role: ServiceRole) -> bool {
-    let services = ctx.view.node_probe_data::<NodeServices>(ctx.target_node).ok();
-    services.and_then(|services| services.with_role(role)).is_some_and(NodeService::is_running)
-}
-
-fn holds_vip(view: &ClusterView<'_>, node: &NodeName) -> Option<bool> {
-    view.node_probe_data::<MachineIdentity>(node).ok()?.holds_vip
 }
 
 /// Whether the server accepts connections without responding. A connect timeout may be a fault of the network.

@@ -17,8 +17,8 @@ use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
     EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog, LifecycleStage,
-    MachineMetrics, NodeName, Observation, OomKill, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
-    SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
+    MachineMetrics, NodeName, NodeService, NodeServices, Observation, OomKill, PodStartFailure, ProbeData, ProbeKind,
+    ProbeOutcome, ProbeTarget, ServiceRole, SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
 use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
@@ -181,6 +181,12 @@ impl<'a> ClusterView<'a> {
     /// Whether this node's API server is known to be ready.
     pub(crate) fn is_apiserver_ready(&self, node: &NodeName) -> bool {
         self.node_probe_data::<ApiserverStatus>(node).is_ok_and(|server| server.is_ready)
+    }
+
+    /// Whether the node reports a running service with this role.
+    pub(crate) fn is_service_running(&self, node: &NodeName, role: ServiceRole) -> bool {
+        let services = self.node_probe_data::<NodeServices>(node).ok();
+        services.and_then(|services| services.with_role(role)).is_some_and(NodeService::is_running)
     }
 
     /// Describes the members that an alarm names: `cp3 (reported by cp1 and cp2)`. Omits the reporters if they are

@@ -4,7 +4,7 @@
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{MachineIdentity, NodeName, NodeService, NodeServices, ProbeKind, ServiceRole};
+use crate::observation::{NodeName, NodeServices, ProbeKind, ServiceRole};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -65,10 +65,5 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> RuleVer
 
 /// Whether the endpoint does not depend on this instance: its node does not hold the VIP, and another instance runs.
 fn is_covered_by_peer(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> bool {
-    let runs_service = |peer: &NodeName| {
-        let services = view.node_probe_data::<NodeServices>(peer).ok();
-        services.and_then(|services| services.with_role(role)).is_some_and(NodeService::is_running)
-    };
-    view.node_probe_data::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(false))
-        && view.nodes().iter().any(runs_service)
+    view.reports_holding_vip(node) == Some(false) && view.nodes().iter().any(|peer| view.is_service_running(peer, role))
 }

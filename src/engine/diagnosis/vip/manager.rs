@@ -4,7 +4,7 @@ use super::flapping::VIP_MOVE_WINDOW;
 use crate::action::RestartableContainer;
 use crate::diagnosis::ObservedFact;
 use crate::interface::settings::VipProvider;
-use crate::observation::{MachineIdentity, NodeName, PodContainer, ProbeFailure, TimeoutStage, TlsFault};
+use crate::observation::{NodeName, PodContainer, ProbeFailure, TimeoutStage, TlsFault};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 
@@ -41,9 +41,7 @@ pub(crate) fn describe_kube_vip_fault(view: &ClusterView<'_>) -> Option<String> 
 /// Returns where a failing VIP is, if that is known.
 pub(crate) fn failed_vip_fact(view: &ClusterView<'_>) -> Option<ObservedFact> {
     let failure = view.lookup_vip_probe().failure()?;
-    let lacks_vip = |node: &NodeName| {
-        view.node_probe_data::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(false))
-    };
+    let lacks_vip = |node: &NodeName| view.reports_holding_vip(node) == Some(false);
     let are_all_ready = view.apiserver_nodes().all(|node| view.is_apiserver_ready(node));
     let is_refused_by_other_host = failure.is_port_closed() && are_all_ready;
     if matches!(failure, ProbeFailure::Tls { fault: TlsFault::NameMismatch, .. }) {

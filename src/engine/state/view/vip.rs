@@ -95,9 +95,12 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.
     pub fn vip_holder_from_nodes(&self) -> Option<&'a NodeName> {
-        self.only_node_where(|node| {
-            self.node_probe_data::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true))
-        })
+        self.only_node_where(|node| self.reports_holding_vip(node) == Some(true))
+    }
+
+    /// Whether the node lists the VIP among its addresses. `None` if that is unknown.
+    pub(crate) fn reports_holding_vip(&self, node: &NodeName) -> Option<bool> {
+        self.node_probe_data::<MachineIdentity>(node).ok()?.holds_vip
     }
 
     /// Returns the server that responds at the VIP if it is not a known API server of this cluster. `None` if it is
