@@ -18,6 +18,7 @@ mod node;
 mod probe_response;
 mod rare_node_states;
 mod render;
+mod repair_play;
 mod runner;
 mod script;
 mod systemd_units;
@@ -28,6 +29,7 @@ mod wrong_machine_at_address;
 use std::sync::Mutex;
 
 pub use explanation_checker::{ExplanationChecker, ExplanationViolation};
+pub use repair_play::{RepairFailure, RepairStart, has_repair, play_repairs};
 pub use runner::ScenarioRunner;
 
 /// Plays the scenario `name`, and returns its text with the actual output filled in.
@@ -65,9 +67,7 @@ pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     }
     lines.push(String::new());
     lines.extend(runner.status_screen_lines());
-    let actions: Vec<String> =
-        runner.started_mutating_steps().iter().map(|step| format!("{} {}", step.playbook, step.node)).collect();
-    lines.push(format!("ACTS {actions:?}"));
+    lines.push(format!("ACTS {:?}", runner.started_repairs()));
     Ok(lines)
 }
 

@@ -19,7 +19,9 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::command::CommandReply;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, PollOutput, StepExecutionPermit};
-use defib_engine::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, StepIntent, StepOutcome};
+use defib_engine::interface::record::{
+    JournalBatch, JournalRecord, PlaybookStepId, RunOutcome, StepIntent, StepOutcome,
+};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
@@ -75,6 +77,7 @@ pub struct ScenarioRunner {
     /// When each reservation of the journal was made.
     reserved_at: Vec<MonotonicTime>,
     started_mutating_steps: Vec<StepIntent>,
+    verified_run_count: usize,
     /// Identifies the first plan of the last repair preview.
     previewed_plan_fingerprint: Option<String>,
     next_step_result: Option<ScriptedStepResult>,
@@ -153,6 +156,7 @@ impl ScenarioRunner {
             unfinished_step_intents: BTreeMap::new(),
             reserved_at: Vec::new(),
             started_mutating_steps: Vec::new(),
+            verified_run_count: 0,
             previewed_plan_fingerprint: None,
             next_step_result: None,
             input_at_next_reservation: None,
@@ -198,9 +202,14 @@ impl ScenarioRunner {
         self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.enabled_probes.contains(&kind))
     }
 
-    /// Returns the intent of every started step that is not read-only.
-    pub fn started_mutating_steps(&self) -> &[StepIntent] {
-        &self.started_mutating_steps
+    /// Returns every started step that is not read-only, as `PLAYBOOK NODE`.
+    pub fn started_repairs(&self) -> Vec<String> {
+        self.started_mutating_steps.iter().map(|step| format!("{} {}", step.playbook, step.node)).collect()
+    }
+
+    /// Returns how many runs have passed their verification.
+    pub(crate) fn verified_run_count(&self) -> usize {
+        self.verified_run_count
     }
 
     fn execute(&mut self, text: &str) -> Result<(), String> {
@@ -483,6 +492,7 @@ impl ScenarioRunner {
                 JournalRecord::RunStarting { run_id, .. } | JournalRecord::RunScheduled { run_id, .. } => {
                     raise_counter(&mut self.saved_state.last_run_number, batch, number(run_id))
                 }
+                JournalRecord::RunEnded { outcome: RunOutcome::Recovered, .. } => self.verified_run_count += 1,
                 JournalRecord::RouteChanged { route, .. } => {
                     drop(self.saved_state.api_routes.insert(batch.cluster.clone(), route.clone()))
                 }

@@ -144,8 +144,7 @@ pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, Str
     let status = runner.status().ok_or("the cluster was never evaluated")?;
     let health = HealthLevel::from_status(status);
     let (root, node) = root_cause(status).map(finding_name).unzip();
-    let actions =
-        runner.started_mutating_steps().iter().map(|action| format!("{} {}", action.playbook, action.node)).collect();
+    let actions = runner.started_repairs();
     let open =
         |finding: &Finding| (finding_name(&finding.key), finding.explained_by.iter().map(finding_name).collect());
     let not_configured = status.unevaluated_findings.iter().filter(|unknown| unknown.is_not_configured());

@@ -1,0 +1,135 @@
+//! Plays the repair of a case. A case names the playbook runs that end its outage, and the effects of each:
+//!
+//! ```text
+//! repair: restart-apiserver cp2
+//! effect: cp2 apiserver: healthy
+//! ```
+//!
+//! defib only observes until the case's last fault is in place. Then it may run every playbook. The effects are
+//! scripted, so this tests defib's decisions and verification, not what an action does to a real node.
+
+use std::time::Duration;
+
+use crate::script::ScenarioScript;
+use crate::{ScenarioRunner, input_synonyms, render, run_script};
+
+/// The time between two polls of the engine, and from the start of an action to its effects.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The time for each repair to start and be verified.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// No other action may follow the last repair within this time.
+const QUIET_PERIOD: Duration = Duration::from_secs(10 * 60);
+
+/// Who starts the first repair of a case. Later repairs are always automatic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepairStart {
+    Automatic,
+    /// An operator confirms `defib recover --playbook NAME --node NODE`, with a credential that permits it.
+    Confirmed,
+}
+
+/// Why a case's repair did not complete.
+#[derive(Debug, thiserror::Error)]
+pub enum RepairFailure {
+    #[error("{0}")]
+    InvalidCase(String),
+    #[error("{0} did not start")]
+    NotStarted(String),
+    #[error("defib did not verify {0}")]
+    NotVerified(String),
+    #[error("defib ran {0}, which is not the next repair of the case")]
+    UnexpectedAction(String),
+}
+
+struct ScriptedRepair<'a> {
+    playbook: &'a str,
+    node: &'a str,
+    effects: Vec<&'a str>,
+}
+
+/// Whether the case names a repair.
+pub fn has_repair(text: &str) -> bool {
+    text.lines().any(|line| line.starts_with("repair: "))
+}
+
+/// Returns the runner after defib has run and verified exactly the case's repairs, in their order.
+pub fn play_repairs(text: &str, start: RepairStart) -> Result<ScenarioRunner, RepairFailure> {
+    let repairs = parse_repairs(text).map_err(RepairFailure::InvalidCase)?;
+    let mut runner = play_faults(text).map_err(RepairFailure::InvalidCase)?;
+    if start == RepairStart::Confirmed {
+        execute(&mut runner, "defib talos: roles os:admin")?;
+    }
+    execute(&mut runner, "defib reloads: act")?;
+    for (index, repair) in repairs.iter().enumerate() {
+        let is_confirmed = start == RepairStart::Confirmed && index == 0;
+        play_repair(&mut runner, repair, index, is_confirmed)?;
+    }
+    advance(&mut runner, QUIET_PERIOD)?;
+    match runner.started_repairs().into_iter().nth(repairs.len()) {
+        Some(action) => Err(RepairFailure::UnexpectedAction(action)),
+        None => Ok(runner),
+    }
+}
+
+fn parse_repairs(text: &str) -> Result<Vec<ScriptedRepair<'_>>, String> {
+    let mut repairs = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        if let Some(run) = line.strip_prefix("repair: ") {
+            let (playbook, node) =
+                run.split_once(' ').ok_or(format!("line {number}: expected `repair: PLAYBOOK NODE`"))?;
+            repairs.push(ScriptedRepair { playbook, node, effects: Vec::new() });
+        } else if let Some(effect) = line.strip_prefix("effect: ") {
+            let repair = repairs.last_mut().ok_or(format!("line {number}: an effect must follow its repair"))?;
+            repair.effects.push(effect);
+        }
+    }
+    Ok(repairs)
+}
+
+/// Plays the case in mode `observe`, without the time that passes after its last fault.
+fn play_faults(text: &str) -> Result<ScenarioRunner, String> {
+    let mut script = ScenarioScript::parse(text)?;
+    while script.inputs.pop_if(|input| input.command.starts_with("run ") || input.command == "screen").is_some() {}
+    let verbose = render::VerboseFindingsAndChecks::default();
+    run_script(&script, "; observe; armed everything", verbose).map(|(runner, _)| runner)
+}
+
+/// `index` is the number of earlier repairs.
+fn play_repair(
+    runner: &mut ScenarioRunner,
+    repair: &ScriptedRepair<'_>,
+    index: usize,
+    is_confirmed: bool,
+) -> Result<(), RepairFailure> {
+    let ScriptedRepair { playbook, node, effects } = repair;
+    let name = format!("{playbook} {node}");
+    let mut polls = 0..REPAIR_TIMEOUT.as_secs() / POLL_INTERVAL.as_secs();
+    while runner.started_repairs().len() == index {
+        polls.next().ok_or_else(|| RepairFailure::NotStarted(name.clone()))?;
+        if is_confirmed {
+            execute(runner, &format!("operator recover playbook {playbook} node {node}"))?;
+        }
+        advance(runner, POLL_INTERVAL)?;
+    }
+    if let Some(action) = runner.started_repairs().into_iter().nth(index).filter(|action| *action != name) {
+        return Err(RepairFailure::UnexpectedAction(action));
+    }
+    advance(runner, POLL_INTERVAL)?;
+    for effect in effects {
+        execute(runner, effect)?;
+    }
+    while runner.verified_run_count() == index {
+        polls.next().ok_or_else(|| RepairFailure::NotVerified(name.clone()))?;
+        advance(runner, POLL_INTERVAL)?;
+    }
+    Ok(())
+}
+
+fn advance(runner: &mut ScenarioRunner, time: Duration) -> Result<(), RepairFailure> {
+    execute(runner, &format!("run {}s", time.as_secs()))
+}
+
+fn execute(runner: &mut ScenarioRunner, input: &str) -> Result<(), RepairFailure> {
+    let result = runner.execute_line(&input_synonyms::normalize(input));
+    result.map(drop).map_err(|error| RepairFailure::InvalidCase(format!("`{input}`: {error}")))
+}

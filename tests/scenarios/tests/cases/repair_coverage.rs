@@ -1,0 +1,66 @@
+//! Counts the public outages that defib ends. `make diagnose` prints the figures, and `docs/diagnosis.md` states them.
+
+use std::collections::BTreeSet;
+
+use defib_presentation::api::HealthLevel;
+use defib_scenarios::{RepairFailure, RepairStart, has_repair, map_in_parallel, play_repairs};
+
+use super::{DiagnosisCase, cases_dir, read_cases, repository_root};
+
+/// Returns how the case's repairs must be started. Fails if they do not improve the cluster's state either way.
+fn play_case(case: &DiagnosisCase) -> Result<RepairStart, String> {
+    let play = |start| play_repairs(&case.text, start).map(|runner| (start, runner));
+    let result = match play(RepairStart::Automatic) {
+        Err(RepairFailure::NotStarted(_)) => play(RepairStart::Confirmed),
+        result => result,
+    };
+    let (start, runner) = result.map_err(|failure| format!("{}: {failure}", case.name))?;
+    let health = HealthLevel::from_status(runner.status().ok_or("the cluster was never evaluated")?);
+    if health == HealthLevel::Unknown || health >= case.expected_diagnosis.health {
+        return Err(format!("{}: the state is {health:?} after the repairs", case.name));
+    }
+    Ok(start)
+}
+
+#[test]
+fn diagnose_and_repair() -> Result<(), String> {
+    let read = |path| std::fs::read_to_string(&path).map_err(|error| format!("{path:?}: {error}"));
+    let list = read(cases_dir().join("repair-coverage.list"))?;
+    let listed = BTreeSet::from_iter(list.lines().filter(|line| !line.starts_with('#')));
+    let mut cases = read_cases(&cases_dir())?;
+    assert_eq!(cases.iter().filter(|case| listed.contains(case.name.as_str())).count(), listed.len());
+    cases.retain(|case| has_repair(&case.text));
+
+    let results = map_in_parallel(&cases, |case| Ok(play_case(case)))?;
+    let failures = Vec::from_iter(results.iter().filter_map(|result| result.clone().err()));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let mut starts = Vec::new();
+    for (case, start) in cases.iter().zip(results.into_iter().flatten()) {
+        if listed.contains(case.name.as_str()) {
+            println!("ended: {} ({start:?})", case.name);
+            starts.push(start);
+        }
+    }
+    let automatic = starts.iter().filter(|start| **start == RepairStart::Automatic).count();
+    let summary = format!(
+        "defib ends {automatic} of the {} public outages automatically, and {} with at most one confirmation",
+        listed.len(),
+        starts.len()
+    );
+    println!("{summary}");
+    for page in ["README.md", "docs/diagnosis.md"] {
+        let text = read(repository_root().join(page))?;
+        assert!(Vec::from_iter(text.split_whitespace()).join(" ").contains(&summary), "{page} must say: {summary}");
+    }
+    Ok(())
+}
+
+#[test]
+fn only_the_verified_repair_of_a_case_counts() {
+    let faults = "# A hang.\n> cluster prod: cp1 cp2 cp3\n> run 6m\n> cp2 apiserver: unresponsive\n> run 1m\n";
+    let play = |repair| play_repairs(&format!("{faults}{repair}"), RepairStart::Automatic).err();
+    assert!(play("repair: restart-apiserver cp2\neffect: cp2 apiserver: healthy").is_none());
+    assert!(matches!(play("repair: restart-apiserver cp2"), Some(RepairFailure::NotVerified(_))));
+    assert!(matches!(play("repair: restart-kubelet cp2"), Some(RepairFailure::UnexpectedAction(_))));
+    assert!(matches!(play("effect: cp2 apiserver: healthy"), Some(RepairFailure::InvalidCase(_))));
+}
