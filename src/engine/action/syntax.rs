@@ -1,0 +1,156 @@
+//! The syntax of playbook actions. The playbook parser, the JSON Schema and the reference are all derived from
+//! [`ACTION_SPECS`].
+
+use std::time::Duration;
+
+use super::{Action, RebootMode, RestartableContainer, RestartableService, VmOperation};
+
+/// The playbook syntax of an action: a bare name, or a name with arguments.
+#[derive(Debug)]
+pub struct ActionSpec {
+    /// The public name, in kebab-case.
+    pub name: &'static str,
+    /// One sentence for the reference.
+    pub description: &'static str,
+    pub syntax: ActionSyntax,
+}
+
+/// The arguments that follow an action's name.
+#[derive(Debug)]
+pub enum ActionSyntax {
+    NoArgs(Action),
+    WithTimeout(fn(Duration) -> Action),
+    WithParameter(ActionParameter),
+}
+
+/// The parameter that an action takes in addition to its timeout (the playbook key `deadline`).
+#[derive(Debug)]
+pub struct ActionParameter {
+    /// The parameter's key in the playbook.
+    pub key: &'static str,
+    pub allowed_values: &'static [&'static str],
+    /// Builds the action from one of the allowed values and the timeout.
+    pub build_action: fn(&str, Duration) -> Option<Action>,
+}
+
+/// Every action that a playbook may contain.
+pub static ACTION_SPECS: &[ActionSpec] = &[
+    ActionSpec {
+        name: "collect-evidence",
+        description: "saves the node's service list, container list and logs in the journal directory (10s timeout), \
+                      without delaying the next step",
+        syntax: ActionSyntax::NoArgs(Action::CollectDiagnostics),
+    },
+    ActionSpec {
+        name: "restart-service",
+        description: "restarts a service, or starts it if it is stopped. Services other than `kubelet` require SSH",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
+            key: "service",
+            allowed_values: &["kubelet", "containerd", "haproxy", "keepalived"],
+            build_action: |value, timeout| {
+                Some(Action::RestartService { service: RestartableService::from_name(value)?, timeout })
+            },
+        }),
+    },
+    ActionSpec {
+        name: "start-service",
+        description: "starts a stopped service; has no effect on a running service",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
+            key: "service",
+            allowed_values: &["kubelet", "containerd", "haproxy", "keepalived"],
+            build_action: |value, timeout| {
+                Some(Action::StartService { service: RestartableService::from_name(value)?, timeout })
+            },
+        }),
+    },
+    ActionSpec {
+        name: "restart-container",
+        description: "stops the container with a 10s grace period; the kubelet then starts a new one",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
+            key: "container",
+            allowed_values: &["kube-apiserver", "kube-vip"],
+            build_action: |value, timeout| {
+                Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, timeout })
+            },
+        }),
+    },
+    ActionSpec {
+        name: "reclaim-space",
+        description: "saves an etcd snapshot in the journal directory, compacts the keyspace history, then \
+                      defragments the members one at a time (the leader last). Disarms the NOSPACE alarm if this \
+                      freed at least 20% of the database. Stops at the first error",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
+            key: "store",
+            allowed_values: &["etcd"],
+            build_action: |value, timeout| match value {
+                "etcd" => Some(Action::ReclaimEtcdSpace { timeout }),
+                _ => None,
+            },
+        }),
+    },
+    ActionSpec {
+        name: "move-leader",
+        description: "transfers etcd leadership to the most up-to-date healthy voting member; fails if the node's \
+                      member is no longer the leader",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::MoveEtcdLeader { new_leader: None, timeout }),
+    },
+    ActionSpec {
+        name: "replace-member",
+        description: "compares the data of all members, saves an etcd snapshot in the journal directory and removes \
+                      the node's member if it is still listed. Talos then wipes the EPHEMERAL partition (and the \
+                      ETCD partition, if present) and reboots the node so that it rejoins etcd. Stops at the first \
+                      error. Only an operator can start it, and it requires a Talos credential with the os:admin role",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::ReplaceEtcdMember { timeout }),
+    },
+    ActionSpec {
+        name: "reboot-node",
+        description: "reboots the node and verifies that its boot time changed",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
+            key: "mode",
+            allowed_values: &["default", "powercycle"],
+            build_action: |value, timeout| Some(Action::RebootNode { mode: RebootMode::from_name(value)?, timeout }),
+        }),
+    },
+    ActionSpec {
+        name: "start-vm",
+        description: "starts the node's VM through the hypervisor",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
+            operation: VmOperation::Start,
+            location: None,
+            timeout,
+        }),
+    },
+    ActionSpec {
+        name: "resume-vm",
+        description: "resumes the node's paused VM through the hypervisor",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
+            operation: VmOperation::Resume,
+            location: None,
+            timeout,
+        }),
+    },
+    ActionSpec {
+        name: "reset-vm",
+        description: "performs a hard reset of the node's VM through the hypervisor",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
+            operation: VmOperation::Reset,
+            location: None,
+            timeout,
+        }),
+    },
+    ActionSpec {
+        name: "prioritise-vm",
+        description: "raises the CPU weight (cpuunits) of the node's VM to 1024 (never higher). This takes effect \
+                      without a restart. `defib history` shows the command that restores the old value",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
+            operation: VmOperation::RaiseCpuWeight,
+            location: None,
+            timeout,
+        }),
+    },
+];
+
+/// Looks up an action by its public name.
+pub fn find_action_spec(name: &str) -> Option<&'static ActionSpec> {
+    ACTION_SPECS.iter().find(|spec| spec.name == name)
+}
