@@ -14,7 +14,7 @@ IDLE_SECONDS=120 POLL_SECONDS=5
 RESTARTABLE_UNITS='kubelet.service k3s.service rke2-server.service containerd.service
   haproxy.service keepalived.service'
 UNITS="$RESTARTABLE_UNITS crio.service etcd.service"
-RESTARTABLE_PODS='kube-apiserver kube-vip'
+RESTARTABLE_PODS='etcd kube-apiserver kube-vip'
 PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
 COMPONENTS="$PODS kube-vip kubelet k3s rke2-server containerd crio haproxy keepalived"
 MANIFESTS=/etc/kubernetes/manifests
@@ -163,7 +163,7 @@ read_state() {
   case $1 in
     version)
       [ -d /run/systemd/system ] || fail $UNAVAILABLE "systemd is not running" || return
-      printf 'protocol=2\nrole=%s\nhostname=%s\n' "$role" "$(uname -n)" ;;
+      printf 'protocol=3\nrole=%s\nhostname=%s\n' "$role" "$(uname -n)" ;;
     identity)
       printf 'hostname=%s\nuuid=%s\n' "$(uname -n)" "$(cat /sys/class/dmi/id/product_uuid 2> /dev/null)"
       limited ip -o address show scope global || true ;;

@@ -34,6 +34,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("restart-containerd", include_str!("../../playbooks/restart-containerd.yaml")),
     ("start-haproxy", include_str!("../../playbooks/start-haproxy.yaml")),
     ("start-keepalived", include_str!("../../playbooks/start-keepalived.yaml")),
+    ("restart-etcd", include_str!("../../playbooks/restart-etcd.yaml")),
     ("restart-kubelet", include_str!("../../playbooks/restart-kubelet.yaml")),
     ("restart-apiserver", include_str!("../../playbooks/restart-apiserver.yaml")),
     ("release-vip", include_str!("../../playbooks/release-vip.yaml")),

@@ -165,11 +165,13 @@ pub enum RestartableContainer {
     KubeApiserver,
     /// Holds the control plane's virtual IP (VIP) when Talos does not manage it.
     KubeVip,
+    /// Talos runs etcd as a service, and rejects requests to restart it.
+    Etcd,
 }
 
 impl RestartableContainer {
     fn from_name(value: &str) -> Option<RestartableContainer> {
-        [RestartableContainer::KubeApiserver, RestartableContainer::KubeVip]
+        [RestartableContainer::KubeApiserver, RestartableContainer::KubeVip, RestartableContainer::Etcd]
             .into_iter()
             .find(|container| container.name() == value)
     }
@@ -179,6 +181,7 @@ impl RestartableContainer {
         match self {
             RestartableContainer::KubeApiserver => "kube-apiserver",
             RestartableContainer::KubeVip => "kube-vip",
+            RestartableContainer::Etcd => "etcd",
         }
     }
 }
@@ -188,7 +191,7 @@ impl RestartableContainer {
 pub enum ActionRiskLevel {
     /// Read-only. No rate limits or safety checks apply.
     ReadOnly,
-    /// Affects one service on which no etcd member depends.
+    /// Affects one service or container. It stops etcd only if `Platform::disruption_caused_by` says so.
     AffectsOneService,
     /// Changes etcd's data or its on-disk layout. Each member pauses briefly, one at a time.
     ModifiesEtcdData,
@@ -267,6 +270,24 @@ impl Action {
         match self {
             Action::RestartService { service, .. } | Action::StartService { service, .. } => Some(*service),
             _ => None,
+        }
+    }
+
+    /// Whether the action restarts the container of etcd's static pod.
+    pub fn restarts_etcd_container(&self) -> bool {
+        matches!(self, Action::RestartContainer { container: RestartableContainer::Etcd, .. })
+    }
+
+    /// Whether only nodes that defib reaches over SSH support the action.
+    pub fn requires_ssh(&self) -> bool {
+        self.restarts_etcd_container() || self.service().is_some_and(|service| service != RestartableService::Kubelet)
+    }
+
+    /// Returns the opt-in checks without which the action is unsafe. A playbook with this action must require them.
+    pub fn required_check_names(&self) -> &'static [&'static str] {
+        match self {
+            Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
+            _ => &[],
         }
     }
 

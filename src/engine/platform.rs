@@ -103,7 +103,10 @@ impl Platform {
             Action::CollectDiagnostics | Action::StartService { .. } | Action::MoveEtcdLeader { .. } => {
                 Disruption::NONE
             }
-            Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
+            // The node's API server uses only the local etcd member.
+            Action::RestartContainer { container: RestartableContainer::Etcd, .. }
+            | Action::RebootNode { .. }
+            | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
             Action::OperateVm { operation, .. } => match operation {
                 VmOperation::Reset => Disruption::WHOLE_NODE,
                 VmOperation::Start | VmOperation::Resume | VmOperation::RaiseCpuWeight => Disruption::NONE,

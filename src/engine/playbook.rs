@@ -7,7 +7,7 @@ pub mod verification_wording;
 
 use std::time::Duration;
 
-use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
+use crate::action::{Action, ActionRiskLevel, VmOperation};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
@@ -64,9 +64,14 @@ impl Playbook {
         self.steps.iter().any(|step| matches!(step, Action::OperateVm { .. }))
     }
 
-    /// Whether it changes a service that only nodes with systemd have.
+    /// Whether it has a step that Talos does not support.
     pub fn requires_ssh(&self) -> bool {
-        self.steps.iter().filter_map(Action::service).any(|service| service != RestartableService::Kubelet)
+        self.steps.iter().any(Action::requires_ssh)
+    }
+
+    /// Whether it lists this check under `require`.
+    pub fn requires_check(&self, name: &str) -> bool {
+        self.required_checks.iter().any(|required| required.check.name == name)
     }
 
     /// Whether a cluster with or without SSH access can have this playbook at all.

@@ -9,6 +9,7 @@ pub(crate) mod another_voter_can_lead;
 mod api_availability_preserved;
 mod apiserver_pod_unchanged;
 mod apiserver_ready;
+mod container_restartable;
 mod defib_not_isolated;
 mod etcd_member_lost;
 mod etcd_member_serving;
@@ -43,7 +44,7 @@ use std::time::Duration;
 
 use crate::interface::command::ManualRunOptions;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{NodeName, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{FromProbeData, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::platform::Disruption;
 use crate::playbook::Playbook;
 use crate::reason::{ReasonMessage, reason};
@@ -131,6 +132,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &vip_not_flapping::CHECK,
     &vip_service_stuck::HAPROXY_CHECK,
     &vip_service_stuck::KEEPALIVED_CHECK,
+    &container_restartable::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,
@@ -234,6 +236,14 @@ impl SafetyCheckContext<'_> {
                 self.unblock_condition_for_probe(ProbeKind::HypervisorVm),
             ),
         }
+    }
+
+    /// Returns the target node's probe data of type `T`, or fails `check` if there is none.
+    fn target_probe_data<T: FromProbeData>(&self, check: &SafetyCheck) -> Result<&T, Blocker> {
+        self.view.node_probe_data(self.target_node).or_else(|cause| {
+            let reason = reason!("defib cannot query {node} ({why})", node = self.target_node, why = cause);
+            check.fail_with_blocker(reason, self.unblock_condition_for_probe(T::KIND))
+        })
     }
 
     /// Returns the target node as a probe target.

@@ -67,6 +67,7 @@ impl SimulatedStep {
             Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => true,
             Action::OperateVm { operation, .. } => operation == VmOperation::Reset,
             Action::RestartService { .. } => self.on_single_process_node,
+            Action::RestartContainer { container, .. } => container == RestartableContainer::Etcd,
             _ => false,
         }
     }
@@ -404,18 +405,16 @@ fn stop_container(
     vip_provider: SimulatedVipProvider,
     now: MonotonicTime,
 ) -> (Duration, StepOutcome) {
-    let (process, has_container) = match container {
-        RestartableContainer::KubeApiserver => (node.apiserver, true),
-        // No container holds Talos's own VIP.
-        RestartableContainer::KubeVip => (node.vip_agent, vip_provider == SimulatedVipProvider::KubeVip),
-    };
-    if !has_container || matches!(process, ProcessState::ExitedAt(_)) {
-        let reason = format!("container {} is not running", container.name());
-        return (Duration::from_millis(200), StepOutcome::Failed(reason));
-    }
+    let has_exited = |process: ProcessState| matches!(process, ProcessState::ExitedAt(_));
+    // On Talos, no container runs etcd or holds the built-in VIP.
+    let has_kube_vip = vip_provider == SimulatedVipProvider::KubeVip;
     match container {
-        RestartableContainer::KubeApiserver => node.kill_apiserver(now),
-        RestartableContainer::KubeVip => node.kill_vip_agent(now),
+        RestartableContainer::KubeApiserver if !has_exited(node.apiserver) => node.kill_apiserver(now),
+        RestartableContainer::KubeVip if has_kube_vip && !has_exited(node.vip_agent) => node.kill_vip_agent(now),
+        _ => {
+            let reason = format!("container {} is not running", container.name());
+            return (Duration::from_millis(200), StepOutcome::Failed(reason));
+        }
     }
     (Duration::from_secs(1), StepOutcome::Done("stopped".to_owned()))
 }

@@ -520,8 +520,14 @@ fn unparsable_rows_are_reported_by_sequence_number() {
 }
 
 /// A Talos cluster does not have these playbooks.
-const SSH_ONLY_PLAYBOOKS: &[&str] =
-    &["restart-containerd", "restart-haproxy", "restart-keepalived", "start-haproxy", "start-keepalived"];
+const SSH_ONLY_PLAYBOOKS: &[&str] = &[
+    "restart-etcd",
+    "restart-containerd",
+    "restart-haproxy",
+    "restart-keepalived",
+    "start-haproxy",
+    "start-keepalived",
+];
 
 #[test]
 fn all_flag_lists_every_playbook() {

@@ -13,6 +13,7 @@ mod setup;
 mod slow_faults;
 mod ssh_back_off_drill;
 mod ssh_deployments;
+mod ssh_etcd_repairs;
 mod ssh_faults;
 mod ssh_maintenance;
 mod ssh_repairs;
@@ -27,7 +28,11 @@ const DEFAULT_KUBERNETES_VERSION: Option<&str> = None;
 /// The oldest version that README.md names.
 const OLDEST_KUBERNETES_VERSION: &str = "1.29.4";
 const KUBERNETES_VERSION_BEFORE_UPGRADE: &str = "1.33.4";
-const SERVICE_REPAIR_ROUNDS: usize = 5;
+
+/// Returns the rounds in which a repair must succeed: five, or as many as `ROUNDS` says.
+fn repair_rounds() -> std::ops::RangeInclusive<usize> {
+    1..=std::env::var("ROUNDS").map_or(5, |count| count.parse().expect("ROUNDS is a number"))
+}
 
 pub(crate) fn sets_up_and_diagnoses() {
     KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
@@ -103,7 +108,7 @@ pub(crate) fn diagnoses_outages_over_ssh() {
 pub(crate) fn repairs_over_ssh() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_repairs(cluster);
-        for _ in 0..SERVICE_REPAIR_ROUNDS {
+        for _ in repair_rounds() {
             cluster.with_new_daemon(|daemon| {
                 ssh_repairs::three_services_fail(cluster);
                 let expected = ["restart-containerd cp2", "start-haproxy cp1", "start-keepalived cp3"];
@@ -119,9 +124,18 @@ pub(crate) fn repairs_over_ssh() {
 pub(crate) fn restarts_hung_vip_services() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_repairs(cluster);
-        for _ in 0..SERVICE_REPAIR_ROUNDS {
+        for _ in repair_rounds() {
             cluster.with_new_daemon(|daemon| ssh_repairs::haproxy_hangs(cluster, daemon));
             cluster.with_new_daemon(|daemon| ssh_repairs::keepalived_hangs(cluster, daemon));
+        }
+    });
+}
+
+pub(crate) fn repairs_etcd_members() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        for _ in repair_rounds() {
+            cluster.with_new_daemon(|daemon| ssh_etcd_repairs::member_hangs(cluster, daemon));
         }
     });
 }

@@ -118,6 +118,9 @@ fn parse_document(
     let trigger_key_position = when_node.map_or(root.position, |node| node.position);
     let required_checks = map.get("require").map_or_else(Vec::new, |node| parse_requirements(reader, node));
     let steps = reader.required_value(&map, "steps").and_then(|node| parse_steps(reader, node));
+    if let (Some(steps), Some(node)) = (&steps, map.get("steps")) {
+        report_missing_requirements(reader, node.position, steps, &required_checks);
+    }
     if steps.as_deref().is_some_and(are_read_only) {
         reject_repair_keys(reader, &map);
         let playbook = Playbook {
@@ -173,6 +176,22 @@ fn parse_document(
         interrupted_run_id: None,
     };
     Some((playbook, trigger_key_position, on_failure_node.map_or(root.position, |node| node.position)))
+}
+
+/// Reports each check that a step's action needs and that the playbook does not require.
+fn report_missing_requirements(
+    reader: &YamlReader<'_>,
+    position: SourcePosition,
+    steps: &[Action],
+    required_checks: &[RequiredCheck],
+) {
+    for step in steps {
+        for name in step.required_check_names() {
+            if !required_checks.iter().any(|required| required.check.name == *name) {
+                reader.report_error(position, format!("action `{step}` needs `{name}` under `require`"));
+            }
+        }
+    }
 }
 
 fn are_read_only(steps: &[Action]) -> bool {

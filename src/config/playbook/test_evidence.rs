@@ -90,6 +90,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("start-keepalived", tested_over_ssh("kubeadm::repairs_over_ssh")),
     ("restart-haproxy", tested_over_ssh("kubeadm::restarts_hung_vip_services")),
     ("restart-keepalived", tested_over_ssh("kubeadm::restarts_hung_vip_services")),
+    ("restart-etcd", tested_over_ssh("kubeadm::repairs_etcd_members")),
 ];
 
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {

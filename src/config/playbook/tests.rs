@@ -350,3 +350,17 @@ fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
         load_playbooks_from_flight_recording(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok()
     );
 }
+
+#[test]
+fn playbook_must_require_the_checks_of_its_action() {
+    let mut count = 0;
+    for (name, text) in BUILTIN_PLAYBOOKS {
+        let playbook = parse_playbook(Path::new(name), text).unwrap();
+        for check in playbook.steps.iter().flat_map(Action::required_check_names) {
+            let error = parse_playbook(Path::new(name), &text.replace(check, "talos-reachable")).unwrap_err();
+            assert!(error.to_string().contains(&format!("needs `{check}` under `require`")), "{error}");
+            count += 1;
+        }
+    }
+    assert!(count > 0);
+}

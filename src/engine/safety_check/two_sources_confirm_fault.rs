@@ -24,7 +24,7 @@
 
 use super::etcd_member_lost::confirm_etcd_member_lost;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::action::ActionRiskLevel;
+use crate::action::{Action, ActionRiskLevel};
 use crate::diagnosis::vip::holder_unreachable_from_defib::unresponsive_vip_holder;
 use crate::finding::StackLayer;
 use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
@@ -33,17 +33,22 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "two-views",
-    description: "before a disruptive repair, two independent sources confirm that the node has failed, and the node \
-                  is not a healthy etcd leader. The sources are defib's probes, Talos on the node, the other etcd \
-                  members and the hypervisor. If the VIP is unreachable and the node that held it does not respond, \
-                  its lease, etcd or the hypervisor must confirm that the node is down",
+    description: "before a disruptive repair or a restart of etcd's container, two independent sources confirm that \
+                  the node has failed, and the node is not a healthy etcd leader. The sources are defib's probes, the \
+                  node itself, the other etcd members and the hypervisor. If the VIP is unreachable and the node that \
+                  held it does not respond, its lease, etcd or the hypervisor must confirm that the node is down",
     takes_duration_argument: false,
     required_probes,
     evaluate,
 };
 
+fn needs_two_sources(ctx: &SafetyCheckContext<'_>) -> bool {
+    ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine
+        || ctx.playbook.steps.iter().any(Action::restarts_etcd_container)
+}
+
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    if ctx.playbook.risk_level() < ActionRiskLevel::InterruptsMachine {
+    if !needs_two_sources(ctx) {
         return Vec::new();
     }
     let target_probes = [
@@ -64,7 +69,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_vip_holder_is_gone(ctx)?;
-    if ctx.playbook.risk_level() < ActionRiskLevel::InterruptsMachine {
+    if !needs_two_sources(ctx) {
         return Ok(reason!("this repair is not disruptive"));
     }
     let view = &ctx.view;

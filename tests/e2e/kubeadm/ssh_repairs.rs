@@ -46,6 +46,24 @@ pub(super) fn await_repair(cluster: &KubeadmCluster, result: &str) {
     cluster.log(result);
 }
 
+/// Waits until the daemon has verified these runs, given as `PLAYBOOK NODE`. It must have taken no other action.
+pub(super) fn await_verified_runs(cluster: &KubeadmCluster, daemon: &DaemonProcess, expected: &[String]) {
+    let output = |command: &str| stdout_and_stderr(&cluster.defib_command(&[command]).output().unwrap());
+    let started = Instant::now();
+    for count in 1..=expected.len() {
+        let deadline = Instant::now() + TIMEOUT;
+        wait_until("defib verifies its repair", TIMEOUT * 2, || {
+            let runs = daemon.journal_records("run");
+            let count_runs = |state: &str| runs.iter().filter(|run| run.raw_body["state"] == state).count();
+            let has_failed = count_runs("failed") + count_runs("refused") > 0 || Instant::now() > deadline;
+            assert!(!has_failed, "expected {expected:?}\n{}\n{}", output("explain"), output("history"));
+            count_runs("recovered") >= count
+        });
+    }
+    assert_eq!(daemon.journaled_actions(), expected);
+    cluster.log(&format!("verified {expected:?} after {:.0?}\n{}", started.elapsed(), output("history")));
+}
+
 pub(super) fn await_blocker(cluster: &KubeadmCluster, reason: &str) {
     cluster.await_report(cluster.defib_command(&["status"]), reason, |report| report.to_string().contains(reason));
     cluster.log(&format!("blocked: {reason}"));

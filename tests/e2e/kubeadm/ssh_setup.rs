@@ -159,7 +159,7 @@ pub(super) fn bad_responses_are_only_a_risk(cluster: &KubeadmCluster) {
 /// Each node has another problem. None is a fault of the cluster, and a new installation fixes all three.
 pub(super) fn broken_access_is_only_a_risk(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp1, "rm /etc/ssh/ssh_host_*; systemctl restart ssh");
-    cluster.run_on_node(Cp2, "sed -i s/protocol=2/protocol=1/ /usr/local/sbin/defib-node");
+    cluster.run_on_node(Cp2, "sed -i s/protocol=3/protocol=2/ /usr/local/sbin/defib-node");
     cluster.run_on_node(Cp3, "rm /etc/sudoers.d/defib-node");
     let reasons = ["host key is unknown or has changed", "another version", "sudo: "];
     await_ssh_failures(cluster, "check", reasons);

@@ -467,6 +467,7 @@ impl SimNode {
             ("kube-vip", is_kube_vip_running, self.kube_vip.start_count + kube_vip_restarts),
             ("kube-controller-manager", self.controller_manager.is_running, self.controller_manager.start_count),
             ("kube-scheduler", self.scheduler.is_running, self.scheduler.start_count),
+            ("etcd", world.ssh_platform.map(|_| true), 1),
         ];
         let mut containers = Vec::from_iter(self.is_apiserver_container_running.map(|_| apiserver.clone()));
         if self.rare_states.has_old_apiserver_container {

@@ -17,7 +17,7 @@ use super::SshRole;
 use super::responses::value_of;
 
 /// Changes whenever defib and an installed script no longer understand each other.
-const PROTOCOL_VERSION: &str = "2";
+const PROTOCOL_VERSION: &str = "3";
 /// Every request is padded with spaces to this length.
 pub(super) const REQUEST_BYTES: usize = 64;
 /// Includes any text before the response.

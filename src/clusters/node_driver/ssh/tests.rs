@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const FAKE_NODE_FUNCTIONS: &str = r#"
 receive() { set -- $(head -c 64); tag=$1; shift; request=$*; }
 respond() { printf '\n%s begin\n%b\n%s end %s\n' "$tag" "$2" "$tag" "$1"; }
-log_in() { receive; respond 0 "protocol=${3:-2}\nrole=$1\nhostname=${2:-cp1}"; }
+log_in() { receive; respond 0 "protocol=${3:-3}\nrole=$1\nhostname=${2:-cp1}"; }
 "#;
 
 fn fake_node(script: &str, role: SshRole) -> Result<ScriptSession, ProbeError> {
