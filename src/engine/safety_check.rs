@@ -4,6 +4,7 @@
 //! A check returns a short reason for passing, or a [`Blocker`]. The blocker says why the step may not run and what
 //! would unblock it. The `cluster` module decides when checks are evaluated.
 
+mod all_voters_serving;
 mod another_apiserver_ready;
 pub(crate) mod another_voter_can_lead;
 mod api_availability_preserved;
@@ -133,6 +134,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &vip_service_stuck::HAPROXY_CHECK,
     &vip_service_stuck::KEEPALIVED_CHECK,
     &container_restartable::CHECK,
+    &all_voters_serving::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

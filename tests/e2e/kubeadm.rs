@@ -140,6 +140,18 @@ pub(crate) fn repairs_etcd_members() {
     });
 }
 
+pub(crate) fn restarts_stale_apiservers() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        for node in defib_lab::LabNode::CONTROL_PLANES {
+            cluster.copy_to_node(node, &cluster.lab.layout().binary_symlink("etcdutl"), "/usr/bin/etcdutl");
+        }
+        for round in repair_rounds() {
+            cluster.with_new_daemon(|daemon| ssh_etcd_repairs::restore_behind_apiservers(cluster, daemon, round));
+        }
+    });
+}
+
 pub(crate) fn passes_back_off_drill() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, ssh_back_off_drill::run_series);
 }

@@ -91,6 +91,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("restart-haproxy", tested_over_ssh("kubeadm::restarts_hung_vip_services")),
     ("restart-keepalived", tested_over_ssh("kubeadm::restarts_hung_vip_services")),
     ("restart-etcd", tested_over_ssh("kubeadm::repairs_etcd_members")),
+    ("restart-stale-apiserver", tested_over_ssh("kubeadm::restarts_stale_apiservers")),
 ];
 
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {

@@ -21,7 +21,7 @@ pub(super) mod scheduler_crash_looping;
 pub(super) mod scheduler_down;
 pub(super) mod single_node_certificate_expired;
 pub(crate) mod slow;
-pub(super) mod stale_after_etcd_restore;
+pub(crate) mod stale_after_etcd_restore;
 pub(super) mod static_pod_failing;
 
 use crate::observation::{NodeName, ProbeData};

@@ -1,9 +1,10 @@
-//! The daemon repairs etcd members.
+//! The daemon repairs etcd members, and the API servers after a restore.
 
-use defib_lab::LabNode;
+use defib_lab::LabNode::{self, Cp1};
 
 use super::cluster::KubeadmCluster;
 use super::faults::container_pid;
+use super::setup::run_successfully;
 use super::ssh_repairs::await_verified_runs;
 use crate::support::DaemonProcess;
 
@@ -26,4 +27,44 @@ pub(super) fn member_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     cluster.run_on_node(leader, &format!("{DEFINE_ETCDCTL}; etcdctl endpoint health --cluster"));
     // Resets the restart backoff for the next round.
     cluster.run_on_node(leader, "systemctl restart kubelet");
+}
+
+/// Restores all members from a snapshot while the API servers keep running.
+pub(super) fn restore_behind_apiservers(cluster: &KubeadmCluster, daemon: &DaemonProcess, round: usize) {
+    let snapshot = format!("./etcd-{round}.db");
+    run_successfully(cluster.defib_command(&["snapshot", "--node", "cp1", &snapshot]));
+    let peer_url = |node: LabNode| format!("https://{}:2380", node.address());
+    let members = LabNode::CONTROL_PLANES.map(|node| format!("{node}={}", peer_url(node))).join(",");
+    for node in LabNode::CONTROL_PLANES {
+        cluster.copy_to_node(node, &cluster.home.join(&snapshot), "etcd.db");
+        cluster.run_on_node(
+            node,
+            &format!(
+                "etcdutl snapshot restore etcd.db --data-dir /var/lib/etcd/restored --initial-cluster-token r{round} \
+                 --name {node} --initial-cluster {members} --initial-advertise-peer-urls {}",
+                peer_url(node)
+            ),
+        );
+    }
+    cluster.retry_on_node(Cp1, "kubectl create namespace after-snapshot");
+    // With resource version 0, an API server responds from its watch cache.
+    let read_cache = |node: LabNode| {
+        let path = "/api/v1/namespaces?resourceVersion=0";
+        cluster.run_on_node(node, &format!("kubectl --server https://{}:6443 get --raw '{path}'", node.address()))
+    };
+    let stale_caches = || LabNode::CONTROL_PLANES.map(|node| read_cache(node).contains("after-snapshot"));
+    cluster
+        .run_on_all_nodes("pkill -STOP -x etcd; cd /var/lib/etcd; rm -r member; mv restored/member .; rmdir restored");
+    cluster.run_on_all_nodes("pkill -KILL -x etcd");
+    cluster.retry_on_node(Cp1, &format!("{DEFINE_ETCDCTL}; etcdctl endpoint health --cluster"));
+    assert_eq!(stale_caches(), [true; 3]);
+
+    await_verified_runs(
+        cluster,
+        daemon,
+        &LabNode::CONTROL_PLANES.map(|node| format!("restart-stale-apiserver {node}")),
+    );
+    assert_eq!(stale_caches(), [false; 3]);
+    // Resets the restart backoff for the next round.
+    cluster.run_on_all_nodes("systemctl restart kubelet");
 }

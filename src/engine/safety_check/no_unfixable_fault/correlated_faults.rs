@@ -3,19 +3,20 @@
 //!
 //! Its cause is something the nodes share, such as their clients, a load balancer, a webhook or the network. A restart
 //! does not fix it and often makes it worse (kubernetes 65954, 99602). defib still repairs what such a fault leaves
-//! behind: a restart backoff, or one last node that does not recover. An operator's command bypasses this check.
+//! behind: a restart backoff, a stale cache, or one last node that does not recover. An operator's command bypasses
+//! this check.
 //!
 //! The value names in `reason!` are stable JSON keys: `said` is a quoted message.
 
 use std::time::Duration;
 
 use super::{CHECK, only_speeds_up_apiserver_start, targets_apiserver_pod};
-use crate::action::Action;
-use crate::diagnosis::apiserver::{hung, slow};
+use crate::action::{Action, RestartableContainer};
+use crate::diagnosis::apiserver::{hung, slow, stale_after_etcd_restore};
 use crate::observation::{ApiserverStatus, ExitCause, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::{join_with_and, reason};
 use crate::safety::blocker::{Blocker, UnblockCondition};
-use crate::safety_check::{SafetyCheckContext, kubelet_back_off_remaining};
+use crate::safety_check::{SafetyCheckContext, all_voters_serving, kubelet_back_off_remaining};
 
 /// Faults that begin within this window are assumed to share a cause.
 pub(crate) const FAULT_CORRELATION_WINDOW: Duration = Duration::from_secs(60);
@@ -28,14 +29,10 @@ pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result
     if ctx.operator_request.is_some() || !interrupts {
         return Ok(());
     }
-    let requires_back_off = ctx
-        .playbook
-        .required_checks
-        .iter()
-        .any(|requirement| requirement.check.name == kubelet_back_off_remaining::CHECK.name);
+    let requires_back_off = ctx.playbook.requires_check(kubelet_back_off_remaining::CHECK.name);
     let skips_back_off = only_speeds_up_apiserver_start(ctx)
         && (requires_back_off || ctx.view.apiserver_back_off(ctx.target_node).is_some());
-    if !ctx.peers_with_simultaneous_finding.is_empty() && !skips_back_off {
+    if !ctx.peers_with_simultaneous_finding.is_empty() && !skips_back_off && !clears_stale_cache(ctx) {
         let reason = reason!(
             "the same fault started on {others} at about the same time, so the cause is not local to {node}. Check \
              shared dependencies (load balancer, webhooks, network)",
@@ -46,6 +43,17 @@ pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result
     }
     check_peers_not_overloaded(ctx)?;
     check_exit_message_not_repeated(ctx)
+}
+
+/// A restore of etcd leaves every API server with a stale cache. The shared cause is over once all members serve.
+fn clears_stale_cache(ctx: &SafetyCheckContext<'_>) -> bool {
+    let restarts_apiserver = matches!(
+        ctx.playbook.mutating_step(),
+        Some(Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. })
+    );
+    restarts_apiserver
+        && ctx.playbook.trigger.rule.name == stale_after_etcd_restore::RULE.name
+        && ctx.playbook.requires_check(all_voters_serving::CHECK.name)
 }
 
 /// The clients of a restarted API server move to the others and relist everything.

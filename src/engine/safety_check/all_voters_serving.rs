@@ -1,0 +1,36 @@
+//! Opt-in safety check: etcd is fully healthy. A member that is still joining as a learner does not count.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "all-voters-serving",
+    description: "every voting member in etcd's member list is a configured node and serves linearizable reads",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMembers];
+    kinds.into_iter().flat_map(|kind| ctx.probes_on_all_nodes(kind)).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let serving_nodes = || view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node));
+    let Some(list) = serving_nodes().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
+        let reason = reason!("defib could not read the etcd member list");
+        return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdMembers));
+    };
+    let member_id = |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).ok().map(|status| status.member_id);
+    let voters = || list.members.iter().filter(|member| !member.is_learner);
+    let serving = voters().filter(|voter| serving_nodes().any(|node| member_id(node) == Some(voter.id))).count();
+    if serving < voters().count() {
+        let reason =
+            reason!("only {serving} of {voters} voting members are serving reads", serving, voters = voters().count());
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+    }
+    Ok(reason!("every voting member is serving reads"))
+}
