@@ -8,6 +8,7 @@
 mod collect_evidence;
 mod move_leader;
 mod pending_calls;
+mod promote_learner;
 mod reclaim_space;
 mod replace_member;
 pub(crate) mod step_outcome;
@@ -111,6 +112,9 @@ impl StepExecutor {
                     new_leader.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;
                 move_leader::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), new_leader, *timeout)
                     .await
+            }
+            Action::PromoteEtcdLearner { timeout } => {
+                promote_learner::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), *timeout).await
             }
             Action::ReplaceEtcdMember { timeout } => {
                 let members = self.clients.etcd_member_clients(step.cluster());

@@ -44,6 +44,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("restart-keepalived", include_str!("../../playbooks/restart-keepalived.yaml")),
     ("prioritise-control-plane", include_str!("../../playbooks/prioritise-control-plane.yaml")),
     ("reclaim-space", include_str!("../../playbooks/reclaim-space.yaml")),
+    ("promote-learner", include_str!("../../playbooks/promote-learner.yaml")),
     ("move-leader", include_str!("../../playbooks/move-leader.yaml")),
     ("revive-vm", include_str!("../../playbooks/revive-vm.yaml")),
     ("resume-vm", include_str!("../../playbooks/resume-vm.yaml")),

@@ -58,6 +58,11 @@ pub enum Action {
         /// Timeout until the machine starts the reset. Does not cover rejoining etcd.
         timeout: Duration,
     },
+    /// Promotes the node's etcd learner to a voting member.
+    PromoteEtcdLearner {
+        /// Timeout of the call.
+        timeout: Duration,
+    },
     /// Reboots the node's machine.
     RebootNode {
         mode: RebootMode,
@@ -244,7 +249,9 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
-            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } => ActionRiskLevel::ModifiesEtcdData,
+            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } | Action::PromoteEtcdLearner { .. } => {
+                ActionRiskLevel::ModifiesEtcdData
+            }
             // Starting or resuming a machine is announced and counted like a reboot.
             Action::OperateVm { .. } | Action::RebootNode { .. } => ActionRiskLevel::InterruptsMachine,
             Action::ReplaceEtcdMember { .. } => ActionRiskLevel::ErasesMachine,
@@ -287,6 +294,7 @@ impl Action {
     pub fn required_check_names(&self) -> &'static [&'static str] {
         match self {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
+            Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
             _ => &[],
         }
     }
@@ -311,6 +319,7 @@ impl Action {
             Action::CollectDiagnostics
             | Action::ReclaimEtcdSpace { .. }
             | Action::MoveEtcdLeader { .. }
+            | Action::PromoteEtcdLearner { .. }
             | Action::OperateVm { .. } => None,
         }
     }
@@ -323,6 +332,7 @@ impl Action {
             | Action::RestartContainer { timeout, .. }
             | Action::ReclaimEtcdSpace { timeout }
             | Action::MoveEtcdLeader { timeout, .. }
+            | Action::PromoteEtcdLearner { timeout }
             | Action::ReplaceEtcdMember { timeout }
             | Action::OperateVm { timeout, .. }
             | Action::RebootNode { timeout, .. } => *timeout,
@@ -352,6 +362,8 @@ impl Action {
             Action::RestartContainer { .. } => Duration::from_secs(25),
             // The members stop reporting the alarm as soon as it is disarmed.
             Action::ReclaimEtcdSpace { .. } => Duration::from_secs(5),
+            // The member reports its new role as soon as it has applied the change.
+            Action::PromoteEtcdLearner { .. } => Duration::from_secs(5),
             // Old latencies stay in the metrics window for a minute.
             Action::MoveEtcdLeader { .. } => Duration::from_secs(60),
             // Covers the next two hypervisor probes.
@@ -380,6 +392,7 @@ pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
         ["reclaim-space", .., node] => ("reclaim", "reclaimed", format!("space in etcd on {node}")),
         ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
         ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
+        ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
         ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
         ["reboot-node", mode, "on", node] if *mode != "default" => {
             ("reboot", "rebooted", format!("{node} in {mode} mode"))
@@ -404,6 +417,7 @@ impl fmt::Display for Action {
             Action::ReclaimEtcdSpace { .. } => f.write_str("reclaim-space etcd"),
             Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
+            Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
             Action::ReplaceEtcdMember { .. } => f.write_str("replace-member"),
             Action::OperateVm { operation, .. } => f.write_str(operation.name()),
             Action::RebootNode { mode, .. } => write!(f, "reboot-node {}", mode.name()),

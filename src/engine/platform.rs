@@ -100,9 +100,10 @@ impl Platform {
     /// Returns what an action takes down on its target node.
     pub fn disruption_caused_by(self, action: &Action) -> Disruption {
         match action {
-            Action::CollectDiagnostics | Action::StartService { .. } | Action::MoveEtcdLeader { .. } => {
-                Disruption::NONE
-            }
+            Action::CollectDiagnostics
+            | Action::PromoteEtcdLearner { .. }
+            | Action::StartService { .. }
+            | Action::MoveEtcdLeader { .. } => Disruption::NONE,
             // The node's API server uses only the local etcd member.
             Action::RestartContainer { container: RestartableContainer::Etcd, .. }
             | Action::RebootNode { .. }

@@ -20,6 +20,7 @@ mod holds_vip;
 mod hypervisor_reachable;
 mod kube_vip;
 mod kubelet_back_off_remaining;
+mod learner_caught_up;
 mod machine_identity_matches;
 mod no_corruption_or_full_storage;
 pub(crate) mod no_maintenance_in_progress;
@@ -135,6 +136,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &vip_service_stuck::KEEPALIVED_CHECK,
     &container_restartable::CHECK,
     &all_voters_serving::CHECK,
+    &learner_caught_up::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

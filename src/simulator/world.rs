@@ -342,6 +342,9 @@ impl SimulatedWorld {
                 let reason = "simulated etcd members never lose data and cannot be replaced";
                 (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
             }
+            Action::PromoteEtcdLearner { .. } => {
+                (Duration::from_millis(5), StepOutcome::Failed(format!("{} is not simulated", step.action)))
+            }
             _ if rejects_credentials => refused(),
             // The kubelet runs in a container, too.
             Action::RestartService { .. } | Action::StartService { .. } | Action::RestartContainer { .. }

@@ -137,6 +137,10 @@ pub(crate) fn repairs_etcd_members() {
         for _ in repair_rounds() {
             cluster.with_new_daemon(|daemon| ssh_etcd_repairs::member_hangs(cluster, daemon));
         }
+        ssh_etcd_repairs::shorten_wait_for_learners(cluster);
+        for _ in repair_rounds() {
+            ssh_etcd_repairs::learner_is_never_promoted(cluster);
+        }
     });
 }
 

@@ -92,6 +92,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("restart-keepalived", tested_over_ssh("kubeadm::restarts_hung_vip_services")),
     ("restart-etcd", tested_over_ssh("kubeadm::repairs_etcd_members")),
     ("restart-stale-apiserver", tested_over_ssh("kubeadm::restarts_stale_apiservers")),
+    ("promote-learner", tested_over_ssh("kubeadm::repairs_etcd_members")),
 ];
 
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {

@@ -104,6 +104,12 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::ReplaceEtcdMember { timeout }),
     },
     ActionSpec {
+        name: "promote-learner",
+        description: "promotes the node's etcd learner to a voting member. etcd rejects the request if the learner \
+                      has not caught up. Requires an `etcd` credential",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::PromoteEtcdLearner { timeout }),
+    },
+    ActionSpec {
         name: "reboot-node",
         description: "reboots the node and verifies that its boot time changed",
         syntax: ActionSyntax::WithParameter(ActionParameter {

@@ -18,6 +18,7 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
         "the API server on {node} has reloaded its cache",
         "the API server on {node} still has a stale cache",
     ),
+    ("etcd-learner-stuck", "etcd on {node} is now a voting member", "etcd on {node} is still a learner"),
     ("etcd-corrupt", "etcd's CORRUPT alarm is cleared", "etcd still has a CORRUPT alarm"),
     ("etcd-member-down", "etcd on {node} is running again", "etcd on {node} is still down"),
     ("etcd-member-hung", "etcd on {node} no longer hangs", "etcd on {node} is still unresponsive"),

@@ -22,7 +22,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 /// A member this many entries behind the leader would be unresponsive for a while.
-const MAX_LAG_ENTRIES: u64 = 1_000;
+pub(super) const MAX_LAG_ENTRIES: u64 = 1_000;
 
 /// Findings that disqualify a member as the new leader.
 const DISQUALIFYING_FINDINGS: [&str; 4] = ["etcd-slow-disk", "etcd-starved", "host-starved", "machine-memory-short"];
@@ -58,7 +58,7 @@ fn may_be_leader(ctx: &SafetyCheckContext<'_>) -> bool {
     peers.is_empty() || peers.iter().any(|status| is_unresponsive(status.leader_id))
 }
 
-fn is_leader(status: &EtcdStatus) -> bool {
+pub(super) fn is_leader(status: &EtcdStatus) -> bool {
     status.leader_id == status.member_id && status.member_id != 0
 }
 

@@ -122,7 +122,10 @@ fn causes_disk_io(action: &Action) -> bool {
         | Action::ReplaceEtcdMember { .. }
         | Action::RebootNode { .. } => true,
         Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
-        Action::CollectDiagnostics | Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } => false,
+        Action::CollectDiagnostics
+        | Action::PromoteEtcdLearner { .. }
+        | Action::ReclaimEtcdSpace { .. }
+        | Action::MoveEtcdLeader { .. } => false,
     }
 }
 

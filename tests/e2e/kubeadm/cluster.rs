@@ -130,8 +130,15 @@ impl KubeadmCluster {
     /// Runs a test on the recovered cluster, with a daemon whose journal has no earlier repair. Cooldowns and rate
     /// limits would otherwise block the next one.
     pub(super) fn with_new_daemon<T>(&self, test: impl FnOnce(&DaemonProcess) -> T) -> T {
+        self.with_new_daemon_during_fault(|daemon| {
+            self.await_recovery();
+            test(daemon)
+        })
+    }
+
+    /// Like [`Self::with_new_daemon`], without waiting for the cluster to recover.
+    pub(super) fn with_new_daemon_during_fault<T>(&self, test: impl FnOnce(&DaemonProcess) -> T) -> T {
         let mut daemon = self.spawn_daemon();
-        self.await_recovery();
         let result = test(&daemon);
         assert!(daemon.terminate().success());
         remove_journal(&daemon.journal_dir);

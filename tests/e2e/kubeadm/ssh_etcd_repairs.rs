@@ -1,11 +1,12 @@
 //! The daemon repairs etcd members, and the API servers after a restore.
 
-use defib_lab::LabNode::{self, Cp1};
+use defib_lab::LabNode::{self, Cp1, Cp3};
 
 use super::cluster::KubeadmCluster;
 use super::faults::container_pid;
 use super::setup::run_successfully;
 use super::ssh_repairs::await_verified_runs;
+use super::ssh_setup::edit_config;
 use crate::support::DaemonProcess;
 
 /// Defines `etcdctl` for the node's own member, as in the manual.
@@ -67,4 +68,34 @@ pub(super) fn restore_behind_apiservers(cluster: &KubeadmCluster, daemon: &Daemo
     assert_eq!(stale_caches(), [false; 3]);
     // Resets the restart backoff for the next round.
     cluster.run_on_all_nodes("systemctl restart kubelet");
+}
+
+pub(super) fn shorten_wait_for_learners(cluster: &KubeadmCluster) {
+    let playbook = include_str!("../../../playbooks/promote-learner.yaml").replace("for: 15m", "for: 10s");
+    std::fs::create_dir(cluster.home.join("playbooks")).unwrap();
+    std::fs::write(cluster.home.join("playbooks/promote-learner.yaml"), playbook).unwrap();
+    edit_config(cluster, |config| {
+        let config = config.replace("thresholds: { ", "thresholds: { etcd-learner-stuck: { opens-after: 5s }, ");
+        format!("playbooks: playbooks\n{config}")
+    });
+}
+
+/// cp3 joins again as a learner. The daemon starts afterwards, because it would wait ten minutes after a change of the
+/// member list.
+pub(super) fn learner_is_never_promoted(cluster: &KubeadmCluster) {
+    let etcdctl = |arguments: &str| format!("{DEFINE_ETCDCTL}; etcdctl {arguments}");
+    // The last column is `IS LEARNER`.
+    let member = || cluster.run_on_node(Cp1, &etcdctl("member list | grep ', cp3, '"));
+    cluster.run_on_node(Cp3, "systemctl stop kubelet");
+    cluster.retry_on_node(Cp1, &etcdctl(&format!("member remove {}", member().split(',').next().unwrap())));
+    cluster.retry_on_node(Cp3, "! pgrep -x etcd && rm -r /var/lib/etcd/member");
+    cluster
+        .retry_on_node(Cp1, &etcdctl(&format!("member add cp3 --learner --peer-urls https://{}:2380", Cp3.address())));
+    cluster.run_on_node(Cp3, "systemctl start kubelet");
+    cluster.retry_on_node(Cp1, &etcdctl("member list | grep ', cp3, .*, true$'"));
+    cluster.with_new_daemon_during_fault(|daemon| {
+        await_verified_runs(cluster, daemon, &["promote-learner cp3".to_owned()]);
+        assert!(member().ends_with(", false\n"), "{}", member());
+        cluster.await_recovery();
+    });
 }

@@ -1,6 +1,5 @@
-//! Calls that modify etcd's store or leader: compaction, defragmentation, disarming an alarm, and moving the leader.
-//! Each is idempotent, except that a second leader move fails because the member that gets the call no longer leads.
-//! `action_execution` decides when they are called.
+//! Calls that modify etcd's store, members or leader. Each is idempotent, except that a second leader move or promotion
+//! fails. `action_execution` decides when they are called.
 //!
 //! Deadlines are `StallAwareInstant`s, whose clock stops while defib itself is stalled. `ProbeError` is the error of
 //! any request to a node, not only of a probe.
@@ -69,6 +68,17 @@ impl EtcdMemberClient {
                 Err(status) if status.code() == Code::NotFound => Ok(()),
                 result => result.map(drop),
             }
+        })
+        .await
+    }
+
+    /// Promotes the learner with this ID to a voting member.
+    ///
+    /// # Errors
+    /// [`ProbeError`], also if the member is not a learner or has not caught up.
+    pub async fn promote_member(&self, id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
+        self.send_request(time_left(deadline), |client| async move {
+            client.cluster_client().member_promote(id).await.map(drop).map_err(to_grpc_status)
         })
         .await
     }
