@@ -1,7 +1,8 @@
 #!/bin/sh
 # The only command that defib's SSH keys can run on a node. sshd starts it through sudo, with the key's role.
 #
-# A request is 64 bytes on stdin: "TAG VERB [NAME]", padded with spaces. NAME must be in one of the lists below.
+# A request is 64 bytes on stdin: "TAG VERB [NAME]", padded with spaces. NAME must be in one of the lists below,
+# or for "announce", an address of this node.
 # The response is the line "TAG begin", the output, and the line "TAG end STATUS".
 # Only the function change_state changes the node. Lists are unquoted on purpose (SC2086).
 set -u
@@ -70,6 +71,12 @@ change_state() {
       is_listed "$2" "$RESTARTABLE_PODS" && requires crictl || return
       id=$(find_container "$2" --state=running) || fail $UNAVAILABLE "$2 is not running" || return
       timeout 25 crictl --timeout 10s stop --timeout 10 "$id" ;;
+    announce)
+      addresses=$(limited ip -4 -o address show scope global | tr -s ' /' ' ')
+      is_listed "$2" "$(echo "$addresses" | cut -d ' ' -f 4)" && requires arping || return
+      device=$(echo "$addresses" | grep -Fm 1 " inet $2 " | cut -d ' ' -f 2)
+      # Some versions exit with 1 because no host replies.
+      timeout 10 arping -U -c 3 -I "$device" "$2" || [ $? = 1 ] ;;
     reboot) limited systemctl reboot --no-block ;;
   esac
 }
@@ -221,7 +228,7 @@ while request=$(timeout $IDLE_SECONDS head -c 64) && [ ${#request} = 64 ]; do
   { set -f; set -- $request '' '' ''; set +f; }
   printf '\n%s begin\n' "$1"
   case $2 in
-    start | restart | stop-container | reboot) change_state "$2" "$3" ;;
+    start | restart | stop-container | announce | reboot) change_state "$2" "$3" ;;
     *) read_state "$2" "$3" ;;
   esac < /dev/null 2>&1
   printf '\n%s end %s\n' "$1" $?

@@ -131,6 +131,7 @@ impl StepExecutor {
             Action::RestartContainer { container, .. } => {
                 driver?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
             }
+            Action::AnnounceVip { .. } => driver?.perform_operation(request(NodeOperation::AnnounceVip)).await,
             Action::RebootNode { mode, .. } => driver?.perform_operation(request(NodeOperation::Reboot(*mode))).await,
         })
     }

@@ -50,5 +50,6 @@ pub enum NodeOperation {
     StartService(RestartableService),
     /// Stops the running container of a static pod, so that the kubelet starts a new one.
     RestartContainer(RestartableContainer),
+    AnnounceVip,
     Reboot(RebootMode),
 }

@@ -38,6 +38,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("restart-kubelet", include_str!("../../playbooks/restart-kubelet.yaml")),
     ("restart-apiserver", include_str!("../../playbooks/restart-apiserver.yaml")),
     ("restart-stale-apiserver", include_str!("../../playbooks/restart-stale-apiserver.yaml")),
+    ("announce-vip", include_str!("../../playbooks/announce-vip.yaml")),
     ("release-vip", include_str!("../../playbooks/release-vip.yaml")),
     ("revive-vip", include_str!("../../playbooks/revive-vip.yaml")),
     ("restart-haproxy", include_str!("../../playbooks/restart-haproxy.yaml")),

@@ -63,6 +63,11 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
+    /// Sends gratuitous ARP for the VIP from the node that holds it.
+    AnnounceVip {
+        /// Timeout of the call.
+        timeout: Duration,
+    },
     /// Reboots the node's machine.
     RebootNode {
         mode: RebootMode,
@@ -248,6 +253,7 @@ impl Action {
             Action::RestartService { .. }
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
+            | Action::AnnounceVip { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
             Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } | Action::PromoteEtcdLearner { .. } => {
                 ActionRiskLevel::ModifiesEtcdData
@@ -287,7 +293,9 @@ impl Action {
 
     /// Whether only nodes that defib reaches over SSH support the action.
     pub fn requires_ssh(&self) -> bool {
-        self.restarts_etcd_container() || self.service().is_some_and(|service| service != RestartableService::Kubelet)
+        matches!(self, Action::AnnounceVip { .. })
+            || self.restarts_etcd_container()
+            || self.service().is_some_and(|service| service != RestartableService::Kubelet)
     }
 
     /// Returns the opt-in checks without which the action is unsafe. A playbook with this action must require them.
@@ -295,6 +303,7 @@ impl Action {
         match self {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
+            Action::AnnounceVip { .. } => &["vip-unannounced"],
             _ => &[],
         }
     }
@@ -315,6 +324,7 @@ impl Action {
             Action::RestartService { .. }
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
+            | Action::AnnounceVip { .. }
             | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
             Action::CollectDiagnostics
             | Action::ReclaimEtcdSpace { .. }
@@ -333,6 +343,7 @@ impl Action {
             | Action::ReclaimEtcdSpace { timeout }
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
+            | Action::AnnounceVip { timeout }
             | Action::ReplaceEtcdMember { timeout }
             | Action::OperateVm { timeout, .. }
             | Action::RebootNode { timeout, .. } => *timeout,
@@ -364,6 +375,8 @@ impl Action {
             Action::ReclaimEtcdSpace { .. } => Duration::from_secs(5),
             // The member reports its new role as soon as it has applied the change.
             Action::PromoteEtcdLearner { .. } => Duration::from_secs(5),
+            // A VIP probe that is already in flight may still time out.
+            Action::AnnounceVip { .. } => Duration::from_secs(5),
             // Old latencies stay in the metrics window for a minute.
             Action::MoveEtcdLeader { .. } => Duration::from_secs(60),
             // Covers the next two hypervisor probes.
@@ -393,6 +406,7 @@ pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
         ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
         ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
         ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
+        ["announce-vip", .., node] => ("announce", "announced", format!("the VIP from {node}")),
         ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
         ["reboot-node", mode, "on", node] if *mode != "default" => {
             ("reboot", "rebooted", format!("{node} in {mode} mode"))
@@ -418,6 +432,7 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
+            Action::AnnounceVip { .. } => f.write_str("announce-vip"),
             Action::ReplaceEtcdMember { .. } => f.write_str("replace-member"),
             Action::OperateVm { operation, .. } => f.write_str(operation.name()),
             Action::RebootNode { mode, .. } => write!(f, "reboot-node {}", mode.name()),

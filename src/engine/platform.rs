@@ -101,6 +101,7 @@ impl Platform {
     pub fn disruption_caused_by(self, action: &Action) -> Disruption {
         match action {
             Action::CollectDiagnostics
+            | Action::AnnounceVip { .. }
             | Action::PromoteEtcdLearner { .. }
             | Action::StartService { .. }
             | Action::MoveEtcdLeader { .. } => Disruption::NONE,

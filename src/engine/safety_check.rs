@@ -37,6 +37,7 @@ mod talos_reachable;
 mod two_sources_confirm_fault;
 mod vip_not_flapping;
 mod vip_service_stuck;
+mod vip_unannounced;
 mod vm_cpu_starved;
 mod vm_hangs;
 pub(crate) mod within_rate_limits;
@@ -137,6 +138,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &container_restartable::CHECK,
     &all_voters_serving::CHECK,
     &learner_caught_up::CHECK,
+    &vip_unannounced::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

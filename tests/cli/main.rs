@@ -522,6 +522,7 @@ fn unparsable_rows_are_reported_by_sequence_number() {
 /// A Talos cluster does not have these playbooks.
 const SSH_ONLY_PLAYBOOKS: &[&str] = &[
     "restart-etcd",
+    "announce-vip",
     "restart-containerd",
     "restart-haproxy",
     "restart-keepalived",

@@ -156,6 +156,15 @@ pub(crate) fn restarts_stale_apiservers() {
     });
 }
 
+pub(crate) fn announces_vip() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        for _ in repair_rounds() {
+            cluster.with_new_daemon(|daemon| ssh_repairs::arp_entry_is_stale(cluster, daemon));
+        }
+    });
+}
+
 pub(crate) fn passes_back_off_drill() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, ssh_back_off_drill::run_series);
 }

@@ -92,19 +92,27 @@ impl SshDriver {
         Ok([self.node.name.clone()].into_iter().chain(pinned).collect())
     }
 
-    /// Returns `None` if the platform does not have the service.
-    fn script_request(&self, operation: NodeOperation) -> Option<String> {
-        Some(match operation {
-            NodeOperation::RestartService(service) => format!("restart {}", self.platform.systemd_unit(service)?),
-            NodeOperation::StartService(service) => format!("start {}", self.platform.systemd_unit(service)?),
+    /// Returns the request for the node script, or why the cluster does not support the operation.
+    fn script_request(&self, operation: NodeOperation) -> Result<String, String> {
+        let unit = |service| {
+            let unit = self.platform.systemd_unit(service);
+            unit.ok_or_else(|| format!("{} has no such service", self.platform.display_name()))
+        };
+        Ok(match operation {
+            NodeOperation::RestartService(service) => format!("restart {}", unit(service)?),
+            NodeOperation::StartService(service) => format!("start {}", unit(service)?),
             NodeOperation::RestartContainer(container) => format!("stop-container {}", container.name()),
+            NodeOperation::AnnounceVip => {
+                format!("announce {}", self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address")?)
+            }
             NodeOperation::Reboot(_) => "reboot".to_owned(),
         })
     }
 
     async fn send_operation(&self, mut session: ScriptSession, request: NodeOperationRequest) -> StepOutcome {
-        let Some(verb) = self.script_request(request.operation) else {
-            return StepOutcome::Refused(format!("{} has no such service", self.platform.display_name()));
+        let verb = match self.script_request(request.operation) {
+            Ok(verb) => verb,
+            Err(reason) => return StepOutcome::Refused(reason),
         };
         if let Err(reason) = log_in_before(&mut session, request.send_before).await {
             return StepOutcome::Failed(format!("request not sent: {reason}"));

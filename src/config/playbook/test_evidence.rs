@@ -93,6 +93,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("restart-etcd", tested_over_ssh("kubeadm::repairs_etcd_members")),
     ("restart-stale-apiserver", tested_over_ssh("kubeadm::restarts_stale_apiservers")),
     ("promote-learner", tested_over_ssh("kubeadm::repairs_etcd_members")),
+    ("announce-vip", tested_over_ssh("kubeadm::announces_vip")),
 ];
 
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {

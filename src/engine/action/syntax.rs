@@ -110,6 +110,12 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::PromoteEtcdLearner { timeout }),
     },
     ActionSpec {
+        name: "announce-vip",
+        description: "sends three gratuitous ARP packets for the VIP, which the node must hold. Requires SSH, an IPv4 \
+                      VIP and `arping` on the node",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::AnnounceVip { timeout }),
+    },
+    ActionSpec {
         name: "reboot-node",
         description: "reboots the node and verifies that its boot time changed",
         syntax: ActionSyntax::WithParameter(ActionParameter {

@@ -123,6 +123,7 @@ fn causes_disk_io(action: &Action) -> bool {
         | Action::RebootNode { .. } => true,
         Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
         Action::CollectDiagnostics
+        | Action::AnnounceVip { .. }
         | Action::PromoteEtcdLearner { .. }
         | Action::ReclaimEtcdSpace { .. }
         | Action::MoveEtcdLeader { .. } => false,

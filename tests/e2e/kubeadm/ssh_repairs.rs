@@ -8,7 +8,7 @@ use defib_lab::layout::{NETWORK_DEVICE, VIP};
 use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
 use super::faults::container_pid;
 use super::setup::run_successfully;
-use super::ssh_setup::{edit_config, send_request};
+use super::ssh_setup::{edit_config, send_request, shell_on_defib_host};
 use crate::support::{DaemonProcess, wait_until};
 
 const ALLOWED_PLAYBOOKS: &str = "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, \
@@ -90,15 +90,31 @@ pub(super) fn three_services_fail(cluster: &KubeadmCluster) {
     cluster.await_recovery();
 }
 
+fn vip_holder(cluster: &KubeadmCluster) -> Option<LabNode> {
+    let holds_vip = |node: &LabNode| cluster.run_on_node(*node, "ip -o address").contains(&format!(" {VIP}/"));
+    LabNode::CONTROL_PLANES.into_iter().find(holds_vip)
+}
+
+/// The defib host stands in for a router that missed a failover and trusts its ARP entry for an hour.
+pub(super) fn arp_entry_is_stale(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    let holder = vip_holder(cluster).unwrap();
+    let set_stale_entry = format!(
+        "ip ntable change name arp_cache dev {NETWORK_DEVICE} base_reachable 3600000; \
+         ip neighbor replace {VIP} lladdr 02:00:00:00:00:99 dev {NETWORK_DEVICE} nud reachable"
+    );
+    run_successfully(shell_on_defib_host(cluster, &set_stale_entry));
+    await_verified_runs(cluster, daemon, &[format!("announce-vip {holder}")]);
+    assert_eq!(vip_holder(cluster), Some(holder));
+}
+
 /// Freezes HAProxy on the node that holds the VIP. keepalived would move the VIP only after 30 s.
 pub(super) fn haproxy_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
-    let holds_vip = |node: &LabNode| cluster.run_on_node(*node, "ip -o address").contains(&format!(" {VIP}/"));
-    let holder = LabNode::CONTROL_PLANES.into_iter().find(holds_vip).unwrap();
+    let holder = vip_holder(cluster).unwrap();
     let old_pid = cluster.run_on_node(holder, "systemctl kill --signal=STOP haproxy; pgrep -o -x haproxy");
     await_repair(cluster, "the load balancer is working again");
     assert_eq!(daemon.journaled_actions(), [format!("restart-haproxy {holder}")]);
     assert_ne!(cluster.run_on_node(holder, "pgrep -o -x haproxy"), old_pid);
-    assert!(holds_vip(&holder), "keepalived moved the VIP before the restart had an effect");
+    assert_eq!(vip_holder(cluster), Some(holder), "keepalived moved the VIP before the restart had an effect");
 }
 
 /// Freezes every keepalived and removes the VIP, so that no node takes it over.

@@ -127,8 +127,9 @@ proptest::proptest! {
 fn only_the_operator_role_changes_the_node() {
     let requests = ["start haproxy.service", "restart k3s.service ssh.service", "stop-container kube-vip", "reboot"];
     let requests = requests.map(str::to_owned);
+    let all_requests = [&requests[..], &["announce 192.0.2.1".to_owned()]].concat();
     for role in ["reader", "", "admin"] {
-        assert_eq!(run_requests(role, &[], &requests), (vec![FORBIDDEN; 4], Vec::new()));
+        assert_eq!(run_requests(role, &[], &all_requests), (vec![FORBIDDEN; all_requests.len()], Vec::new()));
     }
     let (statuses, calls) = run_requests("operator", &[], &requests);
     let changes = Vec::from_iter(calls.iter().filter(|call| call.contains("--no-block") || call.contains(" stop ")));
@@ -283,4 +284,15 @@ fn watch_repeats_both_health_checks_with_new_and_old_curl() {
         assert_eq!(output.replace("pause\n", ""), "kubelet\ncontainerd\n".repeat(2));
         assert_eq!(output.matches("pause").count(), expected_pauses);
     }
+}
+
+#[test]
+fn announces_only_an_address_of_the_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let commands = r#"role=operator; limited() { "$@"; }; timeout() { shift; "$@"; }; arping() { echo "$*"; return 1; }
+        ip() { printf '%s\n' '2: eth0    inet 192.0.2.10/24 brd 192.0.2.255' '3: eth1    inet 192.0.2.1/32 scope global'; }
+        for name in 192.0.2.1 192.0.2.2 192.0.2.255 '192.0.2.*' -h ''; do change_state announce "$name"; echo "status $?"; done"#;
+    let stdout = run_with_script_functions(dir.path(), commands);
+    assert!(stdout.starts_with("-U -c 3 -I eth1 192.0.2.1\nstatus 0\n"), "{stdout}");
+    assert_eq!((stdout.matches("-U").count(), stdout.matches("status 64").count()), (1, 5), "{stdout}");
 }
