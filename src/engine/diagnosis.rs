@@ -148,6 +148,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &workers::flapping::RULE,
     &apiserver::certificate_expiring::RULE,
     &machine::certificate_file_expiring::CONTROL_PLANE_RULE,
+    &machine::certificate_file_expiring::UNMANAGED_RULE,
     &apiserver::certificate_expired::RULE,
     &apiserver::single_node_certificate_expired::RULE,
     &apiserver::certificate_not_yet_valid::RULE,

@@ -24,7 +24,37 @@ pub struct CertificateFile {
     pub validity_period: Duration,
 }
 
+/// The files that `kubeadm certs renew all` replaces.
+const KUBEADM_CERTIFICATE_PATHS: [&str; 11] = [
+    KUBEADM_APISERVER_CERTIFICATE_PATH,
+    "/etc/kubernetes/pki/apiserver-etcd-client.crt",
+    "/etc/kubernetes/pki/apiserver-kubelet-client.crt",
+    "/etc/kubernetes/pki/front-proxy-client.crt",
+    "/etc/kubernetes/pki/etcd/healthcheck-client.crt",
+    "/etc/kubernetes/pki/etcd/peer.crt",
+    "/etc/kubernetes/pki/etcd/server.crt",
+    "/etc/kubernetes/admin.conf",
+    "/etc/kubernetes/controller-manager.conf",
+    "/etc/kubernetes/scheduler.conf",
+    "/etc/kubernetes/super-admin.conf",
+];
+const KUBEADM_APISERVER_CERTIFICATE_PATH: &str = "/etc/kubernetes/pki/apiserver.crt";
+const KUBEADM_CA_PATHS: [&str; 3] =
+    ["/etc/kubernetes/pki/ca.crt", "/etc/kubernetes/pki/etcd/ca.crt", "/etc/kubernetes/pki/front-proxy-ca.crt"];
+
 impl CertificateFile {
+    /// Whether kubeadm, k3s or RKE2 can renew this certificate. None of them renews a CA.
+    pub fn is_renewed_by_distribution(&self) -> bool {
+        if self.path.starts_with("/var/lib/rancher/") {
+            return !self.path.contains("-ca.");
+        }
+        KUBEADM_CERTIFICATE_PATHS.contains(&self.path.as_str())
+    }
+
+    pub fn is_kubeadm_ca(&self) -> bool {
+        KUBEADM_CA_PATHS.contains(&self.path.as_str())
+    }
+
     /// Whether the kubelet is responsible for this certificate. `kubeadm certs renew` does not renew those.
     pub fn belongs_to_kubelet(&self) -> bool {
         self.path.starts_with("/var/lib/kubelet/") || self.path == "/etc/kubernetes/kubelet.conf"

@@ -48,7 +48,7 @@ pub(super) fn swap_and_certificate_files_are_risks(cluster: &KubeadmCluster) {
         ),
     );
     let expected = [
-        ("certificate-file-expiring", kubeconfig),
+        ("unmanaged-certificate-expiring", kubeconfig),
         ("kubelet-certificate-expiring", kubelet_certificate),
         ("kubelet-self-signed-certificate-expiring", self_signed),
         ("swap-enabled", "failSwapOn"),

@@ -14,15 +14,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static CONTROL_PLANE_RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-file-expiring",
-    description: "a control plane certificate or kubeconfig on the node's disk has expired, or expires within the \
-                  threshold of `certificate-expiring`",
+    description: "a certificate or kubeconfig that kubeadm, k3s or RKE2 issued on the node has expired, or expires \
+                  within the threshold of `certificate-expiring`",
     title: "a certificate file on {node} must be renewed now",
-    troubleshooting_steps: &[
-        "If no component uses the file, remove it. If a separate tool issued it, renew it with that tool. Otherwise, \
-         continue with the next step.",
-        RENEW_NODE_CERTS_STEP,
-        RESTART_STATIC_PODS_STEP,
-    ],
+    troubleshooting_steps: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
     kubeadm_steps_override: &[],
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
@@ -35,7 +30,33 @@ pub(crate) static CONTROL_PLANE_RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::CertificateFiles],
     debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[],
-    assessor: Assessor::Node(|view, node, _| assess(view, node, |file| !file.belongs_to_kubelet())),
+    assessor: Assessor::Node(|view, node, _| assess(view, node, CertificateFile::is_renewed_by_distribution)),
+};
+
+pub(crate) static UNMANAGED_RULE: DiagnosisRule = DiagnosisRule {
+    name: "unmanaged-certificate-expiring",
+    description: "a CA certificate, or a certificate that the distribution did not issue, has expired or expires \
+                  within the threshold of `certificate-expiring`",
+    title: "a CA or custom certificate on {node} must be replaced now",
+    troubleshooting_steps: &[
+        "If no component uses the file, remove it. If a separate tool issued it, renew it with that tool.",
+        "If the file is one of the cluster's CAs, follow your distribution's procedure for CA rotation.",
+    ],
+    kubeadm_steps_override: &[],
+    component: Component::ApiserverCerts,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[
+        RuleTag::RequiresSsh,
+        RuleTag::AppliesToAllNodeRoles,
+        RuleTag::PluralTitle("CA or custom certificates on {node} must be replaced now"),
+    ],
+    probe_kinds: &[ProbeKind::CertificateFiles],
+    debounce_timing: DebounceTiming::open_after_ms(2_000),
+    thresholds: &[],
+    assessor: Assessor::Node(|view, node, _| {
+        assess(view, node, |file| !file.belongs_to_kubelet() && !file.is_renewed_by_distribution())
+    }),
 };
 
 pub(crate) static KUBELET_RULE: DiagnosisRule = DiagnosisRule {
