@@ -4,7 +4,7 @@
 # A request is 64 bytes on stdin: "TAG VERB [NAME]", padded with spaces. NAME must be in one of the lists below,
 # or for "announce", an address of this node.
 # The response is the line "TAG begin", the output, and the line "TAG end STATUS".
-# Only the function change_state changes the node. Lists are unquoted on purpose (SC2086).
+# Only change_state and the two functions before it change the node. Lists are unquoted on purpose (SC2086).
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/var/lib/rancher/rke2/bin
 # Without a trust store, openssl starts faster.
@@ -18,7 +18,8 @@ UNITS="$RESTARTABLE_UNITS crio.service etcd.service"
 RESTARTABLE_PODS='etcd kube-apiserver kube-vip'
 PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
 COMPONENTS="$PODS kube-vip kubelet k3s rke2-server containerd crio haproxy keepalived"
-MANIFESTS=/etc/kubernetes/manifests
+KUBERNETES=/etc/kubernetes
+MANIFESTS=$KUBERNETES/manifests
 RKE2=/var/lib/rancher/rke2/agent
 [ ! -f $RKE2/etc/crictl.yaml ] || export CRI_CONFIG_FILE=$RKE2/etc/crictl.yaml
 CERTIFICATES='/etc/kubernetes/pki/*.crt /etc/kubernetes/pki/etcd/*.crt /etc/kubernetes/*.conf
@@ -53,6 +54,33 @@ find_container() {
   limited crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name "^$1\$" "$2" | grep -m 1 .
 }
 
+# Removing the exited containers ends their restart backoff.
+# shellcheck disable=SC2086
+restart_containers() {
+  set -- --label io.kubernetes.pod.namespace=kube-system --name "^($1)\$"
+  ids=$(timeout 10 crictl ps -q "$@") || return
+  [ -z "$ids" ] || timeout 30 crictl --timeout 10s stop --timeout 10 $ids || return
+  timeout 10 crictl ps -q --state=exited "$@" | timeout 10 xargs -r crictl rm || true
+} > /dev/null 2>&1
+
+# Prints nothing before the end, because a write to a broken connection would end the script.
+renew_certificates() (
+  requires kubeadm && requires crictl && cd $KUBERNETES || return $UNAVAILABLE
+  for ca in ca front-proxy-ca etcd/ca; do
+    [ ! -f pki/$ca.crt ] || [ -f pki/$ca.key ] || fail $UNAVAILABLE "the node has no pki/$ca.key" || return
+  done
+  backup=$KUBERNETES/tmp/defib-certificates-$(date +%s).tar
+  (umask 077 && mkdir -p tmp && tar -chf "$backup" --exclude '*ca.key' --exclude sa.key pki ./*.conf) || return
+  log=$(timeout 90 kubeadm certs renew all 2>&1) || fail $? "$(echo "$log" | grep -v '^To see the stack')" || return
+  restart_containers kube-apiserver
+  status=$?
+  # The controller manager exits if it starts before the API server.
+  timeout 40 curl --disable -sk --retry 40 --retry-delay 1 --retry-connrefused https://localhost:6443/readyz > /dev/null
+  restart_containers 'kube-controller-manager|kube-scheduler' && [ $status = 0 ] ||
+    fail 1 "renewed the certificates, but could not restart the static pods" || return
+  echo "renewed the certificates, and saved the old ones in $backup"
+)
+
 # systemd completes a job even if the connection breaks.
 change_state() {
   [ "$role" = operator ] || fail $FORBIDDEN "this key is read-only" || return
@@ -77,6 +105,7 @@ change_state() {
       device=$(echo "$addresses" | grep -Fm 1 " inet $2 " | cut -d ' ' -f 2)
       # Some versions exit with 1 because no host replies.
       timeout 10 arping -U -c 3 -I "$device" "$2" || [ $? = 1 ] ;;
+    renew-certificates) renew_certificates ;;
     reboot) limited systemctl reboot --no-block ;;
   esac
 }
@@ -228,7 +257,7 @@ while request=$(timeout $IDLE_SECONDS head -c 64) && [ ${#request} = 64 ]; do
   { set -f; set -- $request '' '' ''; set +f; }
   printf '\n%s begin\n' "$1"
   case $2 in
-    start | restart | stop-container | announce | reboot) change_state "$2" "$3" ;;
+    start | restart | stop-container | announce | renew-certificates | reboot) change_state "$2" "$3" ;;
     *) read_state "$2" "$3" ;;
   esac < /dev/null 2>&1
   printf '\n%s end %s\n' "$1" $?

@@ -132,6 +132,9 @@ impl StepExecutor {
                 driver?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
             }
             Action::AnnounceVip { .. } => driver?.perform_operation(request(NodeOperation::AnnounceVip)).await,
+            Action::RenewCertificates { .. } => {
+                driver?.perform_operation(request(NodeOperation::RenewCertificates)).await
+            }
             Action::RebootNode { mode, .. } => driver?.perform_operation(request(NodeOperation::Reboot(*mode))).await,
         })
     }

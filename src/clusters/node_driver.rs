@@ -51,5 +51,6 @@ pub enum NodeOperation {
     /// Stops the running container of a static pod, so that the kubelet starts a new one.
     RestartContainer(RestartableContainer),
     AnnounceVip,
+    RenewCertificates,
     Reboot(RebootMode),
 }

@@ -36,6 +36,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("start-keepalived", include_str!("../../playbooks/start-keepalived.yaml")),
     ("restart-etcd", include_str!("../../playbooks/restart-etcd.yaml")),
     ("restart-kubelet", include_str!("../../playbooks/restart-kubelet.yaml")),
+    ("renew-certificates", include_str!("../../playbooks/renew-certificates.yaml")),
     ("restart-apiserver", include_str!("../../playbooks/restart-apiserver.yaml")),
     ("restart-stale-apiserver", include_str!("../../playbooks/restart-stale-apiserver.yaml")),
     ("announce-vip", include_str!("../../playbooks/announce-vip.yaml")),

@@ -68,6 +68,11 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
+    /// Renews the certificates that kubeadm manages on the node, and restarts the components that must reload them.
+    RenewCertificates {
+        /// Timeout of the whole sequence.
+        timeout: Duration,
+    },
     /// Reboots the node's machine.
     RebootNode {
         mode: RebootMode,
@@ -254,6 +259,7 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RenewCertificates { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
             Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } | Action::PromoteEtcdLearner { .. } => {
                 ActionRiskLevel::ModifiesEtcdData
@@ -273,6 +279,9 @@ impl Action {
             }
             Action::OperateVm { operation: VmOperation::Start, .. } => Some("This starts the VM."),
             Action::OperateVm { operation: VmOperation::Resume, .. } => Some("This resumes the VM."),
+            Action::RenewCertificates { .. } => {
+                Some("This restarts the node's API server, controller manager and scheduler.")
+            }
             Action::RebootNode { .. } => Some("This reboots the node."),
             _ => None,
         }
@@ -293,7 +302,7 @@ impl Action {
 
     /// Whether only nodes that defib reaches over SSH support the action.
     pub fn requires_ssh(&self) -> bool {
-        matches!(self, Action::AnnounceVip { .. })
+        matches!(self, Action::AnnounceVip { .. } | Action::RenewCertificates { .. })
             || self.restarts_etcd_container()
             || self.service().is_some_and(|service| service != RestartableService::Kubelet)
     }
@@ -304,6 +313,7 @@ impl Action {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
+            Action::RenewCertificates { .. } => &["certificates-renewable", "container-restartable"],
             _ => &[],
         }
     }
@@ -325,6 +335,7 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RenewCertificates { .. }
             | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
             Action::CollectDiagnostics
             | Action::ReclaimEtcdSpace { .. }
@@ -344,6 +355,7 @@ impl Action {
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
             | Action::AnnounceVip { timeout }
+            | Action::RenewCertificates { timeout }
             | Action::ReplaceEtcdMember { timeout }
             | Action::OperateVm { timeout, .. }
             | Action::RebootNode { timeout, .. } => *timeout,
@@ -370,7 +382,7 @@ impl Action {
             Action::RestartService { .. } | Action::StartService { .. } => Duration::from_secs(35),
             // The kubelet checks its containers every second and starts the API server within 20 s. kube-vip's lease
             // lasts at most 15 s.
-            Action::RestartContainer { .. } => Duration::from_secs(25),
+            Action::RestartContainer { .. } | Action::RenewCertificates { .. } => Duration::from_secs(25),
             // The members stop reporting the alarm as soon as it is disarmed.
             Action::ReclaimEtcdSpace { .. } => Duration::from_secs(5),
             // The member reports its new role as soon as it has applied the change.
@@ -407,6 +419,7 @@ pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
         ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
         ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
         ["announce-vip", .., node] => ("announce", "announced", format!("the VIP from {node}")),
+        ["renew-certificates", .., node] => ("renew", "renewed", format!("the certificates on {node}")),
         ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
         ["reboot-node", mode, "on", node] if *mode != "default" => {
             ("reboot", "rebooted", format!("{node} in {mode} mode"))
@@ -433,6 +446,7 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
             Action::AnnounceVip { .. } => f.write_str("announce-vip"),
+            Action::RenewCertificates { .. } => f.write_str("renew-certificates"),
             Action::ReplaceEtcdMember { .. } => f.write_str("replace-member"),
             Action::OperateVm { operation, .. } => f.write_str(operation.name()),
             Action::RebootNode { mode, .. } => write!(f, "reboot-node {}", mode.name()),

@@ -28,6 +28,7 @@ mod playbook_selection;
 mod post_run;
 pub(crate) mod probe_burst;
 mod reconfigure;
+mod renewal_verification;
 mod rule_applicability;
 mod run_phases;
 mod run_proposals;

@@ -127,7 +127,9 @@ impl Platform {
                 // RKE2 replaces the static pods at a start if their configuration or certificates have changed.
                 Platform::K3s | Platform::Rke2 | Platform::K0s | Platform::Other => Disruption::WHOLE_NODE,
             },
-            Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. } => match self {
+            // etcd is not restarted for a renewal, because it reads its certificates again for each connection.
+            Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. }
+            | Action::RenewCertificates { .. } => match self {
                 // kube-vip renews its lease through the node's API server.
                 Platform::Talos | Platform::Kubeadm | Platform::Rke2 => {
                     Disruption { stops_etcd: false, stops_apiserver: true, releases_vip: true }

@@ -85,6 +85,11 @@ impl Playbook {
         matches!(self.mutating_step(), Some(Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. }))
     }
 
+    /// Whether it renews a node's certificates. Some safety checks make an exception for such a playbook.
+    pub fn renews_certificates(&self) -> bool {
+        matches!(self.mutating_step(), Some(Action::RenewCertificates { .. }))
+    }
+
     /// Whether it does no more than start a service that has stopped.
     pub fn only_starts_service(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::StartService { .. }))

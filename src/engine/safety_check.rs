@@ -10,6 +10,7 @@ pub(crate) mod another_voter_can_lead;
 mod api_availability_preserved;
 mod apiserver_pod_unchanged;
 mod apiserver_ready;
+mod certificates_renewable;
 mod container_restartable;
 mod defib_not_isolated;
 mod etcd_member_lost;
@@ -139,6 +140,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &all_voters_serving::CHECK,
     &learner_caught_up::CHECK,
     &vip_unannounced::CHECK,
+    &certificates_renewable::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

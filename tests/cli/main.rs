@@ -523,6 +523,7 @@ fn unparsable_rows_are_reported_by_sequence_number() {
 const SSH_ONLY_PLAYBOOKS: &[&str] = &[
     "restart-etcd",
     "announce-vip",
+    "renew-certificates",
     "restart-containerd",
     "restart-haproxy",
     "restart-keepalived",

@@ -12,6 +12,7 @@ mod log_quotes;
 mod setup;
 mod slow_faults;
 mod ssh_back_off_drill;
+mod ssh_certificates;
 mod ssh_deployments;
 mod ssh_etcd_repairs;
 mod ssh_faults;
@@ -161,6 +162,16 @@ pub(crate) fn announces_vip() {
         ssh_repairs::allow_every_playbook(cluster);
         for _ in repair_rounds() {
             cluster.with_new_daemon(|daemon| ssh_repairs::arp_entry_is_stale(cluster, daemon));
+        }
+    });
+}
+
+pub(crate) fn renews_certificates() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        ssh_certificates::renews_before_expiry(cluster);
+        for round in repair_rounds() {
+            ssh_certificates::renews_after_expiry(cluster, round);
         }
     });
 }

@@ -105,6 +105,7 @@ impl SshDriver {
             NodeOperation::AnnounceVip => {
                 format!("announce {}", self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address")?)
             }
+            NodeOperation::RenewCertificates => "renew-certificates".to_owned(),
             NodeOperation::Reboot(_) => "reboot".to_owned(),
         })
     }
@@ -118,7 +119,11 @@ impl SshDriver {
             return StepOutcome::Failed(format!("request not sent: {reason}"));
         }
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
-            Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(format!("the node accepted \"{verb}\"")),
+            Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(match request.operation {
+                // The response names the backup.
+                NodeOperation::RenewCertificates => last_line(&response.output),
+                _ => format!("the node accepted \"{verb}\""),
+            }),
             Ok(Ok(response)) if response.is_refused() => StepOutcome::Refused(last_line(&response.output)),
             Ok(Ok(response)) if !TIMED_OUT_STATUSES.contains(&response.status) => {
                 StepOutcome::Failed(last_line(&response.output))

@@ -259,6 +259,8 @@ fn detection_delay(kind: ProbeKind) -> Duration {
         ProbeKind::MachineMetrics => kind.interval() / 2,
         // A watch reports a change at once.
         ProbeKind::MachineIdentity => Duration::ZERO,
+        // Repeated when the action ends.
+        ProbeKind::Certificates => Duration::ZERO,
         // Never enabled together with Talos, which repairs on nodes require.
         ProbeKind::ControlPlaneObjects => Duration::ZERO,
         _ => kind.interval(),

@@ -94,6 +94,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("restart-stale-apiserver", tested_over_ssh("kubeadm::restarts_stale_apiservers")),
     ("promote-learner", tested_over_ssh("kubeadm::repairs_etcd_members")),
     ("announce-vip", tested_over_ssh("kubeadm::announces_vip")),
+    ("renew-certificates", tested_over_ssh("kubeadm::renews_certificates")),
 ];
 
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {

@@ -43,7 +43,7 @@ enum NodeCommand {
 
 #[derive(Debug, Args)]
 struct InstallArgs {
-    /// Also install a key that can restart services and reboot the nodes
+    /// Also install a key that can restart services, renew certificates and reboot the nodes
     #[arg(long)]
     operator: bool,
     /// Also issue or renew an etcd client certificate, which grants full access to etcd

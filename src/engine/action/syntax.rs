@@ -116,6 +116,12 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::AnnounceVip { timeout }),
     },
     ActionSpec {
+        name: "renew-certificates",
+        description: "saves the node's certificates in `/etc/kubernetes/tmp`, runs `kubeadm certs renew all`, and \
+                      restarts the API server, the controller manager and the scheduler. Requires SSH and kubeadm",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RenewCertificates { timeout }),
+    },
+    ActionSpec {
         name: "reboot-node",
         description: "reboots the node and verifies that its boot time changed",
         syntax: ActionSyntax::WithParameter(ActionParameter {

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use crate::action::{Action, ActionRiskLevel};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
-use crate::observation::{LifecycleStage, NodeName, ProbeData, ProbeKind, VirtualMachine, VmStopInitiator};
+use crate::observation::{
+    LifecycleStage, NodeName, ProbeData, ProbeFailure, ProbeKind, TlsFault, VirtualMachine, VmStopInitiator,
+};
 use crate::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
@@ -43,6 +45,9 @@ struct RegressionWatch {
     /// The nodes whose API server was ready before the step.
     apiserver_ready_before_step: Vec<NodeName>,
     api_was_up: bool,
+    /// The step renews certificates. It may restart the only API server, and other nodes' certificates may expire
+    /// before their turn.
+    renews_certificates: bool,
     /// The nodes that someone else has taken down on purpose since the step.
     shut_down_by_others: BTreeSet<NodeName>,
     /// The voters that the step takes down by design while the run is in progress.
@@ -135,6 +140,7 @@ impl CircuitBreaker {
             apiserver_ready_before_step: view.nodes().iter().filter(is_ready).cloned().collect(),
             shut_down_by_others: BTreeSet::new(),
             api_was_up: is_api_up(view) == Some(true),
+            renews_certificates: matches!(action, Action::RenewCertificates { .. }),
             exempt,
             run_ended_at: None,
             unexpected_loss: LossState::Absent,
@@ -207,7 +213,9 @@ impl RegressionWatch {
         }
         let all_taken_down = !self.apiserver_ready_before_step.is_empty()
             && self.apiserver_ready_before_step.iter().all(|node| self.shut_down_by_others.contains(node));
-        if self.api_was_up && !all_taken_down && is_api_up(view) == Some(false) {
+        let restarts_only_apiserver =
+            self.renews_certificates && self.run_ended_at.is_none() && view.apiserver_nodes().count() == 1;
+        if self.api_was_up && !all_taken_down && !restarts_only_apiserver && is_api_up(view) == Some(false) {
             return Some(RegressionKind::ApiAvailabilityLost);
         }
         let is_exempt = |node: &NodeName| match exempt {
@@ -216,7 +224,10 @@ impl RegressionWatch {
             ExemptVoters::AllNodes => true,
         };
         let fails_reads =
-            |node: &&NodeName| view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).failure().is_some();
+            |node: &&NodeName| match view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).failure() {
+                Some(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. }) => !self.renews_certificates,
+                failure => failure.is_some(),
+            };
         let failed = view
             .nodes()
             .iter()

@@ -114,7 +114,13 @@ impl ClusterEngine {
             poll.journal_batch.records.push(JournalRecord::run_ended(run.id, RunOutcome::PartiallyRecovered, text));
             return None;
         }
-        let node_problem = if booted { remaining_problem(&view, &run) } else { Some("has still not booted") };
+        let node_problem = if run.playbook.renews_certificates() {
+            self.remaining_renewal_problem(&view, &run)
+        } else if booted {
+            remaining_problem(&view, &run)
+        } else {
+            Some("has still not booted")
+        };
         if !cleared || node_problem.is_some() {
             if now.monotonic.duration_since(step_ended_at) <= verification.clear_timeout {
                 run.phase = RunPhase::Verifying { step_ended_at, findings_clear_since: None };

@@ -2,7 +2,7 @@
 
 pub(super) mod being_removed;
 pub(crate) mod booting;
-pub(super) mod certificate_file_expiring;
+pub(crate) mod certificate_file_expiring;
 pub(super) mod clock_skewed;
 pub(super) mod clock_source_unstable;
 pub(super) mod conntrack_full;

@@ -51,6 +51,10 @@ impl CertificateFile {
         KUBEADM_CERTIFICATE_PATHS.contains(&self.path.as_str())
     }
 
+    pub fn is_kubeadm_apiserver_certificate(&self) -> bool {
+        self.path == KUBEADM_APISERVER_CERTIFICATE_PATH
+    }
+
     pub fn is_kubeadm_ca(&self) -> bool {
         KUBEADM_CA_PATHS.contains(&self.path.as_str())
     }

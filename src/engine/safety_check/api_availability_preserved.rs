@@ -4,16 +4,20 @@
 //! VIP. If either is working, another ready API server must be able to take over. The VIP holder is identified by its
 //! certificate; an unknown holder may be this node.
 
+use super::certificates_renewable::renews_expired;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
-use crate::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, VipStatus};
+use crate::observation::{
+    ApiserverStatus, CertificateFile, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, VipStatus,
+};
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "service",
     description: "the repair does not disrupt the only ready API server, or a working VIP that no other node can \
-                  take over",
+                  take over. Certificates may be renewed regardless if the API server's has expired, or if an \
+                  operator requests it and the cluster has only one API server",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -41,10 +45,31 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if let Some(peer) = ready_peer {
         return Ok(reason!("the API server on {other} is ready and can take over", other = peer));
     }
+    if let Some(result) = evaluate_renewal(ctx) {
+        return result;
+    }
     if ctx.playbook_disruption().stops_apiserver {
         check_apiserver_not_serving(ctx)?;
     }
     check_vip_not_lost(ctx)
+}
+
+/// Decides the two cases in which a renewal of certificates needs no other API server. `None` in any other case.
+fn evaluate_renewal(ctx: &SafetyCheckContext<'_>) -> Option<Result<ReasonMessage, Blocker>> {
+    let node = ctx.target_node;
+    let is_ready = ctx.view.is_apiserver_ready(node);
+    if !is_ready && renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
+        return Some(Ok(reason!("the API server certificate on {node} has expired, so clients cannot connect", node)));
+    }
+    if !is_ready || !ctx.playbook.renews_certificates() || ctx.view.apiserver_nodes().count() > 1 {
+        return None;
+    }
+    if ctx.operator_request.is_some() {
+        return Some(Ok(reason!("{node} has the only API server, so the API is down while it restarts", node)));
+    }
+    let reason =
+        reason!("the renewal restarts the cluster's only API server. To accept that interruption, run `defib recover`");
+    Some(CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention))
 }
 
 /// Checks that the target node's API server is known not to be ready, given that no other is.

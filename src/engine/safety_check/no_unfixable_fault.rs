@@ -30,6 +30,7 @@
 
 pub(crate) mod correlated_faults;
 
+use super::certificates_renewable::renews_expired;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
 use crate::diagnosis::apiserver::node_leases_stopped;
@@ -41,8 +42,8 @@ use crate::diagnosis::machine::{
 };
 use crate::finding::StackLayer;
 use crate::observation::{
-    ContainerExit, ExitCause, HypervisorHost, NodeName, NodeServices, ProbeFailure, ProbeKind, ProbeTarget,
-    ServiceState, VirtualMachine,
+    CertificateFile, ContainerExit, ExitCause, HypervisorHost, NodeName, NodeServices, ProbeFailure, ProbeKind,
+    ProbeTarget, ServiceState, VirtualMachine,
 };
 use crate::platform::Platform;
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
@@ -93,14 +94,20 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_static_pods_written(ctx)?;
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
-    check_crash_not_persistent(ctx)?;
-    check_etcd_access(ctx)?;
+    // An expired certificate makes the API server crash or lose etcd, and keeps etcd waiting for its peers.
+    let renews_expired_certificate = renews_expired(ctx, CertificateFile::is_renewed_by_distribution);
+    if !renews_expired_certificate {
+        check_crash_not_persistent(ctx)?;
+        check_etcd_access(ctx)?;
+    }
     check_etcd_writable(ctx)?;
     check_kubelets_can_write(ctx)?;
     check_disks(ctx)?;
     check_no_vip_conflict(ctx)?;
     check_hypervisor_quorum(ctx)?;
-    check_etcd_started(ctx)?;
+    if !renews_expired_certificate {
+        check_etcd_started(ctx)?;
+    }
     correlated_faults::check_no_correlated_faults(ctx)?;
     check_logs_readable(ctx)?;
     Ok(reason!("no known fault rules out this repair"))
@@ -110,7 +117,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 fn targets_apiserver_pod(ctx: &SafetyCheckContext<'_>) -> bool {
     let finding = ctx.playbook.trigger.rule;
     ctx.playbook.risk_level() > ActionRiskLevel::ReadOnly
-        && (finding.layer() == StackLayer::Apiserver || finding.name == kubelet_not_starting_apiserver::RULE.name)
+        && (finding.layer() == StackLayer::Apiserver
+            || ctx.playbook.renews_certificates()
+            || finding.name == kubelet_not_starting_apiserver::RULE.name)
 }
 
 /// Whether the action starts something that reads and writes the machine's disks.
@@ -119,6 +128,7 @@ fn causes_disk_io(action: &Action) -> bool {
         Action::RestartService { .. }
         | Action::StartService { .. }
         | Action::RestartContainer { .. }
+        | Action::RenewCertificates { .. }
         | Action::ReplaceEtcdMember { .. }
         | Action::RebootNode { .. } => true,
         Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),

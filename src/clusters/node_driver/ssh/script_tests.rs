@@ -127,7 +127,7 @@ proptest::proptest! {
 fn only_the_operator_role_changes_the_node() {
     let requests = ["start haproxy.service", "restart k3s.service ssh.service", "stop-container kube-vip", "reboot"];
     let requests = requests.map(str::to_owned);
-    let all_requests = [&requests[..], &["announce 192.0.2.1".to_owned()]].concat();
+    let all_requests = [&requests[..], &["announce 192.0.2.1", "renew-certificates"].map(str::to_owned)].concat();
     for role in ["reader", "", "admin"] {
         assert_eq!(run_requests(role, &[], &all_requests), (vec![FORBIDDEN; all_requests.len()], Vec::new()));
     }
@@ -295,4 +295,48 @@ fn announces_only_an_address_of_the_node() {
     let stdout = run_with_script_functions(dir.path(), commands);
     assert!(stdout.starts_with("-U -c 3 -I eth1 192.0.2.1\nstatus 0\n"), "{stdout}");
     assert_eq!((stdout.matches("-U").count(), stdout.matches("status 64").count()), (1, 5), "{stdout}");
+}
+
+/// Runs the renewal in a directory like `/etc/kubernetes`, after `setup`. Prints the status, the calls and the backup.
+fn renew_certificates_after(setup: &str) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let commands = format!(
+        r#"role=operator KUBERNETES=$PWD; mkdir -p pki/etcd; touch calls admin.conf
+        for name in ca etcd/ca apiserver; do touch pki/$name.crt pki/$name.key; done; touch pki/sa.key
+        timeout() {{ shift; "$@"; }}; xargs() {{ :; }}; curl() {{ :; }}; kubeadm() {{ echo "kubeadm $*" >> calls; }}
+        crictl() {{ case $1 in ps) echo "$6" ;; *) echo "stop $6" >> calls ;; esac; }}; {setup}
+        change_state renew-certificates ''; echo "status $?"; cat calls
+        for file in tmp/*.tar; do [ ! -f "$file" ] || {{ stat -c %a "$file"; tar -tf "$file" | sort; }}; done"#
+    );
+    run_with_script_functions(dir.path(), &commands)
+}
+
+#[test]
+fn renewal_saves_the_old_certificates_and_does_not_restart_etcd() {
+    let stdout = renew_certificates_after("");
+    let expected = [
+        "status 0",
+        "kubeadm certs renew all",
+        "stop ^(kube-apiserver)$",
+        "stop ^(kube-controller-manager|kube-scheduler)$",
+        "600",
+        "./admin.conf",
+        "pki/",
+        "pki/apiserver.crt",
+        "pki/apiserver.key",
+        "pki/ca.crt",
+        "pki/etcd/",
+        "pki/etcd/ca.crt",
+    ];
+    assert_eq!(Vec::from_iter(stdout.lines().skip(1)), expected);
+}
+
+#[test]
+fn renewal_stops_at_a_missing_ca_key_or_a_failure() {
+    assert_eq!(renew_certificates_after("rm pki/etcd/ca.key"), "the node has no pki/etcd/ca.key\nstatus 69\n");
+    assert_eq!(renew_certificates_after("tar() { return 2; }"), "status 2\n");
+    let stdout = renew_certificates_after("kubeadm() { echo broken; return 1; }");
+    assert!(stdout.starts_with("broken\nstatus 1\n600\n"), "{stdout}");
+    let stdout = renew_certificates_after("crictl() { return 1; }");
+    assert!(stdout.contains("could not restart the static pods\nstatus 1\n"), "{stdout}");
 }

@@ -250,6 +250,7 @@ async fn each_operation_sends_its_request() {
         (NodeOperation::RestartService(RestartableService::Haproxy), "restart haproxy.service"),
         (NodeOperation::StartService(RestartableService::Kubelet), "start kubelet.service"),
         (NodeOperation::RestartContainer(RestartableContainer::KubeVip), "stop-container kube-vip"),
+        (NodeOperation::RenewCertificates, "renew-certificates"),
         (NodeOperation::Reboot(RebootMode::Default), "reboot"),
     ] {
         let script = format!("log_in operator; receive; [ \"$request\" = '{expected}' ]; respond $? \"$request\"");

@@ -90,7 +90,7 @@ fn print_plan(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig, etcd: O
     print_line("  write /etc/defib-node/.ssh/authorized_keys, with");
     print_line("      a key that can only read the node's state and logs");
     if ssh.operator_key_file.is_some() {
-        print_line("      a key that can also restart control plane services and reboot the node");
+        print_line("      a key that can also restart services, renew certificates and reboot the node");
     }
     if etcd.is_some() {
         print_line("  sign a certificate with FULL access to etcd on one node, valid for 365 days");

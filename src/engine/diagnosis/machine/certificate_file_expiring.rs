@@ -107,8 +107,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, is_selected: fn(&CertificateF
     };
     let mut expiring = Vec::new();
     for file in files.iter().filter(|file| is_selected(file)) {
-        if let Some(expiry) = describe_upcoming_expiry(file.not_after, view.wall_clock_now, warning_period(view, file))
-        {
+        if let Some(expiry) = describe_expiry(view, file) {
             expiring.push((file.not_after, &file.path, expiry));
         }
     }
@@ -120,6 +119,11 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, is_selected: fn(&CertificateF
         1 => format!("{path} {expiry}"),
         count => format!("{path} {expiry}. In total, {count} files need renewal"),
     })
+}
+
+/// Says when the certificate expires, as text that follows its path. `None` if it does not need renewal yet.
+pub(crate) fn describe_expiry(view: &ClusterView<'_>, file: &CertificateFile) -> Option<String> {
+    describe_upcoming_expiry(file.not_after, view.wall_clock_now, warning_period(view, file))
 }
 
 fn warning_period(view: &ClusterView<'_>, file: &CertificateFile) -> Duration {

@@ -1,0 +1,24 @@
+# Renew the kubeadm certificates on a node, before or after they expire.
+#
+# Use when: a certificate that kubeadm issued expires within seven days, or has
+# expired. defib renews one node at a time, even without etcd quorum or after
+# its own certificates have expired. It restarts the API server, the controller
+# manager and the scheduler. etcd reloads its certificates without a restart.
+# Requires SSH, and the CA keys on the node. Copies of admin.conf elsewhere are
+# not updated.
+#
+# Why it is safe: no CA is changed and no etcd member is stopped. A working API
+# server is only restarted while another one is ready. If the cluster has only
+# one, an early renewal needs `defib recover`. To undo the renewal, extract the
+# archive that `defib history` names into /etc/kubernetes, and restart the same
+# three containers.
+name: renew-certificates
+when: { finding: certificate-file-expiring, for: 30s }
+require: [ certificates-renewable, container-restartable ]
+limits: { per-node: 1 per 6h, per-cluster: 7 per 6h, cooldown: 10m }
+steps:
+  - collect-evidence
+  - renew-certificates: { deadline: 5m }
+verify: { cleared: [ certificate-file-expiring, apiserver-certificate-expired ],
+          within: 6m, steady-for: 20s }
+on-failure: notify

@@ -1,0 +1,69 @@
+//! Opt-in safety check: kubeadm can issue valid certificates on the node, and the node needs them.
+//!
+//! Also tells the mandatory checks when expired certificates hide the state that they would otherwise require.
+
+use std::time::Duration;
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::diagnosis::machine::certificate_file_expiring::{UNMANAGED_RULE, describe_expiry};
+use crate::diagnosis::tls_endpoints;
+use crate::observation::{CertificateFile, MachineMetrics, ProbeKind, ProbeTarget};
+use crate::platform::Platform;
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "certificates-renewable",
+    description: "the node uses kubeadm, and a certificate that kubeadm issued is due for renewal. No CA is due, and \
+                  the node's clock is within one minute of defib's",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+/// With a larger offset, either the certificates only appear to expire, or the new ones would have wrong dates.
+const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(60);
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let kinds = [ProbeKind::CertificateFiles, ProbeKind::MachineMetrics];
+    kinds.map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let node = ctx.target_node;
+    if ctx.view.platform() != Platform::Kubeadm {
+        let reason = reason!("defib renews certificates only on kubeadm");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
+    }
+    let files = ctx.target_probe_data::<Vec<CertificateFile>>(&CHECK)?;
+    let due_files = || files.iter().filter_map(|file| Some((file, describe_expiry(&ctx.view, file)?)));
+    if let Some((ca, expiry)) = due_files().find(|(file, _)| file.is_kubeadm_ca()) {
+        let reason =
+            reason!("the CA {file} on {node} {expiry}, and defib never replaces a CA", file = ca.path, node, expiry);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(UNMANAGED_RULE.name));
+    }
+    if !due_files().any(|(file, _)| file.is_renewed_by_distribution()) {
+        let reason = reason!("no certificate that kubeadm issued on {node} is due for renewal", node);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
+    }
+    let offset_ms = ctx.target_probe_data::<MachineMetrics>(&CHECK)?.clock_offset_ms;
+    if offset_ms.is_none_or(|offset_ms| Duration::from_millis(offset_ms.unsigned_abs()) > MAX_CLOCK_OFFSET) {
+        let reason =
+            reason!("the clock on {node} is not known to be within {limit} of defib's", node, limit = MAX_CLOCK_OFFSET);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+    }
+    Ok(reason!("certificates on {node} are due for renewal, and their CAs are valid", node))
+}
+
+/// Whether the playbook renews certificates, and one that `is_selected` has already expired on the target node.
+pub(super) fn renews_expired(ctx: &SafetyCheckContext<'_>, is_selected: fn(&CertificateFile) -> bool) -> bool {
+    let has_expired = |file: &CertificateFile| is_selected(file) && file.not_after <= ctx.view.wall_clock_now;
+    let files = ctx.view.node_probe_data::<Vec<CertificateFile>>(ctx.target_node);
+    ctx.playbook.renews_certificates() && files.is_ok_and(|files| files.iter().any(has_expired))
+}
+
+/// Whether the playbook renews certificates while an expired one may keep defib from reading etcd.
+pub(super) fn renews_without_etcd_access(ctx: &SafetyCheckContext<'_>) -> bool {
+    let own_expiry = tls_endpoints::ETCD.client_credential(&ctx.view).and_then(|credential| credential.not_after);
+    renews_expired(ctx, CertificateFile::is_renewed_by_distribution)
+        || ctx.playbook.renews_certificates() && own_expiry.is_some_and(|at| at <= ctx.view.wall_clock_now)
+}

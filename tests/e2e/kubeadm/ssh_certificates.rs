@@ -1,0 +1,88 @@
+//! The daemon renews kubeadm's certificates with the unchanged playbook. The nodes' own state is the evidence.
+
+use defib_lab::LabNode::{self, Cp1};
+
+use super::cluster::KubeadmCluster;
+use super::ssh_repairs::await_verified_runs;
+
+/// Signs the API server's certificate again, as if it had been issued 362 days ago.
+const AGE_APISERVER_CERTIFICATE: &str = r#"
+    printf '%s\n' [ca] default_ca=own [own] database=index new_certs_dir=. rand_serial=yes default_md=sha256 \
+      copy_extensions=copy policy=names [names] commonName=supplied > ca.cnf
+    pki=/etc/kubernetes/pki; touch index; in_days() { date -u -d "$1 days" +%Y%m%d%H%M%SZ; }
+    openssl x509 -x509toreq -copy_extensions copy -in $pki/apiserver.crt -key $pki/apiserver.key -out request
+    openssl ca -batch -notext -config ca.cnf -cert $pki/ca.crt -keyfile $pki/ca.key -in request -out aged.crt \
+      -startdate $(in_days -362) -enddate $(in_days 3)
+    cp aged.crt $pki/apiserver.crt"#;
+/// Lets every certificate expire, and restarts the controllers so that they hold the expired ones.
+const EXPIRE_CERTIFICATES: &str = r#"
+    printf '%s\n' 'apiVersion: kubeadm.k8s.io/v1beta4' 'kind: ClusterConfiguration' 'certificateValidityPeriod: 1s' \
+      "kubernetesVersion: $(kubeadm version -o short)" > short.yaml
+    kubeadm certs renew all --config short.yaml
+    crictl ps -q --name '^kube-(controller-manager|scheduler)$' | xargs -r crictl stop"#;
+/// A renewal must not change this output.
+const PRINT_CAS_AND_ETCD_PID: &str = "cd /etc/kubernetes/pki; sha256sum *ca.* etcd/ca.* sa.*; pgrep -x etcd";
+/// defib's credentials, each with the CA that signed it.
+const DEFIB_CREDENTIALS: [(&str, &str); 2] = [("kubernetes.crt", "ca"), ("etcd.crt", "etcd/ca")];
+
+pub(super) fn renews_before_expiry(cluster: &KubeadmCluster) {
+    cluster.run_on_all_nodes(AGE_APISERVER_CERTIFICATE);
+    let probe_api = "until [ -e done ]; do for node in cp1 cp2 cp3; do curl -skf -m 2 https://$node:6443/readyz && \
+                     sleep 1 && continue 2; done; date >> outages; done";
+    std::fs::write(cluster.home.join("probe-api"), probe_api).unwrap();
+    cluster.copy_to_node(Cp1, &cluster.home.join("probe-api"), "probe-api");
+    cluster.run_on_node(Cp1, "touch outages; systemd-run --same-dir sh probe-api");
+    assert_daemon_renews_all_nodes(cluster, "before-expiry");
+    assert_eq!(cluster.run_on_node(Cp1, "touch done; cat outages"), "", "an API server was ready at all times");
+}
+
+/// In the second and fifth round, etcd loses quorum. In the third and fifth, defib's own certificates have expired too.
+pub(super) fn renews_after_expiry(cluster: &KubeadmCluster, round: usize) {
+    // Resets the restart backoff of earlier rounds.
+    cluster.run_on_all_nodes("systemctl restart kubelet");
+    cluster.run_on_all_nodes(EXPIRE_CERTIFICATES);
+    if [2, 5].contains(&round) {
+        cluster.run_on_all_nodes("pkill -KILL -x etcd; pidwait -x etcd || true");
+        for node in LabNode::CONTROL_PLANES {
+            cluster.retry_on_node(node, "crictl ps -q --name '^etcd$' | grep . && pgrep -x etcd");
+        }
+    }
+    let credentials = if [3, 5].contains(&round) { &DEFIB_CREDENTIALS[..] } else { &[] };
+    let originals = Vec::from_iter(credentials.iter().map(|(name, ca)| expire_defib_credential(cluster, name, ca)));
+    cluster.retry_on_node(Cp1, "kubectl get nodes --request-timeout=3s 2>&1 | grep 'certificate has expired'");
+    assert_daemon_renews_all_nodes(cluster, &format!("round-{round}"));
+    for (file, text) in originals {
+        std::fs::write(file, text).unwrap();
+    }
+}
+
+/// Replaces one of defib's certificates with an expired copy. Returns the file and its original content.
+fn expire_defib_credential(cluster: &KubeadmCluster, name: &str, ca: &str) -> (std::path::PathBuf, Vec<u8>) {
+    let mut files = std::fs::read_dir(cluster.home.join("pki")).unwrap().map(|entry| entry.unwrap().path());
+    let file = files.find(|file| file.to_string_lossy().ends_with(name)).unwrap();
+    let original = std::fs::read(&file).unwrap();
+    cluster.copy_to_node(Cp1, &file, "defib.crt");
+    let sign = format!("ca=/etc/kubernetes/pki/{ca}; openssl x509 -in defib.crt -CA $ca.crt -CAkey $ca.key -days -1");
+    std::fs::write(&file, cluster.run_on_node(Cp1, &sign)).unwrap();
+    (file, original)
+}
+
+fn assert_daemon_renews_all_nodes(cluster: &KubeadmCluster, name: &str) {
+    let fixed_state = || LabNode::CONTROL_PLANES.map(|node| cluster.run_on_node(node, PRINT_CAS_AND_ETCD_PID));
+    let state_before = fixed_state();
+    cluster.with_new_daemon_during_fault(|daemon| {
+        await_verified_runs(cluster, daemon, &LabNode::CONTROL_PLANES.map(|node| format!("renew-certificates {node}")));
+    });
+    assert_eq!(fixed_state(), state_before);
+    for node in LabNode::CONTROL_PLANES {
+        for port in [6443, 2379, 2380] {
+            let connect = format!("openssl s_client -connect {}:{port}", node.address());
+            cluster.retry_on_node(node, &format!("{connect} | openssl x509 -checkend $((360 * 86400))"));
+        }
+    }
+    // The controller manager creates the service account, and the scheduler finds no node for the pod.
+    cluster.retry_on_node(Cp1, &format!("kubectl create namespace {name}"));
+    cluster.retry_on_node(Cp1, &format!("kubectl -n {name} run test --image none"));
+    cluster.retry_on_node(Cp1, &format!("kubectl -n {name} get pod test -o yaml | grep PodScheduled"));
+    cluster.log(&format!("{name}: the control plane works with the new certificates"));
+}
