@@ -8,12 +8,20 @@ const COLLECT_LOGS_ACTION: &str = "collect-evidence";
 const NOTHING_TO_UNDO: &str = "Nothing to undo. No settings or data are changed.";
 const REBOOT_UNDO: &str = "No. The node is down until it has rebooted. No data on its disks is erased.";
 
-/// For each action: the text that its playbook step starts with, its title, and whether it can be undone.
-const ACTION_TEXTS: [(&str, &str, &str); 13] = [
+/// For each action: the text that its playbook step starts with, its title, and whether it can be undone. The
+/// first match applies.
+const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     (COLLECT_LOGS_ACTION, "Collect logs from {node}", "Nothing to undo. This action is read-only."),
+    ("restart-service containerd", "Restart containerd on {node}", NOTHING_TO_UNDO),
+    ("restart-service haproxy", "Restart HAProxy on {node}", NOTHING_TO_UNDO),
+    ("restart-service keepalived", "Restart keepalived on {node}", NOTHING_TO_UNDO),
     ("restart-service", "Restart the kubelet on {node}", NOTHING_TO_UNDO),
+    ("start-service containerd", "Start containerd on {node}", NOTHING_TO_UNDO),
+    ("start-service haproxy", "Start HAProxy on {node}", NOTHING_TO_UNDO),
+    ("start-service keepalived", "Start keepalived on {node}", NOTHING_TO_UNDO),
     ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
     ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
+    ("restart-container etcd", "Restart etcd on {node}", NOTHING_TO_UNDO),
     ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
     (
         "reclaim-space",
@@ -21,6 +29,9 @@ const ACTION_TEXTS: [(&str, &str, &str); 13] = [
         "No. Compaction deletes old key revisions. defib saves a snapshot first.",
     ),
     ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
+    ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member can only be removed."),
+    ("announce-vip", "Announce the VIP from {node}", NOTHING_TO_UNDO),
+    ("renew-certificates", "Renew the certificates on {node}", "Yes. The old ones are saved in /etc/kubernetes/tmp."),
     ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
     ("reboot-node", "Reboot {node}", REBOOT_UNDO),
     ("start-vm", "Start {node}'s VM", "Yes. You can shut the VM down again."),
@@ -34,7 +45,8 @@ const ACTION_TEXTS: [(&str, &str, &str); 13] = [
 ];
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.
-const PLAYBOOK_PURPOSES: [(&str, &str); 7] = [
+const PLAYBOOK_PURPOSES: [(&str, &str); 8] = [
+    ("restart-stale-apiserver", " to reload its cache"),
     ("unwedge-kubelet", " so that it starts static pods again"),
     ("restart-kubelet", " to bring the API server back"),
     ("release-vip", " to release the VIP"),
@@ -86,6 +98,21 @@ mod tests {
     fn every_action_has_a_description() {
         for spec in action::ACTION_SPECS {
             assert!(ACTION_TEXTS.iter().any(|(name, ..)| *name == spec.name), "{}", spec.name);
+        }
+    }
+
+    #[test]
+    fn title_names_the_service_or_container() {
+        for spec in action::ACTION_SPECS {
+            let action::ActionSyntax::WithParameter(parameter) = &spec.syntax else { continue };
+            for value in parameter.allowed_values.iter().filter(|_| parameter.key != "mode") {
+                let step = format!("{} {value}", spec.name);
+                let (_, title, _) = ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)).unwrap();
+                assert!(
+                    title.to_lowercase().replace("api server", "kube-apiserver").contains(value),
+                    "{step}: {title}"
+                );
+            }
         }
     }
 }
