@@ -35,16 +35,20 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "two-views",
     description: "before a disruptive repair or a restart of etcd's container, two independent sources confirm that \
                   the node has failed, and the node is not a healthy etcd leader. The sources are defib's probes, the \
-                  node itself, the other etcd members and the hypervisor. If the VIP is unreachable and the node that \
-                  held it does not respond, its lease, etcd or the hypervisor must confirm that the node is down",
+                  node itself, the other etcd members and the hypervisor. For etcd's container, only the probes and \
+                  the other members count. If the VIP is unreachable and the node that held it does not respond, \
+                  its lease, etcd or the hypervisor must confirm that the node is down",
     takes_duration_argument: false,
     required_probes,
     evaluate,
 };
 
+fn restarts_etcd_container(ctx: &SafetyCheckContext<'_>) -> bool {
+    ctx.playbook.steps.iter().any(Action::restarts_etcd_container)
+}
+
 fn needs_two_sources(ctx: &SafetyCheckContext<'_>) -> bool {
-    ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine
-        || ctx.playbook.steps.iter().any(Action::restarts_etcd_container)
+    ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine || restarts_etcd_container(ctx)
 }
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
@@ -105,8 +109,15 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
-    let mut verdicts = vec![probe_verdict(ctx), node_verdict(ctx), etcd_peer_verdict(ctx)];
-    verdicts.extend(hypervisor_verdict(ctx));
+    // Only the peers can tell a hung member from one that is busy with a defragmentation.
+    let verdicts = if restarts_etcd_container(ctx) {
+        vec![probe_verdict(ctx), etcd_peer_verdict(ctx)]
+    } else {
+        [probe_verdict(ctx), node_verdict(ctx), etcd_peer_verdict(ctx)]
+            .into_iter()
+            .chain(hypervisor_verdict(ctx))
+            .collect()
+    };
     let mut failures = Vec::new();
     let mut inconclusive = Vec::new();
     for verdict in verdicts {
