@@ -118,9 +118,7 @@ fn parse_document(
     let trigger_key_position = when_node.map_or(root.position, |node| node.position);
     let required_checks = map.get("require").map_or_else(Vec::new, |node| parse_requirements(reader, node));
     let steps = reader.required_value(&map, "steps").and_then(|node| parse_steps(reader, node));
-    if let (Some(steps), Some(node)) = (&steps, map.get("steps")) {
-        report_missing_requirements(reader, node.position, steps, &required_checks);
-    }
+    report_missing_requirements(reader, &map, steps.as_deref().unwrap_or_default(), &required_checks);
     if steps.as_deref().is_some_and(are_read_only) {
         reject_repair_keys(reader, &map);
         let playbook = Playbook {
@@ -181,10 +179,11 @@ fn parse_document(
 /// Reports each check that a step's action needs and that the playbook does not require.
 fn report_missing_requirements(
     reader: &YamlReader<'_>,
-    position: SourcePosition,
+    map: &YamlMap<'_>,
     steps: &[Action],
     required_checks: &[RequiredCheck],
 ) {
+    let Some(position) = map.get("steps").map(|node| node.position) else { return };
     for step in steps {
         for name in step.required_check_names() {
             if !required_checks.iter().any(|required| required.check.name == *name) {
@@ -259,8 +258,6 @@ fn detection_delay(kind: ProbeKind) -> Duration {
         ProbeKind::MachineMetrics => kind.interval() / 2,
         // A watch reports a change at once.
         ProbeKind::MachineIdentity => Duration::ZERO,
-        // Repeated when the action ends.
-        ProbeKind::Certificates => Duration::ZERO,
         // Never enabled together with Talos, which repairs on nodes require.
         ProbeKind::ControlPlaneObjects => Duration::ZERO,
         _ => kind.interval(),
