@@ -10,8 +10,8 @@
 # Why it is safe: no CA is changed and no etcd member is stopped. A working API
 # server is only restarted while another one is ready. If the cluster has only
 # one, an early renewal needs `defib recover`. To undo the renewal, extract the
-# archive that `defib history` names into /etc/kubernetes, and restart the same
-# three containers.
+# newest `defib-certificates` archive in /etc/kubernetes/tmp into
+# /etc/kubernetes, and restart the same three containers.
 name: renew-certificates
 when: { finding: certificate-file-expiring, for: 30s }
 require: [ certificates-renewable, container-restartable ]
@@ -19,6 +19,5 @@ limits: { per-node: 1 per 6h, per-cluster: 7 per 6h, cooldown: 10m }
 steps:
   - collect-evidence
   - renew-certificates: { deadline: 5m }
-verify: { cleared: [ certificate-file-expiring, apiserver-certificate-expired ],
-          within: 6m, steady-for: 20s }
+verify: { cleared: certificate-file-expiring, within: 6m, steady-for: 20s }
 on-failure: notify

@@ -69,16 +69,20 @@ renew_certificates() (
   for ca in ca front-proxy-ca etcd/ca; do
     [ ! -f pki/$ca.crt ] || [ -f pki/$ca.key ] || fail $UNAVAILABLE "the node has no pki/$ca.key" || return
   done
+  for file in pki/apiserver* pki/front-proxy-client.* pki/etcd/healthcheck-client.* pki/etcd/peer.* pki/etcd/server.* \
+    admin.conf super-admin.conf controller-manager.conf scheduler.conf; do
+    [ ! -f "$file" ] || set -- "$@" "$file"
+  done
   backup=$KUBERNETES/tmp/defib-certificates-$(date +%s).tar
-  (umask 077 && mkdir -p tmp && tar -chf "$backup" --exclude '*ca.key' --exclude sa.key pki ./*.conf) || return
+  (umask 077 && mkdir -p tmp && tar -chf "$backup" "$@") || return
   log=$(timeout 90 kubeadm certs renew all 2>&1) || fail $? "$(echo "$log" | grep -v '^To see the stack')" || return
   restart_containers kube-apiserver
   status=$?
   # The controller manager exits if it starts before the API server.
   timeout 40 curl --disable -sk --retry 40 --retry-delay 1 --retry-connrefused https://localhost:6443/readyz > /dev/null
   restart_containers 'kube-controller-manager|kube-scheduler' && [ $status = 0 ] ||
-    fail 1 "renewed the certificates, but could not restart the static pods" || return
-  echo "renewed the certificates, and saved the old ones in $backup"
+    fail 1 "renewed the certificates, but could not restart the static pods; restart them manually" || return
+  echo "saved the old certificates in $backup"
 )
 
 # systemd completes a job even if the connection breaks.

@@ -168,11 +168,12 @@ pub(crate) fn announces_vip() {
 
 pub(crate) fn renews_certificates() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_certificates::relax_etcd_startup_probe(cluster);
         ssh_repairs::allow_every_playbook(cluster);
-        ssh_certificates::renews_before_expiry(cluster);
         for round in repair_rounds() {
             ssh_certificates::renews_after_expiry(cluster, round);
         }
+        ssh_certificates::renews_before_expiry(cluster);
     });
 }
 

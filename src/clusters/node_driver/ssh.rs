@@ -118,13 +118,14 @@ impl SshDriver {
         if let Err(reason) = log_in_before(&mut session, request.send_before).await {
             return StepOutcome::Failed(format!("request not sent: {reason}"));
         }
+        let is_renewal = matches!(request.operation, NodeOperation::RenewCertificates);
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
-            Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(match request.operation {
-                // The response names the backup.
-                NodeOperation::RenewCertificates => last_line(&response.output),
-                _ => format!("the node accepted \"{verb}\""),
-            }),
+            // The response names the backup.
+            Ok(Ok(response)) if response.status == 0 && is_renewal => StepOutcome::Done(last_line(&response.output)),
+            Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(format!("the node accepted \"{verb}\"")),
             Ok(Ok(response)) if response.is_refused() => StepOutcome::Refused(last_line(&response.output)),
+            // A renewal that fails may be half done, so the engine must verify the node.
+            Ok(Ok(response)) if is_renewal => StepOutcome::Unknown(last_line(&response.output)),
             Ok(Ok(response)) if !TIMED_OUT_STATUSES.contains(&response.status) => {
                 StepOutcome::Failed(last_line(&response.output))
             }

@@ -204,6 +204,14 @@ impl CircuitBreaker {
 }
 
 impl RegressionWatch {
+    /// Whether a renewal is restarting the only API server, or the certificate of another one has expired.
+    fn expects_api_loss(&self, view: &ClusterView<'_>) -> bool {
+        let peers = || view.apiserver_nodes().filter(|node| **node != self.regression_template.node);
+        let restarts_only_apiserver = self.run_ended_at.is_none() && peers().count() == 0;
+        let has_expired = |peer| has_expired_certificate(view.lookup_node_probe(peer, ProbeKind::Apiserver));
+        self.renews_certificates && (restarts_only_apiserver || peers().any(has_expired))
+    }
+
     fn current_loss(&self, view: &ClusterView<'_>, exempt: ExemptVoters) -> Option<RegressionKind> {
         // If others shut down so many voters that no quorum is left, every loss follows from that.
         if !self.shut_down_by_others.is_empty()
@@ -213,9 +221,7 @@ impl RegressionWatch {
         }
         let all_taken_down = !self.apiserver_ready_before_step.is_empty()
             && self.apiserver_ready_before_step.iter().all(|node| self.shut_down_by_others.contains(node));
-        let restarts_only_apiserver =
-            self.renews_certificates && self.run_ended_at.is_none() && view.apiserver_nodes().count() == 1;
-        if self.api_was_up && !all_taken_down && !restarts_only_apiserver && is_api_up(view) == Some(false) {
+        if self.api_was_up && !all_taken_down && !self.expects_api_loss(view) && is_api_up(view) == Some(false) {
             return Some(RegressionKind::ApiAvailabilityLost);
         }
         let is_exempt = |node: &NodeName| match exempt {
@@ -223,11 +229,10 @@ impl RegressionWatch {
             ExemptVoters::TargetNode => *node == self.regression_template.node,
             ExemptVoters::AllNodes => true,
         };
-        let fails_reads =
-            |node: &&NodeName| match view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).failure() {
-                Some(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. }) => !self.renews_certificates,
-                failure => failure.is_some(),
-            };
+        let fails_reads = |node: &&NodeName| {
+            let read = view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable);
+            read.failure().is_some() && !(self.renews_certificates && has_expired_certificate(read))
+        };
         let failed = view
             .nodes()
             .iter()
@@ -240,6 +245,10 @@ impl RegressionWatch {
         }
         Some(RegressionKind::EtcdVotersLost { serving_before: self.etcd_serving_before_step.len(), serving_now })
     }
+}
+
+fn has_expired_certificate(lookup: ProbeLookup<'_>) -> bool {
+    matches!(lookup.failure(), Some(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. }))
 }
 
 /// Whether the node itself or its hypervisor shows that the machine was shut down on request.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::active_run::{ActiveRun, RunPhase};
 use super::diagnose::MAJORITY_FAULT_ONSET_WINDOW;
 use super::escalation::EscalationPosition;
-use super::renewal_verification::ApiserverState;
+use super::renewal_verification::PreStepState;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
 use crate::diagnosis::vip::holder_apiserver_not_ready;
@@ -436,7 +436,7 @@ impl ClusterEngine {
             },
             step_index: 0,
             pre_step_boot_time_s: None,
-            pre_step_apiserver_state: ApiserverState::Ready,
+            pre_step_state: PreStepState::default(),
         };
         if run.operator_request.is_some() || chosen.playbook.announcement_lead_time.is_zero() {
             run.start_preflight(&chosen.required_probes, now.monotonic, &mut poll.output);

@@ -191,6 +191,17 @@ impl BurstScheduler {
                 due.push((observation.target.clone(), observation.kind));
             }
         }
+        // If defib's own certificate has expired too, no other probe shows what the servers present.
+        let not_probed_yet =
+            store.latest_by_node.values().filter(|kinds| kinds.get(&ProbeKind::Certificates).is_none());
+        for observation in not_probed_yet.filter_map(|kinds| kinds.get(&ProbeKind::CertificateFiles)) {
+            if let ProbeOutcome::Healthy(ProbeData::CertificateFiles(files)) = &observation.outcome
+                && files.iter().any(|file| file.not_after <= now.wall)
+                && self.renewal_checked_at.insert(observation.target.clone(), now.monotonic).is_none()
+            {
+                due.push((observation.target.clone(), ProbeKind::Certificates));
+            }
+        }
         due
     }
 

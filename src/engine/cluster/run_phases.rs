@@ -10,7 +10,7 @@ use super::active_run::{
     require_probe_results_since,
 };
 use super::playbook_selection::PlaybookEvaluation;
-use super::renewal_verification::ApiserverState;
+use super::renewal_verification::PreStepState;
 use super::{ClusterEngine, PollContext};
 use crate::action::{Action, ActionRiskLevel, VmLocation};
 use crate::diagnosis::machine::{frozen, unreachable};
@@ -174,7 +174,7 @@ impl ClusterEngine {
         };
         let machine = self.cluster_view(poll).node_probe_data::<MachineMetrics>(&run.target_node);
         run.pre_step_boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
-        run.pre_step_apiserver_state = ApiserverState::of_node(&self.cluster_view(poll), &run.target_node);
+        run.pre_step_state = PreStepState::of_node(&self.cluster_view(poll), &run.target_node);
         let action = self.resolve_action(action, &run.target_node, poll);
         self.watch_for_regression(&run, &action, poll);
         self.dispatch_step(&run, run.step_index, action, poll);

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::active_run::{ActiveRun, INFREQUENT_PROBE_INTERVAL, RunPhase, require_probe_results_since};
+use super::renewal_verification::RENEWAL_PROBE_KINDS;
 use super::{ClusterEngine, PollContext};
 use crate::action::Action;
 use crate::diagnosis::DiagnosisRule;
@@ -51,7 +52,9 @@ impl ClusterEngine {
             .rules_to_clear
             .iter()
             .flat_map(|rule| rule.required_probes(&view, &run.target_node));
-        probes.filter(|(_, kind)| self.settings.enabled_probes.contains(kind)).collect()
+        let renewal_kinds = RENEWAL_PROBE_KINDS.into_iter().filter(|_| run.playbook.renews_certificates());
+        let renewal_probes = renewal_kinds.map(|kind| (view.node_probe_target(&run.target_node), kind));
+        probes.chain(renewal_probes).filter(|(_, kind)| self.settings.enabled_probes.contains(kind)).collect()
     }
 
     /// If the run restored its node's API server but the VIP is on another unhealthy node, returns that node and since

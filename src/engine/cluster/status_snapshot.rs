@@ -70,7 +70,10 @@ impl ClusterEngine {
             api_route: self.route_selector.current_route().clone(),
             node_metrics: node_metrics::collect_node_metrics(&self.cluster_view(poll)),
             workers: self.cluster_view(poll).workers().ok().cloned(),
-            unreadable_credentials: self.cluster_view(poll).unreadable_credential(),
+            unreadable_credentials: self
+                .cluster_view(poll)
+                .unreadable_credential()
+                .filter(|_| !self.is_renewing_certificates()),
             is_journal_available: self.journal_outbox.is_journal_available(),
             recent_changes: self.observation_state.store.change_tracker.history(),
             component_evidence: Arc::clone(&self.status.component_evidence),

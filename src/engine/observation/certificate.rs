@@ -24,21 +24,24 @@ pub struct CertificateFile {
     pub validity_period: Duration,
 }
 
-/// The files that `kubeadm certs renew all` replaces.
-const KUBEADM_CERTIFICATE_PATHS: [&str; 11] = [
+const KUBEADM_APISERVER_CERTIFICATE_PATH: &str = "/etc/kubernetes/pki/apiserver.crt";
+/// The certificates without which kubeadm's API server or etcd cannot serve.
+const KUBEADM_SERVING_PATHS: [&str; 4] = [
     KUBEADM_APISERVER_CERTIFICATE_PATH,
     "/etc/kubernetes/pki/apiserver-etcd-client.crt",
+    "/etc/kubernetes/pki/etcd/peer.crt",
+    "/etc/kubernetes/pki/etcd/server.crt",
+];
+/// The other files that `kubeadm certs renew all` replaces.
+const KUBEADM_CLIENT_PATHS: [&str; 7] = [
     "/etc/kubernetes/pki/apiserver-kubelet-client.crt",
     "/etc/kubernetes/pki/front-proxy-client.crt",
     "/etc/kubernetes/pki/etcd/healthcheck-client.crt",
-    "/etc/kubernetes/pki/etcd/peer.crt",
-    "/etc/kubernetes/pki/etcd/server.crt",
     "/etc/kubernetes/admin.conf",
     "/etc/kubernetes/controller-manager.conf",
     "/etc/kubernetes/scheduler.conf",
     "/etc/kubernetes/super-admin.conf",
 ];
-const KUBEADM_APISERVER_CERTIFICATE_PATH: &str = "/etc/kubernetes/pki/apiserver.crt";
 const KUBEADM_CA_PATHS: [&str; 3] =
     ["/etc/kubernetes/pki/ca.crt", "/etc/kubernetes/pki/etcd/ca.crt", "/etc/kubernetes/pki/front-proxy-ca.crt"];
 
@@ -48,7 +51,12 @@ impl CertificateFile {
         if self.path.starts_with("/var/lib/rancher/") {
             return !self.path.contains("-ca.");
         }
-        KUBEADM_CERTIFICATE_PATHS.contains(&self.path.as_str())
+        self.is_needed_to_serve() || KUBEADM_CLIENT_PATHS.contains(&self.path.as_str())
+    }
+
+    /// Whether kubeadm's API server or etcd cannot serve without this certificate.
+    pub fn is_needed_to_serve(&self) -> bool {
+        KUBEADM_SERVING_PATHS.contains(&self.path.as_str())
     }
 
     pub fn is_kubeadm_apiserver_certificate(&self) -> bool {

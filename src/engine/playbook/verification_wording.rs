@@ -24,11 +24,6 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
         "the certificates on {node} are renewed",
         "certificates on {node} are still due for renewal",
     ),
-    (
-        "apiserver-certificate-expired",
-        "the API server on {node} serves no expired certificate",
-        "the API server on {node} still serves an expired certificate",
-    ),
     ("etcd-corrupt", "etcd's CORRUPT alarm is cleared", "etcd still has a CORRUPT alarm"),
     ("etcd-member-down", "etcd on {node} is running again", "etcd on {node} is still down"),
     ("etcd-member-hung", "etcd on {node} no longer hangs", "etcd on {node} is still unresponsive"),
@@ -62,7 +57,6 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
 /// finding.
 const COMBINED_RESOLVED_CLAUSES: &[(&[&str], &str)] = &[
     (&["apiserver-down", "apiserver-hung", "apiserver-not-ready"], "the API server on {node} is ready again"),
-    (&["apiserver-certificate-expired", "certificate-file-expiring"], "the certificates on {node} are renewed"),
     (&["etcd-member-down", "etcd-member-hung"], "etcd on {node} is responding again"),
     (&["machine-frozen", "machine-unreachable"], "{node} is responding again"),
     (&["vip-lost", "vip-on-sick-node"], "the VIP is reachable and no longer stuck on an unhealthy node"),

@@ -7,8 +7,9 @@
 use super::certificates_renewable::renews_expired;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
+use crate::diagnosis::tls_endpoints;
 use crate::observation::{
-    ApiserverStatus, CertificateFile, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, VipStatus,
+    ApiserverStatus, CertificateFile, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, TlsServer, VipStatus,
 };
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 use crate::state::view::ProbeLookup;
@@ -33,7 +34,9 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         return Vec::new();
     }
     let nodes = ctx.probes_on_all_nodes(ProbeKind::Apiserver);
-    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).collect()
+    let served_certificates = renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate)
+        .then(|| (ctx.target_node_probe_target(), ProbeKind::Certificates));
+    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).chain(served_certificates).collect()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -58,7 +61,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 fn evaluate_renewal(ctx: &SafetyCheckContext<'_>) -> Option<Result<ReasonMessage, Blocker>> {
     let node = ctx.target_node;
     let is_ready = ctx.view.is_apiserver_ready(node);
-    if !is_ready && renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
+    // The API server may be configured with another certificate, so the file alone proves nothing.
+    if renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) && fails_tls_handshake(ctx) {
         return Some(Ok(reason!("the API server certificate on {node} has expired, so clients cannot connect", node)));
     }
     if !is_ready || !ctx.playbook.renews_certificates() || ctx.view.apiserver_nodes().count() > 1 {
@@ -70,6 +74,19 @@ fn evaluate_renewal(ctx: &SafetyCheckContext<'_>) -> Option<Result<ReasonMessage
     let reason =
         reason!("the renewal restarts the cluster's only API server. To accept that interruption, run `defib recover`");
     Some(CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention))
+}
+
+/// Whether no client can complete a TLS handshake with the target node's API server.
+fn fails_tls_handshake(ctx: &SafetyCheckContext<'_>) -> bool {
+    let (view, node) = (&ctx.view, ctx.target_node);
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    // That probe needs no credential.
+    let presents_no_certificate =
+        matches!(view.lookup_node_probe(node, ProbeKind::Certificates), ProbeLookup::Fresh(_))
+            && tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver).is_none();
+    lookup.is_connection_refused()
+        || tls_endpoints::APISERVER.has_expired_certificate(view, node)
+        || presents_no_certificate && !lookup.has_target_process_responded()
 }
 
 /// Checks that the target node's API server is known not to be ready, given that no other is.

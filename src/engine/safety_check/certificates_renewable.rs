@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::certificate_file_expiring::{UNMANAGED_RULE, describe_expiry};
-use crate::diagnosis::tls_endpoints;
 use crate::observation::{CertificateFile, MachineMetrics, ProbeKind, ProbeTarget};
 use crate::platform::Platform;
 use crate::reason::{ReasonMessage, reason};
@@ -14,7 +13,8 @@ use crate::reason::{ReasonMessage, reason};
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "certificates-renewable",
     description: "the node uses kubeadm, and a certificate that kubeadm issued is due for renewal. No CA is due, and \
-                  the node's clock is within one minute of defib's",
+                  the node's clock is within one minute of defib's. Until the last day, an automatic renewal also \
+                  requires that all other API servers are ready",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -22,6 +22,10 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 /// With a larger offset, either the certificates only appear to expire, or the new ones would have wrong dates.
 const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(60);
+
+/// Until this long before the expiry, an automatic renewal waits for all other API servers. If a renewal broke one of
+/// them, the next could break another.
+const URGENT_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let kinds = [ProbeKind::CertificateFiles, ProbeKind::MachineMetrics];
@@ -41,9 +45,17 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             reason!("the CA {file} on {node} {expiry}, and defib never replaces a CA", file = ca.path, node, expiry);
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(UNMANAGED_RULE.name));
     }
-    if !due_files().any(|(file, _)| file.is_renewed_by_distribution()) {
+    let expiries = due_files().filter(|(file, _)| file.is_renewed_by_distribution()).map(|(file, _)| file.not_after);
+    let Some(first_expiry) = expiries.min() else {
         let reason = reason!("no certificate that kubeadm issued on {node} is due for renewal", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
+    };
+    let can_wait = ctx.operator_request.is_none() && first_expiry > ctx.view.wall_clock_now.later_by(URGENT_PERIOD);
+    let unready_peer = ctx.view.apiserver_nodes().find(|peer| *peer != node && !ctx.view.is_apiserver_ready(peer));
+    if can_wait && let Some(peer) = unready_peer {
+        let reason =
+            reason!("the API server on {peer} is not known to be ready, and the renewal is not urgent yet", peer);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     let offset_ms = ctx.target_probe_data::<MachineMetrics>(&CHECK)?.clock_offset_ms;
     if offset_ms.is_none_or(|offset_ms| Duration::from_millis(offset_ms.unsigned_abs()) > MAX_CLOCK_OFFSET) {
@@ -59,11 +71,4 @@ pub(super) fn renews_expired(ctx: &SafetyCheckContext<'_>, is_selected: fn(&Cert
     let has_expired = |file: &CertificateFile| is_selected(file) && file.not_after <= ctx.view.wall_clock_now;
     let files = ctx.view.node_probe_data::<Vec<CertificateFile>>(ctx.target_node);
     ctx.playbook.renews_certificates() && files.is_ok_and(|files| files.iter().any(has_expired))
-}
-
-/// Whether the playbook renews certificates while an expired one may keep defib from reading etcd.
-pub(super) fn renews_without_etcd_access(ctx: &SafetyCheckContext<'_>) -> bool {
-    let own_expiry = tls_endpoints::ETCD.client_credential(&ctx.view).and_then(|credential| credential.not_after);
-    renews_expired(ctx, CertificateFile::is_renewed_by_distribution)
-        || ctx.playbook.renews_certificates() && own_expiry.is_some_and(|at| at <= ctx.view.wall_clock_now)
 }

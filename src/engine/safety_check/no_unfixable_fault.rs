@@ -95,7 +95,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
     // An expired certificate makes the API server crash or lose etcd, and keeps etcd waiting for its peers.
-    let renews_expired_certificate = renews_expired(ctx, CertificateFile::is_renewed_by_distribution);
+    let renews_expired_certificate = renews_expired(ctx, CertificateFile::is_needed_to_serve);
     if !renews_expired_certificate {
         check_crash_not_persistent(ctx)?;
         check_etcd_access(ctx)?;

@@ -1,9 +1,10 @@
 //! Mandatory safety check: the configuration or an operator allows this playbook now.
 
+use super::certificates_renewable::renews_expired;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::action::Action;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{CredentialInfo, ProbeKind};
+use crate::observation::{CertificateFile, CredentialInfo, ProbeKind};
 use crate::platform::talos;
 use crate::reason::{ReasonMessage, reason};
 use crate::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
@@ -17,7 +18,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   maintenance window is active. If an operator starts or approves the run, the mode and `arm` do not \
                   apply. If an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in \
                   `ask` mode. A playbook that erases data runs only if an operator specifies both the playbook and \
-                  the node",
+                  the node. Expired certificates are renewed even if defib's own have expired",
     takes_duration_argument: false,
     required_probes: no_required_probes,
     evaluate,
@@ -47,6 +48,15 @@ fn check_node_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
         role = talos::role_name(required)
     );
     CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
+}
+
+/// defib's own certificates often expire together with the cluster's, and a renewal needs only SSH.
+fn renews_without_credentials(ctx: &SafetyCheckContext<'_>) -> bool {
+    let is_usable_or_expired = |credential: &CredentialInfo| {
+        credential.unusable_reason.is_none() || credential.not_after.is_some_and(|at| at <= ctx.view.wall_clock_now)
+    };
+    renews_expired(ctx, CertificateFile::is_needed_to_serve)
+        && ctx.view.credentials().unwrap_or_default().iter().all(is_usable_or_expired)
 }
 
 fn check_not_paused(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
@@ -90,7 +100,9 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
         let reason = reason!("the mode is `observe`. To allow repairs, set `mode: ask` or `mode: act` in defib.yaml");
         return CHECK.fail_with_blocker(reason, UnblockCondition::ObserveModeDisabled);
     }
-    if let Some(unreadable) = ctx.view.unreadable_credential() {
+    if let Some(unreadable) = ctx.view.unreadable_credential()
+        && !renews_without_credentials(ctx)
+    {
         let reason = reason!(
             "defib cannot use its {what} certificate ({why}), so it only monitors {cluster}",
             what = unreadable.purpose,

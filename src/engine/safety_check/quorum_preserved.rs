@@ -17,17 +17,21 @@
 
 use std::collections::BTreeSet;
 
-use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, certificates_renewable};
+use super::certificates_renewable::renews_expired;
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::etcd::{no_failure_tolerance, quorum_lost, voter_state};
-use crate::observation::{EtcdMembers, EtcdStatus, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{
+    CertificateFile, EtcdMembers, EtcdStatus, NodeServices, ProbeKind, ProbeTarget, VirtualMachine,
+};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "quorum",
     description: "etcd keeps quorum during the repair. Without quorum, defib repairs only a node on which etcd is \
-                  confirmed to be down, or whose certificates have expired. With external etcd, or without an etcd \
-                  that it monitors, defib runs no playbook",
+                  confirmed to be down. Certificates may be renewed regardless if one that the node's API server or \
+                  etcd needs has expired. With external etcd, or without an etcd that it monitors, defib runs no \
+                  playbook",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -73,7 +77,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("this repair only gives the VM more CPU time and does not stop etcd"));
     }
     check_single_cluster(ctx)?;
-    if certificates_renewable::renews_without_etcd_access(ctx) && !ctx.playbook_disruption().stops_etcd {
+    if renews_expired(ctx, CertificateFile::is_needed_to_serve) && !ctx.playbook_disruption().stops_etcd {
         return Ok(reason!("a certificate has expired, and renewing certificates does not stop etcd"));
     }
     let view = &ctx.view;

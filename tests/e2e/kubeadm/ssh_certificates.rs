@@ -3,12 +3,13 @@
 use defib_lab::LabNode::{self, Cp1};
 
 use super::cluster::KubeadmCluster;
+use super::faults::edit_manifest;
 use super::ssh_repairs::await_verified_runs;
 
 /// Signs the API server's certificate again, as if it had been issued 362 days ago.
 const AGE_APISERVER_CERTIFICATE: &str = r#"
-    printf '%s\n' [ca] default_ca=own [own] database=index new_certs_dir=. rand_serial=yes default_md=sha256 \
-      copy_extensions=copy policy=names [names] commonName=supplied > ca.cnf
+    printf '%s\n' '[ca]' default_ca=own '[own]' database=index new_certs_dir=. rand_serial=yes default_md=sha256 \
+      copy_extensions=copy policy=names '[names]' commonName=supplied > ca.cnf
     pki=/etc/kubernetes/pki; touch index; in_days() { date -u -d "$1 days" +%Y%m%d%H%M%SZ; }
     openssl x509 -x509toreq -copy_extensions copy -in $pki/apiserver.crt -key $pki/apiserver.key -out request
     openssl ca -batch -notext -config ca.cnf -cert $pki/ca.crt -keyfile $pki/ca.key -in request -out aged.crt \
@@ -25,6 +26,15 @@ const PRINT_CAS_AND_ETCD_PID: &str = "cd /etc/kubernetes/pki; sha256sum *ca.* et
 /// defib's credentials, each with the CA that signed it.
 const DEFIB_CREDENTIALS: [(&str, &str); 2] = [("kubernetes.crt", "ca"), ("etcd.crt", "etcd/ca")];
 
+/// Without quorum, the startup probe would restart etcd after four minutes and hide whether a renewal needs that.
+pub(super) fn relax_etcd_startup_probe(cluster: &KubeadmCluster) {
+    for node in LabNode::CONTROL_PLANES {
+        let old_pid = cluster.run_on_node(node, "pgrep -x etcd");
+        edit_manifest(cluster, node, "etcd", "s/failureThreshold: 24/failureThreshold: 2400/");
+        cluster.retry_on_node(node, &format!("test $(pgrep -x etcd) -ne {old_pid}"));
+    }
+}
+
 pub(super) fn renews_before_expiry(cluster: &KubeadmCluster) {
     cluster.run_on_all_nodes(AGE_APISERVER_CERTIFICATE);
     let probe_api = "until [ -e done ]; do for node in cp1 cp2 cp3; do curl -skf -m 2 https://$node:6443/readyz && \
@@ -36,18 +46,18 @@ pub(super) fn renews_before_expiry(cluster: &KubeadmCluster) {
     assert_eq!(cluster.run_on_node(Cp1, "touch done; cat outages"), "", "an API server was ready at all times");
 }
 
-/// In the second and fifth round, etcd loses quorum. In the third and fifth, defib's own certificates have expired too.
+/// In the first and third round, etcd loses quorum. In the first and fourth, defib's own certificates have expired too.
 pub(super) fn renews_after_expiry(cluster: &KubeadmCluster, round: usize) {
     // Resets the restart backoff of earlier rounds.
     cluster.run_on_all_nodes("systemctl restart kubelet");
     cluster.run_on_all_nodes(EXPIRE_CERTIFICATES);
-    if [2, 5].contains(&round) {
+    if [1, 3].contains(&round) {
         cluster.run_on_all_nodes("pkill -KILL -x etcd; pidwait -x etcd || true");
         for node in LabNode::CONTROL_PLANES {
             cluster.retry_on_node(node, "crictl ps -q --name '^etcd$' | grep . && pgrep -x etcd");
         }
     }
-    let credentials = if [3, 5].contains(&round) { &DEFIB_CREDENTIALS[..] } else { &[] };
+    let credentials = if [1, 4].contains(&round) { &DEFIB_CREDENTIALS[..] } else { &[] };
     let originals = Vec::from_iter(credentials.iter().map(|(name, ca)| expire_defib_credential(cluster, name, ca)));
     cluster.retry_on_node(Cp1, "kubectl get nodes --request-timeout=3s 2>&1 | grep 'certificate has expired'");
     assert_daemon_renews_all_nodes(cluster, &format!("round-{round}"));
@@ -62,7 +72,11 @@ fn expire_defib_credential(cluster: &KubeadmCluster, name: &str, ca: &str) -> (s
     let file = files.find(|file| file.to_string_lossy().ends_with(name)).unwrap();
     let original = std::fs::read(&file).unwrap();
     cluster.copy_to_node(Cp1, &file, "defib.crt");
-    let sign = format!("ca=/etc/kubernetes/pki/{ca}; openssl x509 -in defib.crt -CA $ca.crt -CAkey $ca.key -days -1");
+    cluster.copy_to_node(Cp1, &file.with_extension("key"), "defib.key");
+    let sign = format!(
+        "ca=/etc/kubernetes/pki/{ca}; openssl x509 -x509toreq -copy_extensions copy -in defib.crt -key defib.key | \
+         openssl x509 -req -copy_extensions copy -CA $ca.crt -CAkey $ca.key -days -1"
+    );
     std::fs::write(&file, cluster.run_on_node(Cp1, &sign)).unwrap();
     (file, original)
 }

@@ -290,8 +290,10 @@ fn watch_repeats_both_health_checks_with_new_and_old_curl() {
 fn announces_only_an_address_of_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let commands = r#"role=operator; limited() { "$@"; }; timeout() { shift; "$@"; }; arping() { echo "$*"; return 1; }
-        ip() { printf '%s\n' '2: eth0    inet 192.0.2.10/24 brd 192.0.2.255' '3: eth1    inet 192.0.2.1/32 scope global'; }
-        for name in 192.0.2.1 192.0.2.2 192.0.2.255 '192.0.2.*' -h ''; do change_state announce "$name"; echo "status $?"; done"#;
+        ip() { printf '%s\n' '2: eth0    inet 192.0.2.10/24 brd 192.0.2.255' '3: eth1    inet 192.0.2.1/32 scope'; }
+        for name in 192.0.2.1 192.0.2.2 192.0.2.255 '192.0.2.*' -h ''; do
+          change_state announce "$name"; echo "status $?"
+        done"#;
     let stdout = run_with_script_functions(dir.path(), commands);
     assert!(stdout.starts_with("-U -c 3 -I eth1 192.0.2.1\nstatus 0\n"), "{stdout}");
     assert_eq!((stdout.matches("-U").count(), stdout.matches("status 64").count()), (1, 5), "{stdout}");
@@ -302,7 +304,7 @@ fn renew_certificates_after(setup: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let commands = format!(
         r#"role=operator KUBERNETES=$PWD; mkdir -p pki/etcd; touch calls admin.conf
-        for name in ca etcd/ca apiserver; do touch pki/$name.crt pki/$name.key; done; touch pki/sa.key
+        for name in ca etcd/ca apiserver; do touch pki/$name.crt pki/$name.key; done; ln -s missing pki/apiserver.old
         timeout() {{ shift; "$@"; }}; xargs() {{ :; }}; curl() {{ :; }}; kubeadm() {{ echo "kubeadm $*" >> calls; }}
         crictl() {{ case $1 in ps) echo "$6" ;; *) echo "stop $6" >> calls ;; esac; }}; {setup}
         change_state renew-certificates ''; echo "status $?"; cat calls
@@ -320,13 +322,9 @@ fn renewal_saves_the_old_certificates_and_does_not_restart_etcd() {
         "stop ^(kube-apiserver)$",
         "stop ^(kube-controller-manager|kube-scheduler)$",
         "600",
-        "./admin.conf",
-        "pki/",
+        "admin.conf",
         "pki/apiserver.crt",
         "pki/apiserver.key",
-        "pki/ca.crt",
-        "pki/etcd/",
-        "pki/etcd/ca.crt",
     ];
     assert_eq!(Vec::from_iter(stdout.lines().skip(1)), expected);
 }
@@ -338,5 +336,5 @@ fn renewal_stops_at_a_missing_ca_key_or_a_failure() {
     let stdout = renew_certificates_after("kubeadm() { echo broken; return 1; }");
     assert!(stdout.starts_with("broken\nstatus 1\n600\n"), "{stdout}");
     let stdout = renew_certificates_after("crictl() { return 1; }");
-    assert!(stdout.contains("could not restart the static pods\nstatus 1\n"), "{stdout}");
+    assert!(stdout.contains("could not restart the static pods; restart them manually\nstatus 1\n"), "{stdout}");
 }

@@ -243,6 +243,15 @@ async fn action_needs_the_right_machine_and_is_unknown_without_a_response() {
 }
 
 #[tokio::test]
+async fn failed_renewal_has_an_unknown_outcome() {
+    let operation = NodeOperation::RenewCertificates;
+    let request = NodeOperationRequest { operation, send_before: Instant::now() + TIMEOUT, timeout: TIMEOUT };
+    let session = fake_node("log_in operator; receive; respond 1 broken", SshRole::Operator).unwrap();
+    let outcome = driver_with_settings("distribution: kubeadm").send_operation(session, request).await;
+    assert_eq!(outcome, StepOutcome::Unknown("broken".to_owned()));
+}
+
+#[tokio::test]
 async fn each_operation_sends_its_request() {
     let driver = driver_with_settings("distribution: kubeadm");
     for (operation, expected) in [

@@ -3,7 +3,7 @@
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeKind};
+use crate::observation::{NodeName, ProbeKind, TlsServer};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -24,13 +24,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assessor: Assessor::Node(assess),
 };
 
-fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if tls_endpoints::APISERVER.has_expired_certificate(view, node) {
         let date = tls_endpoints::APISERVER.expiry_date_suffix(view, node);
         return RuleVerdict::raised(format!("clients reject the TLS handshake (certificate expired{date})"));
     }
-    if lookup.has_machine_responded() {
+    // If defib's own certificate has expired, only the probe without a credential shows a renewal.
+    let is_renewed = finding_was_open
+        && lookup.failure().is_none()
+        && tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
+    if lookup.has_machine_responded() || is_renewed {
         RuleVerdict::ConditionAbsent
     } else {
         RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver))

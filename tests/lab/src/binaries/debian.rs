@@ -15,7 +15,7 @@ const MMDEBSTRAP_ARGUMENTS: [&str; 12] = [
     "--format=tar",
     "--variant=essential",
     "--include=systemd-sysv,dbus,openssh-server,sudo,containerd,runc,containernetworking-plugins,keepalived,haproxy",
-    // kubeadm's preflight checks, keepalived's health check, the node script and the commands that defib prints use these.
+    // kubeadm's preflight checks, keepalived's health check, the node script and the printed commands use these.
     "--include=conntrack,curl,iproute2,iptables,iputils-arping,iputils-ping,netcat-openbsd,openssl,procps,tcpdump",
     "--dpkgopt=force-unsafe-io",
     "--dpkgopt=path-exclude=/usr/share/doc/*",
