@@ -12,6 +12,8 @@ pub(crate) enum SimResponse {
     Fails(ProbeFailure),
     Unauthorized,
     NameNotResolved,
+    /// defib does not send the probe, because its own certificate has expired.
+    OwnCertificateExpired,
     /// The probe itself is stuck: it yields no observation, not even a failure.
     ProbeStuck,
     /// Two listeners share the address: a healthy response and this response alternate every two seconds.
@@ -34,6 +36,7 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
         "well" => Ok(SimResponse::Healthy),
         "unauthorized" => Ok(SimResponse::Unauthorized),
         "name does not resolve" => Ok(SimResponse::NameNotResolved),
+        "not probed" => Ok(SimResponse::OwnCertificateExpired),
         "stuck" => Ok(SimResponse::ProbeStuck),
         "refused" => fails(ProbeFailure::ConnectionRefused),
         "reset" => fails(ProbeFailure::ConnectionReset),

@@ -202,7 +202,12 @@ impl ScenarioRunner {
         self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.enabled_probes.contains(&kind))
     }
 
-    /// Returns every started step that is not read-only, as `PLAYBOOK NODE`.
+    /// Returns the intent of every started step that is not read-only.
+    pub fn started_mutating_steps(&self) -> &[StepIntent] {
+        &self.started_mutating_steps
+    }
+
+    /// Returns the same steps as `PLAYBOOK NODE`.
     pub fn started_repairs(&self) -> Vec<String> {
         self.started_mutating_steps.iter().map(|step| format!("{} {}", step.playbook, step.node)).collect()
     }

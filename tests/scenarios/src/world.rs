@@ -316,6 +316,10 @@ impl ScenarioWorld {
                 let error = "cannot resolve api.example.org (Name or service not known)".to_owned();
                 (ProbeOutcome::Unknown(UnknownStateCause::LocalError(error)), RESPONSE_LATENCY)
             }
+            SimResponse::OwnCertificateExpired => {
+                let error = "the client certificate has expired".to_owned();
+                (ProbeOutcome::Unknown(UnknownStateCause::LocalError(error)), RESPONSE_LATENCY)
+            }
             SimResponse::Unauthorized => {
                 (ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("status 401".to_owned())), RESPONSE_LATENCY)
             }

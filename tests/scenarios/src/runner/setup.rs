@@ -127,9 +127,13 @@ impl ClusterSetup {
     /// Keeps only the probes that are possible with these credentials.
     fn set_credentials(&mut self, names: &[&str]) -> Result<(), String> {
         self.configured_credentials = credentials::parse_credentials(names)?;
-        self.queries_etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos");
-        let is_possible =
-            |kind: &ProbeKind| credentials::credentials_meet_prerequisite(names, kind.spec().config_prerequisite);
+        let uses_ssh = self.cluster_settings.ssh_access.is_some();
+        self.queries_etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos") && !uses_ssh;
+        let is_possible = |kind: &ProbeKind| match kind.spec().config_prerequisite {
+            // Unlike Talos, the node script does not query etcd.
+            ProbeConfigPrerequisite::EtcdOrTalosCredential if uses_ssh => names.contains(&"etcd"),
+            prerequisite => credentials::credentials_meet_prerequisite(names, prerequisite),
+        };
         for kind in &self.cluster_settings.enabled_probes {
             if kind.works_without_credential() && !is_possible(kind) {
                 self.connect_only_probes.push(*kind);
