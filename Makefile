@@ -56,7 +56,7 @@ play: build-tools ## run one case file and print its events and status screen (C
 	@$(BUILD) --quiet --bin defib-play
 	@target/debug/defib-play "$${CASE:-}"
 
-diagnose: build-tools ## run public and generated outages and report how many get the correct root cause (CASES=PATH for one file or directory)
+diagnose: build-tools ## run public and generated outages and report how many defib diagnoses and ends (CASES=PATH for one file or directory)
 	@EVERY_CREDENTIAL_SET=1 $(TEST) --quiet --test cases diagnose -- --nocapture
 	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation roots::
 
