@@ -51,6 +51,7 @@ pub(super) fn renews_after_expiry(cluster: &KubeadmCluster, round: usize) {
     // Resets the restart backoff of earlier rounds.
     cluster.run_on_all_nodes("systemctl restart kubelet");
     cluster.run_on_all_nodes(EXPIRE_CERTIFICATES);
+    cluster.retry_on_node(Cp1, "kubectl -s https://cp1:6443 get nodes 2>&1 | grep 'certificate has expired'");
     if [1, 3].contains(&round) {
         cluster.run_on_all_nodes("pkill -KILL -x etcd; pidwait -x etcd || true");
         for node in LabNode::CONTROL_PLANES {
@@ -59,7 +60,6 @@ pub(super) fn renews_after_expiry(cluster: &KubeadmCluster, round: usize) {
     }
     let credentials = if [1, 4].contains(&round) { &DEFIB_CREDENTIALS[..] } else { &[] };
     let originals = Vec::from_iter(credentials.iter().map(|(name, ca)| expire_defib_credential(cluster, name, ca)));
-    cluster.retry_on_node(Cp1, "kubectl get nodes --request-timeout=3s 2>&1 | grep 'certificate has expired'");
     assert_daemon_renews_all_nodes(cluster, &format!("round-{round}"));
     for (file, text) in originals {
         std::fs::write(file, text).unwrap();
