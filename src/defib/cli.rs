@@ -16,6 +16,7 @@ mod history;
 mod incident_lookup;
 mod init;
 mod invocation;
+mod journal;
 mod kubeconfig_args;
 mod logs;
 mod node;
@@ -175,6 +176,8 @@ enum CliCommand {
     /// Requires log forwarding (`logs` in defib.yaml). Works even if the daemon is not running. Log forwarding is
     /// unauthenticated, so any host on the network can spoof log lines.
     Logs(logs::LogsArgs),
+    /// Move a cluster's pauses and rate limits to another defib
+    Journal(journal::JournalArgs),
     /// List, show and validate playbooks
     Playbook(playbook::PlaybookArgs),
     /// Validate a configuration file or print its schema
@@ -282,6 +285,7 @@ fn dispatch_with_config_file(command: CliCommand, file: &Path) -> CliExit {
         CliCommand::Init(args) => init::main(&args),
         CliCommand::Credentials(args) => credentials::main(&args, file),
         CliCommand::Node(args) => run_with_config(file, |config, _| node::main(&args, &config)),
+        CliCommand::Journal(args) => run_with_config(file, |config, _| journal::main(&args, &config)),
         CliCommand::Rehearse(args) => rehearse::main(&args, file),
         CliCommand::Replay(args) => replay::main(&args),
         CliCommand::Run => run_with_config(file, run::main),

@@ -214,7 +214,7 @@ fn passed_check(check: &str, text: &str) -> record_body::PassedCheckEntry {
     record_body::PassedCheckEntry { check: check.to_owned(), text: text.to_owned() }
 }
 
-fn unresolved_entry(unresolved: &FindingsLeftOpenByPlaybook) -> record_body::UnresolvedFindingsEntry {
+pub(super) fn unresolved_entry(unresolved: &FindingsLeftOpenByPlaybook) -> record_body::UnresolvedFindingsEntry {
     record_body::UnresolvedFindingsEntry {
         playbook: unresolved.playbook.clone(),
         node: unresolved.node.clone(),

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use rusqlite::ErrorCode;
 
+use super::cluster_transfer::ClusterTransferError;
+
 /// A journal failure. `Clone`, because one failed commit fails a group of batches.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum JournalError {
@@ -92,6 +94,13 @@ pub enum JournalError {
         file: PathBuf,
         #[source]
         source: Arc<rusqlite::Error>,
+    },
+    /// A file that `defib journal import` saved cannot be applied.
+    #[error("cannot apply the import in {}; import the cluster again, or remove the file to discard it", file.display())]
+    StagedImport {
+        file: PathBuf,
+        #[source]
+        source: Arc<ClusterTransferError>,
     },
     /// The queue has no room for another batch: the disk is too slow.
     #[error("the journal write queue is full ({0} batches)")]

@@ -18,6 +18,7 @@
 mod checksum;
 mod cluster_change;
 mod cluster_renames;
+pub mod cluster_transfer;
 mod daily_cluster_uptime;
 pub mod engine_output_to_rows;
 mod error;

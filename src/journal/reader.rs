@@ -33,8 +33,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The journal, open for reading.
 #[derive(Debug)]
 pub struct JournalReader {
-    connection: Connection,
-    file: PathBuf,
+    pub(super) connection: Connection,
+    pub(super) file: PathBuf,
     /// Older schemas lack checksums and some tables.
     schema_version: usize,
 }

@@ -30,17 +30,26 @@ use defib_system::clock::BootRelativeTime;
 
 use super::record_body::{self, ConditionChange, FindingRef, OperatorCommandKind, RecordBody};
 use super::row::{StepIntentOutcome, StepIntentRow, UnnumberedRecord};
+use super::startup_state::JournalStartupState;
 use super::store::OpenedJournal;
 use super::{engine_output_to_rows, state_transfer_on_rename};
 
 /// Builds the state that the engine needs from earlier processes: every reservation that may count against a limit, the
 /// IDs in use, and the commands that may be in force.
 pub fn load_saved_state(opened: &OpenedJournal, current_uptime: Option<&BootRelativeTime>) -> SavedState {
-    let OpenedJournal { startup_state, opened_at, .. } = opened;
+    saved_state_from_rows(&opened.startup_state, opened.opened_at, current_uptime)
+}
+
+/// Like [`load_saved_state`], for rows that were read at `read_at`.
+pub(super) fn saved_state_from_rows(
+    startup_state: &JournalStartupState,
+    read_at: UnixMs,
+    current_uptime: Option<&BootRelativeTime>,
+) -> SavedState {
     // Without an uptime, a reservation's age comes from the wall clock. It is compared with the newest reservation,
     // too, so that a clock that is ahead does not hide any.
     let newest = startup_state.intents.iter().map(|intent| UnixMs(intent.reserved_at_ms)).max();
-    let window_start = newest.map_or(*opened_at, |newest| newest.min(*opened_at)).earlier_by(MAX_RATE_LIMIT_WINDOW);
+    let window_start = newest.map_or(read_at, |newest| newest.min(read_at)).earlier_by(MAX_RATE_LIMIT_WINDOW);
     let still_counts = |intent: &&StepIntentRow| {
         let age = age_between(intent.reserved_at_uptime.as_ref(), current_uptime);
         let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= window_start, |age| age <= MAX_RATE_LIMIT_WINDOW);

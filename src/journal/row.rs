@@ -9,7 +9,7 @@ use std::time::Duration;
 use defib_system::clock::BootRelativeTime;
 use rusqlite::Row;
 use rusqlite::types::ValueRef;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::checksum;
@@ -21,7 +21,8 @@ use super::state_transfer_on_rename::KnownNode;
 pub const RECORD_VERSION: u32 = 1;
 
 /// The outcome of a step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum StepIntentOutcome {
     /// The step succeeded.
     Done,
@@ -32,6 +33,7 @@ pub enum StepIntentOutcome {
     /// It is unknown whether the step was executed.
     Unknown,
     /// The step was reserved but not started.
+    #[serde(rename = "withdrawn")]
     CancelledBeforeStart,
 }
 
@@ -60,12 +62,17 @@ impl StepIntentOutcome {
 }
 
 /// A playbook step, written before it runs. It counts against the rate limits, whatever its outcome.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+///
+/// Its JSON is for the export of a cluster, and omits what is valid only in one journal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepIntentRow {
     /// The step's ID, never reused.
+    #[serde(skip)]
     pub step_id: String,
+    #[serde(rename = "run")]
     pub run_id: String,
     /// The incident that the step addresses.
+    #[serde(skip)]
     pub incident_id: Option<String>,
     pub cluster: String,
     pub playbook: String,
@@ -73,14 +80,17 @@ pub struct StepIntentRow {
     pub action: String,
     pub node: String,
     /// The name of the action's risk level.
+    #[serde(rename = "class")]
     pub risk_level: String,
     /// When the step was counted against the rate limits, in Unix milliseconds.
     pub reserved_at_ms: i64,
     /// The uptime of defib's host at that time, if known.
+    #[serde(skip)]
     pub reserved_at_uptime: Option<BootRelativeTime>,
     /// The outcome; `None` while the step is open.
     pub outcome: Option<StepIntentOutcome>,
     /// A description of the outcome.
+    #[serde(rename = "detail")]
     pub outcome_detail: Option<String>,
     /// When it ended, Unix milliseconds.
     pub ended_at_ms: Option<i64>,
@@ -98,13 +108,14 @@ pub struct StepOutcomeRow {
 }
 
 /// A record without the number that the journal gives it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UnnumberedRecord {
     /// When it happened, Unix milliseconds.
     pub at_ms: i64,
     /// The cluster that it is about; empty if it concerns all of them.
     pub cluster: String,
     /// The contents, at most 256 KiB as JSON.
+    #[serde(flatten)]
     pub body: RecordBody,
 }
 

@@ -19,7 +19,7 @@ use super::record_body::{JournalLossAckBody, RecordBody};
 use super::row::{self, INTENT_READ_COLUMNS, StepIntentOutcome, StepIntentRow, StepOutcomeRow, WriteBatch};
 use super::startup_state::{INTERRUPTED_OUTCOME_DETAIL, JournalStartupState};
 use super::writer::{self, BUSY_TIMEOUT, JournalWriter, WriteJob};
-use super::{JOURNAL_FILE, engine_output_to_rows, permissions, schema};
+use super::{JOURNAL_FILE, cluster_transfer, engine_output_to_rows, permissions, schema};
 
 /// The maximum number of batches queued for the writer. Further batches are rejected.
 const QUEUE_CAPACITY: usize = 256;
@@ -61,7 +61,7 @@ impl Journal {
     /// Opens or creates the journal in `dir`. `now` becomes the end time of steps that a crash interrupted.
     ///
     /// Sets the mode of the directory to 0700 and of the files to 0600. A high-water mark file next to the directory
-    /// records how much the journal must contain.
+    /// records how much the journal must contain. Applies staged imports ([`cluster_transfer`]).
     ///
     /// # Errors
     /// [`JournalError::Locked`] if another process has it open, [`JournalError::DataLost`],
@@ -132,8 +132,9 @@ impl Journal {
         if loss_acknowledged {
             HighWaterMark::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
         }
+        check_loss(Some(&HighWaterMark::load(&connection).map_err(&read_error)?))?;
+        cluster_transfer::apply_staged_imports(&mut connection, dir, now)?;
         let mark = HighWaterMark::load(&connection).map_err(&read_error)?;
-        check_loss(Some(&mark))?;
         let interrupted = close_interrupted_intents(&mut connection, now)
             .map_err(JournalError::sqlite("close interrupted steps in", &file))?;
         let startup_state = JournalStartupState::load(&connection, interrupted).map_err(&read_error)?;

@@ -4,6 +4,7 @@
 //! was counted against the rate limits. A *record* is any other entry, such as a finding.
 
 mod cluster_and_node_renames;
+mod cluster_transfer;
 mod corruption;
 mod data_loss;
 mod pruning;

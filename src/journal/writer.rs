@@ -200,7 +200,7 @@ fn reply_to_all(group: Vec<WriteJob>, result: impl Fn() -> Result<(), JournalErr
     }
 }
 
-fn insert_batch(
+pub(super) fn insert_batch(
     transaction: &Transaction<'_>,
     batch: &WriteBatch,
     to_error: &SqliteErrorMapper<'_>,

@@ -55,7 +55,7 @@ fn daemon_stops_acting_after_its_journal_is_moved_until_acknowledged() {
 }
 
 /// Returns the reason of a cluster's pause and how often `restart-apiserver` has run on a node.
-fn pause_reason_and_run_count(env: &CliTestEnv, cluster: &str, node: &str) -> (Value, Value) {
+pub(crate) fn pause_reason_and_run_count(env: &CliTestEnv, cluster: &str, node: &str) -> (Value, Value) {
     let mut state = Value::Null;
     wait_until("the cluster is evaluated", || {
         let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
@@ -69,7 +69,7 @@ fn pause_reason_and_run_count(env: &CliTestEnv, cluster: &str, node: &str) -> (V
 }
 
 /// Installs the journal of a released version, as if its restart on cp2 and its pause were a minute old.
-fn install_released_journal(env: &CliTestEnv, commit: &str) {
+pub(crate) fn install_released_journal(env: &CliTestEnv, commit: &str) {
     std::fs::create_dir(env.journal_dir()).unwrap();
     let file = env.journal_dir().join("journal.sqlite");
     std::fs::copy(format!("{}/tests/older/{commit}/journal/journal.sqlite", env!("CARGO_MANIFEST_DIR")), &file)

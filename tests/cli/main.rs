@@ -20,6 +20,7 @@ mod api;
 mod backward_compatibility;
 mod broken_subsystem_reporting;
 mod certificates;
+mod cluster_transfer;
 mod command_routing;
 mod config;
 mod daemon_interfaces;
@@ -330,6 +331,7 @@ fn help_has_examples_for_every_command() {
         "config",
         "init",
         "credentials",
+        "journal",
     ] {
         let (code, stdout, _) = env.run_defib(&[command, "--help"]);
         assert!(code == 0 && stdout.contains("Examples:"), "{command}: {stdout}");

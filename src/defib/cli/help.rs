@@ -17,7 +17,19 @@ const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
     ("Repair", &["recover", "approve", "pause", "resume", "ack", "snapshot"]),
     (
         "Set up and test",
-        &["rehearse", "init", "node", "credentials", "config", "run", "reload", "notify", "playbook", "replay"],
+        &[
+            "rehearse",
+            "init",
+            "node",
+            "credentials",
+            "config",
+            "run",
+            "reload",
+            "notify",
+            "playbook",
+            "replay",
+            "journal",
+        ],
     ),
 ];
 /// Narrow, because the man page indents these lines.

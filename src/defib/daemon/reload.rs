@@ -16,6 +16,7 @@ use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml::YamlErrors;
+use defib_journal::cluster_transfer::{self, ClusterTransferError};
 use defib_journal::{Journal, RecordBody, record_body};
 use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::status_hub::{ReloadRequest, StatusHub};
@@ -77,6 +78,11 @@ fn read_and_validate(old: &ConfigWithPlaybooks) -> Result<(ConfigWithPlaybooks, 
              restart defib`",
             file.display()
         )]);
+    }
+    // The new configuration could allow repairs without the imported limits. An unreadable directory already prevents
+    // repairs, so it is no reason to reject the reload.
+    if let Some(staged) = cluster_transfer::staged_imports(&old.config.journal_dir).unwrap_or_default().pop() {
+        return Err(vec![ClusterTransferError::ImportPending(staged.cluster).to_string()]);
     }
     let to_messages = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
     let result = engine_settings_from_config::load_config_and_playbooks(&old.config.file, |dir| {

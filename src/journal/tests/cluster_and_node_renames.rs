@@ -7,27 +7,27 @@ use crate::DailyUptime;
 use crate::state_transfer_on_rename::KnownNode;
 
 /// A journal and the process that has it open.
-struct JournalFixture {
-    dir: TempJournalDir,
+pub(super) struct JournalFixture {
+    pub(super) dir: TempJournalDir,
     opened: Option<OpenedJournal>,
 }
 
 impl JournalFixture {
-    fn new(config: &str) -> JournalFixture {
+    pub(super) fn new(config: &str) -> JournalFixture {
         let dir = temp_journal_dir();
         let fixture = JournalFixture { opened: Some(open_journal(dir.path())), dir };
         fixture.configure(config);
         fixture
     }
 
-    fn write(&self, batch: WriteBatch) -> &JournalFixture {
+    pub(super) fn write(&self, batch: WriteBatch) -> &JournalFixture {
         write_batch(&self.opened.as_ref().unwrap().journal, batch).unwrap();
         self
     }
 
     /// `config` is a space-separated list of `cluster/node@address`. A suffix such as `#7` is the end of a UUID that
     /// the machine reports.
-    fn configure(&self, config: &str) -> &JournalFixture {
+    pub(super) fn configure(&self, config: &str) -> &JournalFixture {
         let parse_node = |spec: &str| {
             let mut parts = spec.split('#');
             let spec = parts.next().unwrap();
@@ -46,7 +46,7 @@ impl JournalFixture {
         self.write(WriteBatch { timestamp_and_configured_nodes, ..WriteBatch::default() })
     }
 
-    fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
+    pub(super) fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
         self.write(record_batch(vec![UnnumberedRecord {
             at_ms: NOW.0,
             cluster: cluster.to_owned(),
@@ -54,12 +54,12 @@ impl JournalFixture {
         }]))
     }
 
-    fn pause_for_hours(&self, cluster: &str, hours: i64) -> &JournalFixture {
+    pub(super) fn pause_for_hours(&self, cluster: &str, hours: i64) -> &JournalFixture {
         self.write_pause(cluster, hours, false)
     }
 
     /// Writes this cluster's record of a pause that applies to all clusters.
-    fn pause_globally_for_hours(&self, cluster: &str, hours: i64) -> &JournalFixture {
+    pub(super) fn pause_globally_for_hours(&self, cluster: &str, hours: i64) -> &JournalFixture {
         self.write_pause(cluster, hours, true)
     }
 
@@ -72,21 +72,21 @@ impl JournalFixture {
         )
     }
 
-    fn resume(&self, cluster: &str) -> &JournalFixture {
+    pub(super) fn resume(&self, cluster: &str) -> &JournalFixture {
         self.write_record(cluster, "command", json!({"command": "resume"}))
     }
 
-    fn record_regression(&self, cluster: &str, node: &str) -> &JournalFixture {
+    pub(super) fn record_regression(&self, cluster: &str, node: &str) -> &JournalFixture {
         self.write_record(cluster, REGRESSION_KIND, json!({"run": "R-1", "playbook": "reboot", "node": node}))
     }
 
     /// Records `defib ack`, which unblocks repairs after a regression or after repeated runs (an *exhausted* playbook).
-    fn ack(&self, cluster: &str, node: &str) -> &JournalFixture {
+    pub(super) fn ack(&self, cluster: &str, node: &str) -> &JournalFixture {
         self.write_record(cluster, "command", json!({"command": "ack", "playbook": "reboot", "node": node}))
     }
 
     /// Records a run of `restart` or `reboot` that left its finding open.
-    fn record_failed_run(&self, cluster: &str, node: &str, run: &str, playbook: &str) -> &JournalFixture {
+    pub(super) fn record_failed_run(&self, cluster: &str, node: &str, run: &str, playbook: &str) -> &JournalFixture {
         let risk_level = if playbook == "reboot" { "disruptive" } else { "service" };
         // Runs of different clusters get different times, or a merge would treat those with the same ID as one run.
         let base = step_intent_row(&format!("{cluster}/{run}/1"), NOW.0 - i64::from(cluster.as_bytes()[0]));
@@ -104,7 +104,7 @@ impl JournalFixture {
         self.write_record(cluster, RUN_END_KIND, json!({"run": run, "state": "failed", "left": unresolved}))
     }
 
-    fn restart(&mut self) -> SavedState {
+    pub(super) fn restart(&mut self) -> SavedState {
         self.opened = None;
         restore::load_saved_state(self.opened.insert(open_journal(self.dir.path())), None)
     }
