@@ -133,6 +133,69 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 2m
         exp_samples: [{ labels: 'ALERTS{alertname="DefibDoesNotWatch",alertstate="firing",severity="critical"}', value: 1 }]
+    alert_rule_test:
+      - alertname: DefibDoesNotWatch
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: defib is down or stalled, so its control planes are not monitored
+              description: On the defib host, run `systemctl status defib`, then `journalctl -u defib`.
+
+  - name: each shard alerts for its own clusters
+    interval: 15s
+    input_series:
+      - { series: 'defib:expected_instance{namespace="ops",instance="defib-east-0"}', values: '1x80' }
+      - { series: 'defib:expected_instance{namespace="ops",instance="defib-west-0"}', values: '1x80' }
+      - { series: 'defib_heartbeat_timestamp_seconds{namespace="ops",instance="defib-east-0"}', values: '0+15x80' }
+      - { series: 'defib_heartbeat_timestamp_seconds{namespace="ops",instance="defib-west-0"}', values: '0+15x80' }
+      - { series: 'defib_cluster_state{instance="defib-east-0",cluster="prod",state="outage"}', values: '0x7 1x72' }
+      - { series: 'defib_cluster_state{instance="defib-west-0",cluster="edge",state="outage"}', values: '0x7 1x72' }
+      - { series: 'defib_incident{instance="defib-east-0",cluster="prod",root="vip-lost"}', values: '_x8 1x72' }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 1m45s, exp_samples: [] }
+      - expr: ALERTS
+        eval_time: 4m
+        exp_samples:
+          - labels: 'ALERTS{alertname="ControlPlaneVipLost",alertstate="firing",severity="critical",instance="defib-east-0",cluster="prod",root="vip-lost"}'
+            value: 1
+          - labels: 'ALERTS{alertname="ControlPlaneOutage",alertstate="firing",severity="critical",instance="defib-west-0",cluster="edge",state="outage"}'
+            value: 1
+
+  - name: a shard that goes down alerts until it returns, while the other is up
+    interval: 1m
+    input_series:
+      - { series: 'defib:expected_instance{namespace="ops",instance="defib-east-0"}', values: '1x90' }
+      - { series: 'defib:expected_instance{namespace="ops",instance="defib-west-0"}', values: '1x90' }
+      - { series: 'defib_heartbeat_timestamp_seconds{namespace="ops",instance="defib-east-0"}', values: '0+60x90' }
+      - { series: 'defib_heartbeat_timestamp_seconds{namespace="ops",instance="defib-west-0"}', values: '0+60x5 _x69 4500+60x15' }
+    alert_rule_test:
+      - { alertname: DefibDoesNotWatch, eval_time: 5m, exp_alerts: [] }
+      - alertname: DefibDoesNotWatch
+        eval_time: 8m
+        exp_alerts: &west-is-down
+          - exp_labels: { severity: critical, namespace: ops, instance: defib-west-0 }
+            exp_annotations:
+              summary: defib (defib-west-0) is down or stalled, so its control planes are not monitored
+              description: Run `kubectl -n ops describe pod defib-west-0`.
+      - { alertname: DefibDoesNotWatch, eval_time: 70m, exp_alerts: *west-is-down }
+      - { alertname: DefibDoesNotWatch, eval_time: 76m, exp_alerts: [] }
+
+  - name: a shard that never started, while the other is up
+    interval: 15s
+    input_series:
+      - { series: 'defib:expected_instance{namespace="ops",instance="defib-east-0"}', values: '1x20' }
+      - { series: 'defib:expected_instance{namespace="ops",instance="defib-west-0"}', values: '1x20' }
+      - { series: 'defib_heartbeat_timestamp_seconds{namespace="ops",instance="defib-east-0"}', values: '0+15x20' }
+    alert_rule_test:
+      - { alertname: DefibDoesNotWatch, eval_time: 2m, exp_alerts: *west-is-down }
+
+  - name: the only shard never started, which is one alert
+    interval: 15s
+    input_series:
+      - { series: 'defib:expected_instance{namespace="ops",instance="defib-west-0"}', values: '1x20' }
+    alert_rule_test:
+      - { alertname: DefibDoesNotWatch, eval_time: 2m, exp_alerts: *west-is-down }
 
   - name: a rehearsal alerts nobody
     interval: 15s

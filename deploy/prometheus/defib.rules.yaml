@@ -90,16 +90,25 @@ groups:
           runbook_url: http://127.0.0.1:9870/findings
 
       # Also of a defib that was there within the last hour, and is gone. It has no runbook: the dashboard is gone, too.
+      # The Helm chart records `defib:expected_instance` for each shard, so a shard also alerts if it never started or is gone for longer.
       - alert: DefibDoesNotWatch
         expr: >-
           time() - last_over_time(defib_heartbeat_timestamp_seconds[1h]) > 60
           unless on (instance) last_over_time(defib_model[1h]) == 1
+          or defib:expected_instance
+          unless on (namespace, instance) last_over_time(defib_heartbeat_timestamp_seconds[1h])
           or absent_over_time(defib_heartbeat_timestamp_seconds[1h])
+          unless on () defib:expected_instance
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "defib is down or stalled, so the control planes are not monitored"
-          description: "On the defib host, run `systemctl status defib`, then `journalctl -u defib`."
+          summary: "defib{{ with $labels.instance }} ({{ . }}){{ end }} is down or stalled, so its control planes are not monitored"
+          description: >-
+            {{ if $labels.namespace -}}
+            Run `kubectl -n {{ $labels.namespace }} describe pod {{ or $labels.pod $labels.instance }}`.
+            {{- else -}}
+            On the defib host, run `systemctl status defib`, then `journalctl -u defib`.
+            {{- end }}
 
       # The rest is generated from the findings: `UPDATE_REFERENCE=1 cargo test -p defib --test tidy` writes it.
 

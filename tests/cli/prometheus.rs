@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     ChildGuard, CliTestEnv, isolated_defib_command, read_file, reserve_port, send_raw_http_to_port, wait_until,
@@ -130,17 +130,63 @@ fn assert_dashboard_has_data(prometheus: &PrometheusServer, start: f64) {
         .iter()
         .find(|variable| variable["name"] == "cluster")
         .unwrap();
-    assert_eq!(variable["query"]["query"], "label_values(defib_cluster_state, cluster)");
+    assert_eq!(variable["query"]["query"], r#"label_values(defib_cluster_state{instance=~"$instance"}, cluster)"#);
     let clusters = || prometheus.get("label/cluster/values?match[]=defib_cluster_state");
     wait_until("both clusters are scraped", || clusters() == serde_json::json!(["model", "prod"]));
     let queries = dashboard_queries(&dashboard);
     assert!(queries.len() >= 6, "{queries:?}");
     for (panel, query) in queries {
-        let query = query.replace("$cluster", "(model|prod)").replace("$__rate_interval", "5s");
+        let query =
+            query.replace("$instance", ".*").replace("$cluster", "(model|prod)").replace("$__rate_interval", "5s");
         assert!(!query.contains('$'), "{panel}: {query}");
         let has_data = || prometheus.query_range(start, &query).as_array().is_some_and(|series| !series.is_empty());
         wait_until(&format!("{panel} has data: {query}"), has_data);
     }
+}
+
+/// Of four shards, two are up, one has just gone down, and one never started.
+#[test]
+fn the_dashboard_shows_every_shard() {
+    if !defib_harness::has_program_or_skip("promtool") {
+        return;
+    }
+    let dashboard: Value = serde_json::from_str(&read_file(Path::new(&deploy_path("grafana/defib.json")))).unwrap();
+    let queries = dashboard_queries(&dashboard);
+    let expect = |title: &str, instance: &str, samples: &[(&str, i32)]| {
+        let (_, query) = queries.iter().find(|(panel, _)| panel == title).unwrap();
+        let query = query.replace("$instance", instance).replace("$cluster", ".*");
+        let samples = Vec::from_iter(samples.iter().map(|(labels, value)| json!({"labels": labels, "value": value})));
+        json!({"expr": query, "eval_time": "10m", "exp_samples": samples})
+    };
+    let series = [
+        (r#"defib:expected_instance{instance="east"}"#, "1x10"),
+        (r#"defib:expected_instance{instance="west"}"#, "1x10"),
+        (r#"defib:expected_instance{instance="down"}"#, "1x10"),
+        (r#"defib:expected_instance{instance="absent"}"#, "1x10"),
+        (r#"defib_heartbeat_timestamp_seconds{instance="east",job="defib"}"#, "0+60x10"),
+        (r#"defib_heartbeat_timestamp_seconds{instance="west",job="defib"}"#, "0+60x10"),
+        (r#"defib_heartbeat_timestamp_seconds{instance="down",job="defib"}"#, "0+60x2 stale"),
+        (r#"defib_incident{instance="east",cluster="prod",root="vip-lost"}"#, "1x10"),
+        (r#"defib_incident{instance="west",cluster="edge",root="vip-lost"}"#, "1x10"),
+    ];
+    let heartbeats = [
+        (r#"{instance="east",job="defib"}"#, 0),
+        (r#"{instance="west",job="defib"}"#, 0),
+        (r#"{instance="down",job="defib"}"#, 480),
+        (r#"{instance="absent"}"#, -1),
+    ];
+    let incidents = [(r#"{cluster="prod",root="vip-lost"}"#, 1), (r#"{cluster="edge",root="vip-lost"}"#, 1)];
+    let test = json!({"tests": [{
+        "interval": "1m",
+        "input_series": series.map(|(series, values)| json!({"series": series, "values": values})),
+        "promql_expr_test": [
+            expect("Time since last heartbeat", ".*", &heartbeats),
+            expect("Open incidents by root cause", ".*", &incidents),
+            expect("Open incidents by root cause", "east", &incidents[..1]),
+        ],
+    }]});
+    let (success, text) = promtool(&["test", "rules", "/dev/stdin"], &test.to_string());
+    assert!(success && text.contains("SUCCESS"), "{text}");
 }
 
 /// Scrapes an outage over TLS with a token, and a rehearsal.

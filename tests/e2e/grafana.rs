@@ -46,7 +46,7 @@ impl Prometheus {
         let queries: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
         assert!(queries.len() >= 6, "{queries:?}");
         for query in queries {
-            let query = query.replace("$cluster", "lab").replace("$__rate_interval", "5s");
+            let query = query.replace("$instance", ".*").replace("$cluster", "lab").replace("$__rate_interval", "5s");
             wait_until(&format!("this has data: {query}"), Duration::from_secs(30), || self.has_data(e2e, &query));
         }
     }
