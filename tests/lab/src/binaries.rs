@@ -1,8 +1,8 @@
 //! Provides the lab's binaries: from the user's directories, from conda-forge, or built from their Go modules.
 //!
 //! etcd and Kubernetes are searched in `KUBEBUILDER_ASSETS`, then on the PATH. An unsupported version is rejected with
-//! a message. Next, Kubernetes and its clients come from conda-forge, if `micromamba` is on the PATH. Everything else
-//! is built with Go into the user's cache, in a directory named after a hash of the build's inputs. That directory
+//! a message. Next, Kubernetes, its clients and Helm come from conda-forge, if `micromamba` is on the PATH. Everything
+//! else is built with Go into the user's cache, in a directory named after a hash of the build's inputs. That directory
 //! appears only when it is complete. Old builds are not deleted.
 
 mod axe_core;
@@ -20,8 +20,8 @@ use ring::digest::{SHA256, digest};
 
 pub use self::axe_core::provide_axe_core;
 use self::binary_groups::{
-    BinaryGroup, BinarySpec, CONDA_KUBERNETES, KUBERNETES_AND_ETCD_CLIS, LAB_BINARIES, PROXMOX_CLIENT_BINARIES,
-    SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
+    BinaryGroup, BinarySpec, CONDA_KUBERNETES, HELM_BINARIES, KUBERNETES_AND_ETCD_CLIS, LAB_BINARIES,
+    PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
 };
 use self::conda::CondaEnvironment;
 pub(crate) use self::debian::provide_debian_archive;
@@ -106,6 +106,11 @@ pub fn provide_lab_binaries(log_progress: &dyn Fn(&str)) -> Result<Vec<Available
 /// Provides the real `talosctl`, which tests use to check the lab.
 pub fn provide_talosctl(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     provide_binary_groups(&TALOSCTL_BINARIES, log_progress)
+}
+
+/// Provides `helm`.
+pub fn provide_helm(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&HELM_BINARIES, log_progress)
 }
 
 /// Provides `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`.

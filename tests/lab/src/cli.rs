@@ -335,6 +335,7 @@ fn build_binaries(json: bool, with_test_tools: bool) -> Result<(), CliError> {
     if with_test_tools {
         binaries.extend(defib_lab::provide_talosctl(&print_progress)?);
         binaries.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
+        binaries.extend(defib_lab::provide_helm(&print_progress)?);
         binaries.extend(defib_lab::provide_talos_node_binaries(&print_progress)?);
         let kubeadm_programs = defib_lab::provide_kubeadm_node_binaries(None, &print_progress)?;
         binaries.extend(kubeadm_programs.into_iter().filter(|program| program.name == "kube-scheduler"));

@@ -37,7 +37,7 @@ pub mod vip_agent;
 mod workers;
 
 pub use binaries::{
-    AvailableLabBinary, ProvideBinaryError, provide_axe_core, provide_kubeadm_node_binaries,
+    AvailableLabBinary, ProvideBinaryError, provide_axe_core, provide_helm, provide_kubeadm_node_binaries,
     provide_kubernetes_and_etcd_clis, provide_lab_binaries, provide_proxmox_clients, provide_talos_node_binaries,
     provide_talosctl,
 };

@@ -172,6 +172,18 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
     },
 ];
 
+/// Helm, which installs the chart in `deploy/helm`.
+pub(super) const HELM_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
+    name: "Helm",
+    version: "4.2.0",
+    typical_build_duration: "two minutes",
+    go_mod: include_str!("../../programs/helm/go.mod"),
+    go_sum: include_str!("../../programs/helm/go.sum"),
+    binaries: &[BinarySpec::new("helm", "helm.sh/helm/v4/cmd/helm")],
+    conda_environment: Some(CondaEnvironment { name: "helm", packages: &["kubernetes-helm"], version: "4.2.0" }),
+    ..GROUP_DEFAULTS
+}];
+
 /// Only a kubeadm lab runs a scheduler.
 pub(super) const SCHEDULER_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     name: "the scheduler of Kubernetes",
