@@ -27,6 +27,7 @@ mod etcd_snapshot;
 mod fault_detection;
 mod grafana;
 mod healthy_cluster;
+mod helm_chart;
 mod kubeadm;
 mod lab_pool;
 mod load_balancer;
@@ -67,6 +68,7 @@ const READ_ONLY: &[TestCase] = &[
     ("etcd_snapshot::takes_scheduled_snapshots", etcd_snapshot::takes_scheduled_snapshots),
     ("daemon::serves_health_and_metrics", daemon::serves_health_and_metrics),
     ("daemon::rejects_second_instance", daemon::rejects_second_instance),
+    ("helm_chart::validates_installs_and_uninstalls", helm_chart::validates_installs_and_uninstalls),
 ];
 
 /// Waits for minutes with little CPU use, so it starts early.

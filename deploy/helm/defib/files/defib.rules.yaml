@@ -1,0 +1,1 @@
+../../../prometheus/defib.rules.yaml
