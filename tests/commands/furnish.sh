@@ -4,9 +4,10 @@ echo '127.0.0.1 localhost' > /etc/hosts
 printf 'root:x:0:0::/:\ntcpdump:x:1:1::/:\n' > /etc/passwd
 ln -s /usr/bin/nc.openbsd /etc/alternatives/nc
 echo 'runtime-endpoint: unix:///run/containerd/containerd.sock' > /etc/crictl.yaml
-mv /kubernetes.yaml /deploy
+mv /kubernetes.yaml /helm /deploy
+cp /deploy/helm/example-values.yaml /values.yaml
 install -D -m 644 /defib.service /etc/systemd/system/defib.service
-touch /defib.yaml /defib-talosconfig /pki/etcd.crt
+touch /defib.yaml /defib-talosconfig /pki/etcd.crt /prod-talosconfig /{staging,edge}.kubeconfig
 echo 'version: v1alpha1' > /controlplane.yaml
 
 talosctl gen config room https://127.0.0.1:6443 --output-types talosconfig --output /talosconfig

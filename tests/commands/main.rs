@@ -21,10 +21,11 @@ use sandbox::CommandSandbox;
 const CONCURRENCY: usize = 4;
 
 /// The message with which each binary reports a failed connection.
-const CONNECTION_ERRORS: [(&str, &[&str]); 8] = [
+const CONNECTION_ERRORS: [(&str, &[&str]); 9] = [
     ("talosctl", &["connection refused"]),
     ("kubectl", &["connection refused", "was refused"]),
     ("kubeadm", &["connection refused"]),
+    ("helm", &["connection refused"]),
     ("etcdctl", &["connection refused"]),
     ("crictl", &["containerd.sock: connect: no such file"]),
     ("systemctl", &["Failed to connect to", "not on a tty", "--now cannot be used when systemd is not running"]),

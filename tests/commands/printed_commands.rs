@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use defib_engine::diagnosis::{self, ClusterEnvironment, TemplateVars};
 
 /// A text that begins with one of these is a command.
-pub(crate) const RECOGNIZED_PROGRAMS: [&str; 29] = [
+pub(crate) const RECOGNIZED_PROGRAMS: [&str; 30] = [
     "talosctl",
     "kubectl",
     "kubeadm",
+    "helm",
     "etcdctl",
     "etcdutl",
     "crictl",

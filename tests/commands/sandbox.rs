@@ -25,8 +25,12 @@ impl CommandSandbox {
         for dir in ["programs", "files", "root"] {
             std::fs::create_dir(sandbox.0.path().join(dir)).unwrap();
         }
-        let installers =
-            [defib_lab::provide_talosctl, defib_lab::provide_kubernetes_and_etcd_clis, defib_lab::provide_lab_binaries];
+        let installers = [
+            defib_lab::provide_talosctl,
+            defib_lab::provide_kubernetes_and_etcd_clis,
+            defib_lab::provide_helm,
+            defib_lab::provide_lab_binaries,
+        ];
         let binaries = installers
             .into_iter()
             .flat_map(|install| install(&|_| {}).unwrap())
@@ -38,6 +42,11 @@ impl CommandSandbox {
             let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy").join(name);
             std::fs::copy(shipped, sandbox.0.path().join("files").join(name)).unwrap();
         }
+        // The chart has symbolic links that point outside it.
+        let helm_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/helm");
+        assert!(
+            Command::new("cp").arg("-rL").arg(helm_dir).arg(sandbox.0.path().join("files")).status().unwrap().success()
+        );
         let (code, output) = sandbox.run_in_namespaces("keep", &["bash", "-euc", include_str!("furnish.sh")], None);
         assert_eq!(code, 0, "{output}");
         sandbox

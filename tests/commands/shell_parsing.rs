@@ -8,8 +8,9 @@ const INVOCATION_RECORDER_SCRIPT: &str =
     r#"command_not_found_handle() { local IFS=$'\x1f'; printf '%s\n' "$*" >&2; printf '%064d' 1; }"#;
 
 pub(crate) fn parse_program_invocations(line: &str) -> Vec<Vec<String>> {
-    // A restricted shell writes no file.
+    // A restricted shell writes no file, and the files to read do not exist here.
     let line = line.split(" > ").next().unwrap_or_default();
+    let line = line.split(" < ").next().unwrap_or_default();
     let invocation = if line.starts_with("etcdctl()") { "etcdctl member list" } else { "" };
     let script = format!("{INVOCATION_RECORDER_SCRIPT}\n{line}\n{invocation}");
     let mut shell = Command::new("/bin/bash");
