@@ -179,7 +179,7 @@ impl CredentialCache {
         };
         let remaining = RELOAD_WAIT.saturating_sub(started_at.elapsed());
         let wait_until = if last.is_some() { deadline.min(StallAwareInstant::now() + remaining) } else { deadline };
-        match (self.wait_for_read(wait_until).await, last) {
+        match (self.wait_for_read(started_at, wait_until).await, last) {
             (Some(read), _) | (None, Some(read)) => read.auth,
             (None, None) => {
                 Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(self.hung_read_message(started_at))))
@@ -205,7 +205,7 @@ impl CredentialCache {
                 };
             }
         };
-        let finished = self.wait_for_read(deadline).await;
+        let finished = self.wait_for_read(started_at, deadline).await;
         let hang_problem = if finished.is_none() { Some(self.hung_read_message(started_at)) } else { None };
         let last = finished.or_else(|| self.state.borrow().last_read.clone());
         let describe_problem = |last: &CredentialRead| match (&last.reload_error, &last.auth) {
@@ -255,10 +255,11 @@ impl CredentialCache {
         format!("cannot read the credential because {dependency} has not responded for {millis} ms")
     }
 
-    /// Waits for the current read. Returns `None` if it does not finish by `deadline`.
-    async fn wait_for_read(&self, deadline: StallAwareInstant) -> Option<CredentialRead> {
+    /// Waits for the read that began at `started_at`. Returns `None` if it does not finish by `deadline`. A caller that
+    /// runs late may find the next read in progress already, and must not wait for that one.
+    async fn wait_for_read(&self, started_at: Instant, deadline: StallAwareInstant) -> Option<CredentialRead> {
         let mut state = self.state.subscribe();
-        let finished = timeout_at(deadline, state.wait_for(|state| state.reading_since.is_none())).await;
+        let finished = timeout_at(deadline, state.wait_for(|state| state.reading_since != Some(started_at))).await;
         finished.ok()?.ok()?.last_read.clone()
     }
 }
@@ -397,6 +398,17 @@ mod tests {
         let status = cache.reload_and_get_status(short_deadline()).await;
         assert_eq!(status.metadata.not_after, Some(in_an_hour()));
         assert!(status.load_error.unwrap().contains("has not responded"));
+    }
+
+    #[tokio::test]
+    async fn late_caller_does_not_wait_for_the_next_read() {
+        let (cache, sender) = blocking_cache();
+        let first_started_at = cache.start_read(Instant::now()).unwrap();
+        sender.send(Ok(empty_tls_config())).unwrap();
+        cache.wait_for_read(first_started_at, StallAwareInstant::now() + Duration::from_secs(10)).await.unwrap();
+        let second_started_at = cache.start_read(Instant::now()).unwrap();
+        assert!(cache.wait_for_read(second_started_at, short_deadline()).await.is_none());
+        assert!(cache.wait_for_read(first_started_at, short_deadline()).await.is_some());
     }
 
     /// Polls until the cache returns `expected`. On a busy machine a reload can take longer than the caller waits, and
