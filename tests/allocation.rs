@@ -1,7 +1,7 @@
 //! Tests that an observation (a probe result) identical to the previous one allocates nothing.
 //!
 //! Most observations of healthy clusters are like that. Timing and the cost of windowed metrics are measured in
-//! `tests/bench/engine`. The once-a-second evaluation is not covered, because time alone changes its input.
+//! `tests/bench/engine`. The regular evaluation is not covered, because time alone changes its input.
 
 use std::alloc::System;
 use std::time::Duration;

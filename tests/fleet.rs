@@ -6,13 +6,13 @@
 
 #![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib::engine_driver::{EngineDriver, EngineIo};
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
+use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
@@ -174,6 +174,21 @@ impl FleetFixture {
             }
             self.worlds.get_mut(&cluster).unwrap().start_step(&step);
         }
+    }
+
+    /// Tells the engine how late defib's probes start.
+    fn report_probe_delay(&mut self, timer_lag: Duration) {
+        let health = EngineEvent::DefibProcessHealth(DefibProcessHealth { timer_lag, pause_reason_from_file: None });
+        self.worlds.get_mut(EAST).unwrap().schedule_event(Duration::ZERO, health);
+    }
+
+    /// Runs for a minute, and returns how many evaluations of this cluster were current in that time.
+    fn count_evaluations_for_a_minute(&mut self, cluster: &str) -> usize {
+        let evaluation_after_a_second = |_| {
+            self.run_for(Duration::from_secs(1));
+            self.driver.cluster_status(&cluster.to_owned()).unwrap().evaluated_at.monotonic
+        };
+        (0..60).map(evaluation_after_a_second).collect::<BTreeSet<_>>().len()
     }
 
     fn has_regression(&self) -> bool {
@@ -373,6 +388,20 @@ fn two_faults_open_two_incidents_in_their_cluster_only() {
         .iter()
         .find(|(_, cluster_id, record)| cluster_id == WEST && matches!(record, JournalRecord::IncidentChanged { .. }));
     assert!(west_incident.is_none(), "{west_incident:?}");
+}
+
+#[test]
+fn overload_postpones_evaluations_of_a_healthy_cluster_but_not_of_a_fault() {
+    let mut fixture = FleetFixture::new();
+    let overload = Duration::from_secs(10);
+    let counts = [overload, Duration::ZERO, overload].map(|delay| {
+        fixture.report_probe_delay(delay);
+        fixture.count_evaluations_for_a_minute(WEST)
+    });
+    assert!(counts[0] <= 4 && counts[1] >= 11 && counts[2] <= 4, "{counts:?}");
+    fixture.inject(WEST, FaultKind::EtcdCannotStart, "cp3");
+    fixture.run_for(Duration::from_secs(4));
+    assert_eq!(root_causes(&fixture, WEST), ["etcd-member-down cp3"]);
 }
 
 fn root_causes(fixture: &FleetFixture, cluster: &str) -> Vec<String> {

@@ -8,6 +8,7 @@
 //! `timeout_clock` and its `StallAwareInstant` measure time on a clock that stops while defib itself is stalled.
 
 pub mod adaptive_timeout;
+pub mod admission;
 pub mod api_permissions;
 mod apiserver_startup;
 mod control_plane_objects;
@@ -29,7 +30,7 @@ pub(crate) mod tests;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use defib_config::ClusterConfig;
 use defib_engine::observation::{
@@ -38,13 +39,13 @@ use defib_engine::observation::{
 };
 use defib_system::clock::Clock;
 use defib_system::timeout_clock::StallAwareInstant;
-use defib_system::{subsystem_health, timeout_clock};
+use defib_system::{own_delay, subsystem_health, timeout_clock};
 use defib_transport::server_route::KubeconfigRoute;
 use protocol_probes::client_credentials::ClusterCredentials;
 use protocol_probes::serving_certificates::NodeTlsEndpoints;
 use tokio::sync::{Mutex, mpsc};
 
-use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts};
+use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts, min_conclusive_wait};
 use self::apiserver_startup::ApiServerStartupTracker;
 use self::control_plane_objects::ControlPlaneObjectsProbe;
 use self::ssh_watch_cache::SshWatchCache;
@@ -65,6 +66,9 @@ use crate::node_driver::NodeDriver;
 /// Each probe enforces its own deadline. A probe that overruns it by this much is cancelled, so that a bug in defib
 /// cannot block it.
 const DEADLINE_GRACE_PERIOD: Duration = Duration::from_millis(250);
+
+/// defib's own delays within this time predict those of the next probe.
+const OWN_DELAY_LOOKBACK: Duration = Duration::from_secs(2);
 
 /// Capacity of the queue of watch notifications. Further ones are dropped; the next scheduled probe sees the change.
 const MAX_PENDING_WATCH_CHANGES: usize = 256;
@@ -268,6 +272,7 @@ impl ClusterObserver {
         let mut startup_tracker = probe.apiserver_startup_tracker.lock().await;
         let sent_at = self.clock.monotonic_now();
         let started = StallAwareInstant::now();
+        let started_at = Instant::now();
         let timeouts = match (&probe.client, kind) {
             (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {
                 ProbeTimeouts::from_total(crate::node_driver::talos::QUORUM_READ_TIMEOUT)
@@ -277,7 +282,10 @@ impl ClusterObserver {
             _ if probe.access_route == ProbeAccessRoute::Ssh => {
                 ProbeTimeouts::from_total(probe.lock_timeout().next_ssh_timeout(kind))
             }
-            _ => probe.lock_timeout().next_timeouts(kind),
+            _ => {
+                let lookback_start = started_at.checked_sub(OWN_DELAY_LOOKBACK).unwrap_or(started_at);
+                probe.lock_timeout().next_timeouts(kind, own_delay::max_request_delay_since(lookback_start))
+            }
         };
         let outcome = timeout_clock::timeout(
             timeouts.total + DEADLINE_GRACE_PERIOD,
@@ -287,6 +295,11 @@ impl ClusterObserver {
         let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
+        let outcome = discard_timeout_if_defib_was_late(
+            outcome,
+            started_at.elapsed(),
+            own_delay::max_request_delay_since(started_at),
+        );
         let access_route =
             if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.access_route() } else { probe.access_route };
         let observation = make_observation(
@@ -308,6 +321,19 @@ impl ClusterObserver {
         }
         observation
     }
+}
+
+/// Returns *unknown* for a timeout that defib's own delay may have caused. `waited` is the probe's real duration.
+fn discard_timeout_if_defib_was_late(outcome: ProbeOutcome, waited: Duration, own_delay: Duration) -> ProbeOutcome {
+    let has_timed_out = match &outcome {
+        ProbeOutcome::Unhealthy(failure) => matches!(failure, ProbeFailure::Timeout(_)),
+        ProbeOutcome::Healthy(ProbeData::Apiserver(status)) => protocol_probes::apiserver::has_readyz_timed_out(status),
+        ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
+    };
+    if has_timed_out && waited < min_conclusive_wait(own_delay) {
+        return ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded);
+    }
+    outcome
 }
 
 fn build_ssh_watch_caches(

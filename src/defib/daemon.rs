@@ -1,7 +1,7 @@
 //! `defib run`: wires up the probes, the engine, the journal, the step executor and the dashboard.
 //!
-//! The loop never blocks on the disk, a target or the terminal: all I/O is handed to another thread. One thread
-//! talks to the clusters and decodes their responses. Before each iteration, the loop drains all pending events.
+//! The loop never blocks on the disk, a target or the terminal: all I/O is handed to another thread. The probe
+//! threads talk to the clusters and decode their responses. Before each iteration, the loop drains all pending events.
 //!
 //! SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 stop the daemon within 2 s. If Talos would leave an action half done after a
 //! disconnect, the daemon first waits for Talos to respond (see [`shutdown`]). An action with no known outcome is
@@ -21,6 +21,7 @@ mod engine_io;
 mod hub_settings;
 mod in_process_monitor;
 mod log_receiver;
+mod probe_threads;
 mod real_backend;
 pub mod rehearsal;
 mod reload;
@@ -80,6 +81,8 @@ const EVENT_QUEUE_CAPACITY: usize = 1024;
 /// always fits.
 const JOURNAL_ACK_QUEUE_CAPACITY: usize = 1024;
 const MAX_EVENTS_PER_ITERATION: usize = 256;
+/// Unless events are backed up, iterations are at least this far apart, so that the loop wakes once for many events.
+const MIN_ITERATION_INTERVAL: Duration = Duration::from_millis(10);
 /// How often to check that the journal still exists, even without writes.
 const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -334,7 +337,9 @@ async fn run_until_exit(
     let mut pending: VecDeque<EngineEvent> = VecDeque::new();
     let mut last_journal_check = clock.monotonic_now();
     loop {
-        let wake_at = run_loop_iteration(driver, pending.drain(..), clock.now());
+        let is_backed_up = pending.len() >= MAX_EVENTS_PER_ITERATION;
+        let began_at = clock.now();
+        let wake_at = run_loop_iteration(driver, pending.drain(..), began_at);
         if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // Even an empty batch fails if the journal was removed or replaced, which triggers `journal_replaced`.
             last_journal_check = clock.monotonic_now();
@@ -363,6 +368,10 @@ async fn run_until_exit(
             Some(command) = commands.recv() => pending.push_back(driver.io.register_operator_command(command)),
             Some(event) = incoming.recv() => pending.push_back(event),
             () = tokio::time::sleep_until(wake_at.into()) => {}
+        }
+        let earliest_start = began_at.monotonic + MIN_ITERATION_INTERVAL;
+        if !is_backed_up && clock.monotonic_now() < earliest_start {
+            tokio::time::sleep_until(clock.to_instant(earliest_start).into()).await;
         }
         while pending.len() < MAX_EVENTS_PER_ITERATION {
             let Ok(event) = journal_acks.try_recv().or_else(|_| incoming.try_recv()) else { break };

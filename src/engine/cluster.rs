@@ -19,6 +19,7 @@ mod diagnose;
 mod escalation;
 mod finding_context;
 mod finding_recurrence;
+mod finding_table;
 mod journal_outbox;
 mod node_metrics;
 mod observation_significance;
@@ -34,6 +35,7 @@ mod run_phases;
 mod run_proposals;
 mod run_verification;
 mod status_snapshot;
+mod steady_state;
 mod tracked_finding;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,13 +47,16 @@ use blocker_log::BlockerLog;
 use circuit_breaker::CircuitBreaker;
 use escalation::EscalationTracker;
 use finding_recurrence::RecentRepairs;
+use finding_table::FindingTable;
 use journal_outbox::JournalOutbox;
+use observation_significance::ObservationChange;
 use operator_commands::CommandQueue;
 use outage_period::OutageTracker;
 use playbook_selection::PlaybookEvaluation;
 use probe_burst::{BurstScheduler, ProbeRateLimiter};
 use run_proposals::ProposalState;
-use tracked_finding::{FindingTable, TrackedFinding};
+use steady_state::SteadyStateTracker;
+use tracked_finding::TrackedFinding;
 
 use crate::component_evidence::EvidenceTracker;
 use crate::diagnosis::{DiagnosisRule, RuleTag};
@@ -77,7 +82,7 @@ use crate::state::view::{ClusterView, CrossClusterContext};
 use crate::time::debounce::DebounceTiming;
 use crate::time::{ClockReading, MonotonicTime};
 
-/// The maximum time between polls, so that stale observations are noticed.
+/// The maximum time between polls outside the steady state, so that stale observations are noticed.
 const MAX_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// An incident is unverifiable once its findings have been unknown for this long.
@@ -153,6 +158,7 @@ struct PollSchedule {
     /// No outage is pending and nothing is in progress, so an insignificant observation waits for the next regular
     /// poll.
     can_defer_minor_observations: bool,
+    steady_state: SteadyStateTracker,
     wake_at: MonotonicTime,
 }
 
@@ -270,13 +276,25 @@ impl ClusterEngine {
             return false;
         }
         let previous = self.observation_state.store.latest_observation(&observation.target, observation.kind);
-        let significant = observation_significance::is_significant_change(previous, &observation);
+        let change = observation_significance::classify_change(previous, &observation);
+        let is_late = previous.is_some_and(|previous| observation_significance::was_stale(previous, &observation));
         if previous.is_none_or(|previous| previous.sent_at <= observation.sent_at) {
             self.observation_state.probe_bursts.on_observation(&observation, previous, now.monotonic);
         }
         self.observation_state.store.local_clock_jump_detector.observe(now);
+        let kind = observation.kind;
+        let node_index =
+            observation.target.node().and_then(|node| self.settings.nodes.iter().position(|name| name == node));
         self.observation_state.store.observe(observation);
-        significant || !self.poll_schedule.can_defer_minor_observations
+        if change == ObservationChange::Significant {
+            self.poll_schedule.steady_state.reset();
+        }
+        match self.needs_poll_in_steady_state(change, kind, node_index, now) {
+            Some(needs_poll) => needs_poll,
+            None => {
+                is_late || change >= ObservationChange::LeaseAges || !self.poll_schedule.can_defer_minor_observations
+            }
+        }
     }
 
     fn on_batch_stored(&mut self, batch: u64, result: Result<(), String>, now: ClockReading) {
@@ -321,7 +339,9 @@ impl ClusterEngine {
         fleet: CrossClusterContext,
         rate_limiter: &mut ProbeRateLimiter,
     ) -> Option<PollOutput> {
-        if !self.poll_schedule.has_new_event && now.monotonic < self.poll_schedule.wake_at {
+        if !self.poll_schedule.has_new_event
+            && (now.monotonic < self.poll_schedule.wake_at || self.postpone_poll_if_overloaded(fleet, now.monotonic))
+        {
             return None;
         }
         self.poll_schedule.has_new_event = false;
@@ -338,7 +358,7 @@ impl ClusterEngine {
         let open_findings = self.collect_open_findings(&poll);
         self.detect_recurrences_and_regressions(&mut poll);
         let is_open = |key: &FindingKey| {
-            self.tracked_findings.get(key).is_some_and(|tracked| tracked.debouncer.open_since().is_some())
+            self.tracked_findings.get(key).is_some_and(|tracked| tracked.debouncer().open_since().is_some())
         };
         self.past_runs.escalations.retain_runs_with_open_findings(is_open, |key| {
             self.tracked_findings.get(key).is_some_and(TrackedFinding::may_be_active)
@@ -382,6 +402,7 @@ impl ClusterEngine {
         self.poll_schedule.can_defer_minor_observations &= self.run_state.active_run.is_none()
             && self.observation_state.probe_bursts.next_probe_round_at().is_none()
             && !self.action_policy.is_one_shot_check;
+        self.update_steady_state(fleet, now.monotonic);
         self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
         Some(output)
     }
@@ -407,13 +428,13 @@ impl ClusterEngine {
         let debounce_deadlines = self
             .tracked_findings
             .detected()
-            .map(|(_, tracked)| tracked.debouncer.next_transition_at(self.debounce_timing(tracked.rule)));
+            .map(|(_, tracked)| tracked.debouncer().next_transition_at(self.debounce_timing(tracked.rule)));
         let other_deadlines = [
             self.observation_state.probe_bursts.next_probe_round_at(),
             self.incidents.next_record_due_at(),
             unblock_at,
         ];
-        let mut wake_at = now + MAX_POLL_INTERVAL;
+        let mut wake_at = self.next_steady_state_poll_at(now).unwrap_or(now + MAX_POLL_INTERVAL);
         for deadline in debounce_deadlines.chain(other_deadlines).flatten() {
             if deadline > now {
                 wake_at = wake_at.min(deadline);
@@ -431,14 +452,18 @@ impl ClusterEngine {
     }
 
     fn cluster_view(&self, poll: &PollContext) -> ClusterView<'_> {
+        self.cluster_view_at(poll.now, poll.fleet)
+    }
+
+    fn cluster_view_at(&self, now: ClockReading, fleet: CrossClusterContext) -> ClusterView<'_> {
         ClusterView {
             cluster: &self.id,
             settings: &self.settings,
             observations: &self.observation_state.store,
             action_ledger: &self.past_runs.action_ledger,
-            fleet: poll.fleet,
-            now: poll.now.monotonic,
-            wall_clock_now: poll.now.wall,
+            fleet,
+            now: now.monotonic,
+            wall_clock_now: now.wall,
             is_one_shot_check: self.action_policy.is_one_shot_check,
             rejects_stale_observations: self.action_policy.safety_checks.requires_fresh_data(),
             unauthenticated_kernel_log: None,
@@ -491,7 +516,7 @@ impl ClusterEngine {
         let mut vip_lost = false;
         let mut lost_nodes = BTreeSet::new();
         for (key, tracked) in
-            self.tracked_findings.detected().filter(|(_, tracked)| tracked.debouncer.open_since().is_some())
+            self.tracked_findings.detected().filter(|(_, tracked)| tracked.debouncer().open_since().is_some())
         {
             vip_lost |= tracked.rule.has_tag(RuleTag::MakesDefibBypassVip);
             if tracked.rule.severity.is_outage_or_degraded()

@@ -32,6 +32,13 @@ use crate::safety::rate_limit::DisruptiveRepairLimits;
 use crate::state::view::CrossClusterContext;
 use crate::time::{ClockReading, MonotonicTime};
 
+/// The index of the cluster that reports an overload of defib: the first by name. One overload is one finding.
+const OVERLOAD_REPORTING_CLUSTER: usize = 0;
+/// The delay of probes from which defib counts as overloaded. It is the default limit of `observer-overloaded`.
+const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
+/// The reported delay fluctuates, so an overload lasts this long after its last report.
+const OVERLOAD_HOLD_TIME: Duration = Duration::from_secs(5);
+
 /// The engines of all clusters, and the state of defib itself.
 pub struct FleetEngine {
     engines: IndexedClusterEngines,
@@ -42,8 +49,10 @@ pub struct FleetEngine {
     /// See [`CrossClusterContext::last_connected_at`].
     last_connected_at: MonotonicTime,
     latest_network_checks: BTreeMap<String, Option<Observation>>,
-    /// The recent lag of defib's own timers. Every evaluation reads it, so it never counts against a single cluster.
+    /// See [`DefibProcessHealth::timer_lag`].
     timer_lag: Duration,
+    /// defib counts as overloaded until then, even if `timer_lag` is low.
+    overloaded_until: MonotonicTime,
     /// The reason in the pause file; `None` if there is no such file. Every cluster has been notified of it.
     pause_file_reason: Option<String>,
     replies: ReplyAggregator,
@@ -78,6 +87,7 @@ impl FleetEngine {
                 .map(|address| (address.clone(), None))
                 .collect(),
             timer_lag: Duration::ZERO,
+            overloaded_until: MonotonicTime::default(),
             pause_file_reason: None,
             replies: ReplyAggregator::default(),
             probe_budget: ProbeRateLimiter::default(),
@@ -172,7 +182,12 @@ impl FleetEngine {
                 cluster
             }
             EngineEvent::DefibProcessHealth(health) => {
-                self.timer_lag = health.timer_lag;
+                if std::mem::replace(&mut self.timer_lag, health.timer_lag) >= OVERLOAD_DELAY {
+                    self.overloaded_until = now.monotonic + OVERLOAD_HOLD_TIME;
+                }
+                if self.engines.indexes().contains(&OVERLOAD_REPORTING_CLUSTER) {
+                    self.engines.update(OVERLOAD_REPORTING_CLUSTER, ClusterEngine::request_poll_in_steady_state);
+                }
                 if self.pause_file_reason != health.pause_reason_from_file {
                     self.pause_file_reason.clone_from(&health.pause_reason_from_file);
                     for index in self.engines.indexes() {
@@ -262,8 +277,10 @@ impl FleetEngine {
     fn fleet_context(&self, index: usize, now: ClockReading) -> CrossClusterContext {
         let max_age = ProbeKind::NetworkCheck.max_age();
         let is_fresh = |time: MonotonicTime| now.monotonic.duration_since(time) <= max_age;
-        let recent_checks =
-            || self.latest_network_checks.values().flatten().filter(|check| is_fresh(check.finished_at));
+        let recent_checks = || {
+            let checks = self.latest_network_checks.values().flatten();
+            checks.filter(|check| is_fresh(check.finished_at) && !check.outcome.is_due_to_overload())
+        };
         let check_responded = recent_checks().any(|check| check.outcome.has_responded());
         let removed_clusters = || self.removed_clusters.values().map(|cluster| (None, cluster));
         let with_run_or_reservation = || {
@@ -279,7 +296,8 @@ impl FleetEngine {
             has_any_external_target_responded: check_responded
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
             last_connected_at: self.last_connected_at,
-            timer_lag: self.timer_lag,
+            timer_lag: if index == OVERLOAD_REPORTING_CLUSTER { self.timer_lag } else { Duration::ZERO },
+            is_defib_overloaded: self.timer_lag >= OVERLOAD_DELAY || now.monotonic < self.overloaded_until,
             has_disruptive_run_elsewhere: with_run_or_reservation()
                 .any(|(slot, cluster)| slot != Some(index) && cluster.has_disruptive_step_awaiting_verification(now)),
             disruption_limits: self.disruption_limits,

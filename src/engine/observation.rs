@@ -175,8 +175,15 @@ impl ProbeOutcome {
                 | UnknownStateCause::UnsupportedStorageFormat(_),
             ) => true,
             ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
-            ProbeOutcome::Unknown(UnknownStateCause::LocalError(_) | UnknownStateCause::SshSetup(_)) => false,
+            ProbeOutcome::Unknown(
+                UnknownStateCause::LocalError(_) | UnknownStateCause::SshSetup(_) | UnknownStateCause::DefibOverloaded,
+            ) => false,
         }
+    }
+
+    /// Whether the outcome is unknown because defib itself was late.
+    pub fn is_due_to_overload(&self) -> bool {
+        matches!(self, ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded))
     }
 }
 
@@ -193,6 +200,8 @@ pub enum UnknownStateCause {
     UnsupportedStorageFormat(String),
     /// The SSH login or the node script does not work: a changed host key, no sudo, a missing program.
     SshSetup(String),
+    /// The probe timed out while defib itself was late, so the target may have responded in time.
+    DefibOverloaded,
 }
 
 impl fmt::Display for UnknownStateCause {
@@ -200,6 +209,7 @@ impl fmt::Display for UnknownStateCause {
         match self {
             UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected ({detail})"),
             UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host with \"{detail}\""),
+            UnknownStateCause::DefibOverloaded => f.write_str("defib is overloaded"),
             UnknownStateCause::NoCredential => f.write_str("the port is open but no credential is configured"),
             UnknownStateCause::UnsupportedStorageFormat(detail) | UnknownStateCause::SshSetup(detail) => {
                 f.write_str(detail)

@@ -18,6 +18,7 @@
 mod codec;
 mod custom_codecs;
 mod enum_keys;
+mod line_buffer;
 mod read;
 mod recorder;
 mod struct_keys;
@@ -301,20 +302,25 @@ impl RecordingLine {
     }
 }
 
-/// Serializes a value as a line with its checksum and line feed. The buffer has no spare capacity, because thousands of
-/// lines stay in memory.
+/// Serializes a value as a line with its checksum and line feed.
 fn checksummed_line(value: &Value) -> Vec<u8> {
-    let text = value.to_string();
-    [checksum(text.as_bytes()).as_bytes(), b" ", text.as_bytes(), b"\n"].concat()
+    with_checksum(&to_json(value))
 }
 
-/// Like [`checksummed_line`], with the line number, which reveals missing, duplicated or moved lines. Its key sorts
-/// last, because the first key identifies the kind of line.
-fn numbered_checksummed_line(mut value: Value, number: u64) -> Vec<u8> {
-    if let Value::Object(map) = &mut value {
-        map.insert(LINE_NUMBER_KEY.to_owned(), number.into());
-    }
-    checksummed_line(&value)
+fn to_json(value: &Value) -> Vec<u8> {
+    // Serializing a `Value` cannot fail.
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+fn with_checksum(json: &[u8]) -> Vec<u8> {
+    [checksum(json).as_bytes(), b" ", json, b"\n"].concat()
+}
+
+/// Turns a JSON object into a line with a checksum and a line number, which reveals missing, duplicated or moved lines.
+/// The number's key is the last, because the first key identifies the kind of line.
+fn numbered_checksummed_line(object: &[u8], number: u64) -> Vec<u8> {
+    let fields = object.strip_suffix(b"}").unwrap_or(object);
+    with_checksum(&[fields, format!(",\"{LINE_NUMBER_KEY}\":{number}}}").as_bytes()].concat())
 }
 
 /// The number at the end of a line, without its line feed. Older recordings have none.
@@ -341,5 +347,6 @@ fn parse_checksummed_line(line: &[u8]) -> Result<Value, String> {
 /// The first 64 bits of SHA-256, in hex. It protects against damage, not against an attacker.
 fn checksum(bytes: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
-    digest.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    let first_bytes = digest.as_ref().first_chunk().copied().unwrap_or_default();
+    format!("{:016x}", u64::from_be_bytes(first_bytes))
 }

@@ -75,6 +75,7 @@ impl ClusterModel {
             peer_sent_failures: Some(node.counters.peer_send_failures),
             // In the model, every lost member shows in the failed messages.
             received_bytes_by_peer: Vec::new(),
+            disconnected_peer_ids: Vec::new(),
             proposals_failed: Some(0.0),
             slow_apply_count: Some(0.0),
             peer_round_trip_time: HistogramSample::default(),

@@ -4,6 +4,7 @@ pub mod clock;
 pub mod input_file;
 pub mod listener;
 pub mod operator_name;
+pub mod own_delay;
 pub mod private_files;
 pub mod secret;
 pub mod subsystem_health;

@@ -9,12 +9,16 @@
 //!
 //! An overloaded process never stalls, but it reads every response late. Code that queries many servers therefore runs
 //! a [`run_stall_detection_timer`]: a timer that is scheduled like every other task. While that heartbeat is late, time
-//! does not count either.
+//! does not count either. Every thread that sends probes has a heartbeat, and the one that is most late decides.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::Add;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use crate::own_delay;
 
 /// How often every wait samples the clock.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,6 +30,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 const HEARTBEAT_LOST_AFTER: Duration = Duration::from_secs(20);
 
 static CLOCK: Mutex<Option<ClockSample>> = Mutex::new(None);
+/// The last beat of each running heartbeat, by its ID.
+static HEARTBEATS: Mutex<BTreeMap<u64, std::time::Instant>> = Mutex::new(BTreeMap::new());
 
 /// The latest sample of the clock.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +39,7 @@ struct ClockSample {
     at: std::time::Instant,
     /// How long defib had been running at that time, excluding stalls.
     running_time: Duration,
-    /// The last heartbeat, if the heartbeat is running.
+    /// The last beat of the heartbeat that is most late, if any is running.
     last_heartbeat: Option<std::time::Instant>,
 }
 
@@ -62,19 +68,37 @@ fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> StallAwareInstant {
     StallAwareInstant(sample.running_time)
 }
 
-/// Runs the heartbeat until the future is dropped.
+/// Runs a heartbeat until the future is dropped, and reports its delays to [`own_delay`].
 pub async fn run_stall_detection_timer() -> Infallible {
-    struct HeartbeatGuard;
+    static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+    struct HeartbeatGuard(u64);
     impl Drop for HeartbeatGuard {
         fn drop(&mut self) {
-            sample_clock(|sample| sample.last_heartbeat = None);
+            set_last_beat(self.0, None);
         }
     }
-    let _guard = HeartbeatGuard;
+    let heartbeat = HeartbeatGuard(NEXT_ID.fetch_add(1, Ordering::Relaxed));
     loop {
-        sample_clock(|sample| sample.last_heartbeat = Some(sample.at));
+        let beat = std::time::Instant::now();
+        set_last_beat(heartbeat.0, Some(beat));
         tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+        let gap = beat.elapsed();
+        if gap > HEARTBEAT_INTERVAL + TIMER_SLACK {
+            // The stall may have begun right after the previous beat.
+            own_delay::record_stall(gap);
+            own_delay::record_start_delay(gap - HEARTBEAT_INTERVAL);
+        }
     }
+}
+
+/// Records a beat of a heartbeat, or removes the heartbeat.
+fn set_last_beat(id: u64, beat: Option<std::time::Instant>) {
+    let mut heartbeats = HEARTBEATS.lock().unwrap_or_else(PoisonError::into_inner);
+    match beat {
+        Some(beat) => heartbeats.insert(id, beat),
+        None => heartbeats.remove(&id),
+    };
+    sample_clock(|sample| sample.last_heartbeat = heartbeats.values().min().copied());
 }
 
 /// An instant on a clock that stops while defib is stalled.

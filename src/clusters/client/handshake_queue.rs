@@ -4,9 +4,10 @@
 //! time out and start again. A handshake with an unresponsive server holds its permit only briefly, so it does not
 //! delay the others.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
+use defib_system::own_delay;
 use defib_system::timeout_clock::{StallAwareInstant, timeout, timeout_at};
 use defib_transport::{ProbeError, io_errors};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -18,27 +19,29 @@ use tokio_rustls::client::TlsStream;
 const CONCURRENT_HANDSHAKES_MAX: usize = 32;
 /// A handshake holds its permit for at most this long, and then continues without one.
 const PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
+/// A shorter wait for a permit takes too little of a probe's time to explain a timeout.
+const MIN_REPORTED_WAIT: Duration = Duration::from_millis(50);
 
 static HANDSHAKE_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_HANDSHAKES_MAX);
 
 /// No handshake permit became free, so no request was sent to the server.
-#[derive(Debug, thiserror::Error)]
-#[error("too many concurrent TLS handshakes")]
-pub(crate) struct HandshakeLimitError;
+pub(crate) const NO_PERMIT_ERROR: ProbeError = ProbeError::ServerStateUnknown(UnknownStateCause::DefibOverloaded);
 
 /// Waits for a permit, calls `on_start`, and performs the handshake.
 ///
 /// # Errors
-/// [`ProbeError`]. It is a local error if no permit was free by `deadline`.
+/// [`ProbeError`]. It is [`NO_PERMIT_ERROR`] if no permit was free by `deadline`.
 pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     deadline: StallAwareInstant,
     mut handshake: Connect<S>,
     on_start: impl FnOnce(),
 ) -> Result<TlsStream<S>, ProbeError> {
+    let queued_at = Instant::now();
     // The semaphore is never closed.
-    let permit = timeout_at(deadline, HANDSHAKE_PERMITS.acquire())
-        .await
-        .map_err(|_| ProbeError::from_local_error(HandshakeLimitError))?;
+    let permit = timeout_at(deadline, HANDSHAKE_PERMITS.acquire()).await.map_err(|_| NO_PERMIT_ERROR)?;
+    if queued_at.elapsed() >= MIN_REPORTED_WAIT {
+        own_delay::record_stall(queued_at.elapsed());
+    }
     on_start();
     let limited = async {
         if let Ok(result) = timeout(PERMIT_HOLD_MAX, &mut handshake).await {
@@ -53,7 +56,6 @@ pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite 
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::UnknownStateCause;
     use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
     use defib_transport::tls::PemCredentialLoader;
 
@@ -61,7 +63,7 @@ mod tests {
     use crate::client::grpc_connection::CachedGrpcConnection;
 
     #[tokio::test]
-    async fn missing_permit_is_a_local_error() {
+    async fn missing_permit_is_blamed_on_defib() {
         let ca = TestCa::new();
         let directory = tempfile::tempdir().unwrap();
         let config = PemCredentialLoader::new(&ca.write_client_credential(directory.path())).client_config().unwrap();
@@ -76,6 +78,6 @@ mod tests {
         );
         let result = query.await;
         drop(all_permits);
-        assert!(matches!(result, Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(_)))), "{result:?}");
+        assert_eq!(result, Err(ProbeError::ServerStateUnknown(UnknownStateCause::DefibOverloaded)));
     }
 }

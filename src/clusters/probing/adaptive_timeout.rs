@@ -41,6 +41,12 @@ impl ProbeTimeouts {
     }
 }
 
+/// Returns how long defib must wait before a timeout says something about the target, if defib itself may have delayed
+/// the request by `own_delay`. The target then had at least half of the time.
+pub(super) fn min_conclusive_wait(own_delay: Duration) -> Duration {
+    own_delay.saturating_mul(2)
+}
+
 /// The latency estimate and backoff state of one target and probe kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AdaptiveTimeout {
@@ -55,17 +61,17 @@ pub struct AdaptiveTimeout {
 
 impl AdaptiveTimeout {
     /// Returns the timeouts of the next probe. They are short for kinds that must detect a dead process or machine. A
-    /// linearizable read may wait for an election, and metrics probes are not urgent.
-    pub fn next_timeouts(&self, kind: ProbeKind) -> ProbeTimeouts {
+    /// linearizable read may wait for an election, and metrics probes are not urgent. `own_delay` is how much defib
+    /// itself has recently delayed a request.
+    pub fn next_timeouts(&self, kind: ProbeKind, own_delay: Duration) -> ProbeTimeouts {
         let total = kind.timeout();
+        let first_response = self.first_response_timeout(total).max(min_conclusive_wait(own_delay)).min(total);
         match kind {
-            ProbeKind::Apiserver | ProbeKind::Vip => {
-                ProbeTimeouts { first_response: self.first_response_timeout(total), total }
-            }
+            ProbeKind::Apiserver | ProbeKind::Vip => ProbeTimeouts { first_response, total },
             ProbeKind::EtcdStatus
             | ProbeKind::EtcdReadSerializable
             | ProbeKind::NodeServices
-            | ProbeKind::NetworkCheck => ProbeTimeouts::from_total(self.first_response_timeout(total)),
+            | ProbeKind::NetworkCheck => ProbeTimeouts::from_total(first_response),
             _ => ProbeTimeouts::from_total(total),
         }
     }
@@ -130,6 +136,14 @@ mod tests {
         timeout.record_response_latency(ms(2));
         assert_eq!(timeout.first_response_timeout(BOUND), MIN_TIMEOUT);
         assert_eq!(timeout.first_response_timeout(ms(300)), ms(300), "the probe kind's timeout is the upper bound");
+    }
+
+    #[test]
+    fn own_delay_extends_the_timeout_up_to_the_deadline() {
+        let mut timeout = AdaptiveTimeout::default();
+        timeout.record_response_latency(ms(2));
+        let totals = [0, 400, 2_000].map(|delay_ms| timeout.next_timeouts(ProbeKind::EtcdStatus, ms(delay_ms)).total);
+        assert_eq!(totals, [MIN_TIMEOUT, ms(800), ProbeKind::EtcdStatus.timeout()]);
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //!
 //! Every probe is a separate task, so an unresponsive target delays no other. At most one probe per target and kind is
 //! in flight. A request for an in-flight probe is remembered, and the probe runs again when it finishes. The numbers of
-//! tasks and of pending requests are therefore bounded by the number of probes. A full `events` channel delays only the
-//! probe that is sending.
+//! tasks and of pending requests are therefore bounded by the number of probes. A full `events` channel delays probes,
+//! but never the scheduler.
 //!
 //! A cached connection that closes unexpectedly is reported to the engine. A target that responds with 429 gets a
 //! backoff. When a watch reports a change, the probe is run early, unless its previous run also sent a request.
@@ -12,25 +12,35 @@
 //! starting as soon as the container is gone. Requested probes always run. Timing is in `probe_schedule`, and the
 //! protocols are in `protocol_probes`.
 //!
+//! Probes start at multiples of [`START_GRID`], so that a thread wakes once for many of them, and then wait for their
+//! turn in `admission`.
+//!
 //! A `ClusterObserver` holds the clients that send the probes. The *stall detection timer* notices when defib itself
 //! was not running, so that this time does not count towards probe timeouts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::time::Duration;
 
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{
     Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
     apiserver_runs_without_port_conflict,
 };
+use defib_engine::time::MonotonicTime;
 use defib_engine::time::probe_schedule::ProbeSchedule;
 use defib_system::timeout_clock;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::ClusterObserver;
+use super::admission::{ProbeAdmission, ProbePriority};
+use super::watch_cache::{FAULT_WINDOW, shows_fault};
+
+/// A scheduled probe starts at the last multiple of this time before it is due.
+const START_GRID: Duration = Duration::from_millis(20);
 
 /// Runs probes until `probe_requests` or `events` is closed.
 pub async fn run_probe_scheduler(
@@ -40,7 +50,7 @@ pub async fn run_probe_scheduler(
 ) {
     let mut stall_timer = JoinSet::new();
     stall_timer.spawn(timeout_clock::run_stall_detection_timer());
-    run_probe_scheduler_on_shared_thread(observer, probe_requests, events, 0).await;
+    run_probe_scheduler_on_shared_thread(observer, probe_requests, events, Arc::default(), 0).await;
 }
 
 /// Like [`run_probe_scheduler`], for one of several observers on a thread that already runs
@@ -50,6 +60,7 @@ pub async fn run_probe_scheduler_on_shared_thread(
     observer: Arc<ClusterObserver>,
     mut probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,
+    admission: Arc<ProbeAdmission>,
     probes_started_earlier: usize,
 ) {
     let clock = observer.clock();
@@ -61,18 +72,23 @@ pub async fn run_probe_scheduler_on_shared_thread(
         return;
     };
     let mut watch_changes = observer.watch_change_rx.lock().await;
+    let runner = Arc::new(ProbeRunner {
+        observer: Arc::clone(&observer),
+        events: events.clone(),
+        admission,
+        promotion: Arc::clone(&scheduler.promotion),
+    });
+    let mut events_closed = std::pin::pin!(events.closed());
     loop {
-        let now = clock.monotonic_now();
-        let due = std::iter::from_fn(|| scheduler.schedule.take_due_probe_index(now)).collect::<Vec<_>>();
-        let mut to_start: Vec<usize> = due.into_iter().filter(|index| scheduler.try_start_due(*index)).collect();
+        let mut to_start = scheduler.start_due(clock.monotonic_now());
         // All other probes that start here were requested.
         let is_scheduled = !to_start.is_empty();
         if to_start.is_empty() {
             let next = scheduler.schedule.next_due_at();
-            let wake_at = next.map(|due| Instant::from_std(clock.to_instant(due)));
+            let wake_at = next.map(|due| Instant::from_std(clock.to_instant(grid_start(due))));
             let due = sleep_until_or_forever(wake_at);
             tokio::select! {
-                () = events.closed() => return,
+                () = &mut events_closed => return,
                 request = probe_requests.recv() => match request {
                     Some(request) => to_start.extend(scheduler.try_start_requested(&request)),
                     None => return,
@@ -107,7 +123,8 @@ pub async fn run_probe_scheduler_on_shared_thread(
         }
         for index in to_start {
             let (target, kind) = scheduler.probes[index].clone();
-            let task = run_probe_task(Arc::clone(&observer), events.clone(), index, target, kind, is_scheduled);
+            let priority = scheduler.priority(is_scheduled, clock.monotonic_now());
+            let task = Arc::clone(&runner).run(index, target, kind, is_scheduled, priority);
             probe_index_by_task.insert(in_flight.spawn(task).id(), index);
         }
     }
@@ -120,28 +137,48 @@ async fn sleep_until_or_forever(wake_at: Option<Instant>) {
     }
 }
 
-/// Runs one probe and sends its observation.
-async fn run_probe_task(
+/// Rounds a time down to a multiple of [`START_GRID`].
+fn grid_start(time: MonotonicTime) -> MonotonicTime {
+    MonotonicTime(time.0 - time.0 % u64::from(START_GRID.subsec_millis()))
+}
+
+/// What the probe tasks of one scheduler share.
+struct ProbeRunner {
     observer: Arc<ClusterObserver>,
     events: mpsc::Sender<EngineEvent>,
-    index: usize,
-    target: ProbeTarget,
-    kind: ProbeKind,
-    is_scheduled: bool,
-) -> FinishedProbe {
-    let observation = if is_scheduled {
-        observer.probe_scheduled(&target, kind).await
-    } else {
-        observer.probe_bypassing_result_cache(&target, kind).await
-    };
-    let finished = FinishedProbe {
-        index,
-        apiserver_running: is_apiserver_running(&observation),
-        used_cache: observation.access_route == ProbeAccessRoute::Cached,
-    };
-    // If the receiver is gone, the loop ends, too.
-    let _ = events.send(EngineEvent::ProbeCompleted(observation)).await;
-    finished
+    admission: Arc<ProbeAdmission>,
+    promotion: Arc<Notify>,
+}
+
+impl ProbeRunner {
+    /// Waits for the probe's turn, runs it, and sends its observation.
+    async fn run(
+        self: Arc<Self>,
+        index: usize,
+        target: ProbeTarget,
+        kind: ProbeKind,
+        is_scheduled: bool,
+        priority: ProbePriority,
+    ) -> FinishedProbe {
+        let is_engine_behind = || self.events.capacity() < self.events.max_capacity() / 2;
+        self.admission.wait_for_turn(priority, &self.promotion, is_engine_behind).await;
+        let observation = if is_scheduled {
+            self.observer.probe_scheduled(&target, kind).await
+        } else {
+            self.observer.probe_bypassing_result_cache(&target, kind).await
+        };
+        let outcome = &observation.outcome;
+        let is_vip_down = kind == ProbeKind::Vip && matches!(outcome, ProbeOutcome::Unhealthy(_));
+        let finished = FinishedProbe {
+            index,
+            apiserver_running: is_apiserver_running(&observation),
+            used_cache: observation.access_route == ProbeAccessRoute::Cached,
+            suggests_fault: is_vip_down || shows_fault(kind, outcome) || outcome.is_due_to_overload(),
+        };
+        // If the receiver is gone, the loop ends, too.
+        let _ = self.events.send(EngineEvent::ProbeCompleted(observation)).await;
+        finished
+    }
 }
 
 /// The result of a finished probe task.
@@ -151,6 +188,8 @@ struct FinishedProbe {
     apiserver_running: Option<bool>,
     /// Whether a cached response was used, so that no request was sent.
     used_cache: bool,
+    /// The target failed, or may have failed while defib was late.
+    suggests_fault: bool,
 }
 
 /// The running probes and the schedule of the next ones.
@@ -159,6 +198,10 @@ struct ProbeScheduler {
     index_by_probe: BTreeMap<(ProbeTarget, ProbeKind), usize>,
     states: Vec<ScheduledProbeState>,
     schedule: ProbeSchedule,
+    /// Until then, every probe is urgent.
+    fault_suspected_until: MonotonicTime,
+    /// Makes the probes that wait for their turn urgent.
+    promotion: Arc<Notify>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -189,7 +232,25 @@ impl ProbeScheduler {
                 observer.clock().monotonic_now() + ProbeSchedule::startup_stagger_duration(probes_started_earlier),
             ),
             probes,
+            fault_suspected_until: MonotonicTime::default(),
+            promotion: Arc::default(),
         }
+    }
+
+    /// Marks the probes that are due before the next multiple of [`START_GRID`] as in flight, and returns them.
+    fn start_due(&mut self, now: MonotonicTime) -> Vec<usize> {
+        let until = grid_start(now) + (START_GRID - Duration::from_millis(1));
+        let mut started = Vec::new();
+        while let Some(index) = self.schedule.take_due_probe_index(until) {
+            if self.try_start_due(index) {
+                started.push(index);
+            }
+        }
+        started
+    }
+
+    fn priority(&self, is_scheduled: bool, now: MonotonicTime) -> ProbePriority {
+        if is_scheduled && now >= self.fault_suspected_until { ProbePriority::Routine } else { ProbePriority::Urgent }
     }
 
     /// Marks a due probe as in flight. Returns `false` if it is already in flight or paused.
@@ -211,6 +272,7 @@ impl ProbeScheduler {
         let state = &mut self.states[index];
         state.rerun_requested = state.in_flight;
         if state.in_flight {
+            self.promotion.notify_waiters();
             return None;
         }
         state.in_flight = true;
@@ -218,17 +280,21 @@ impl ProbeScheduler {
     }
 
     /// Handles a watch notification that this probe's result may have changed.
-    fn on_watch_change(&mut self, probe: &(ProbeTarget, ProbeKind), now: defib_engine::time::MonotonicTime) {
+    fn on_watch_change(&mut self, probe: &(ProbeTarget, ProbeKind), now: MonotonicTime) {
         if let Some(&index) = self.index_by_probe.get(probe)
             && std::mem::take(&mut self.states[index].used_cache)
         {
             // containerd logs a container's exit shortly before it lists the container as exited.
-            self.schedule.bring_forward_to(index, now + std::time::Duration::from_millis(300));
+            self.schedule.bring_forward_to(index, now + Duration::from_millis(300));
         }
     }
 
     /// Records a finished probe. Returns its index if it was requested again meanwhile.
-    fn on_finished(&mut self, finished: FinishedProbe, now: defib_engine::time::MonotonicTime) -> Option<usize> {
+    fn on_finished(&mut self, finished: FinishedProbe, now: MonotonicTime) -> Option<usize> {
+        if finished.suggests_fault {
+            self.fault_suspected_until = now + FAULT_WINDOW;
+            self.promotion.notify_waiters();
+        }
         if let Some(apiserver_running) = finished.apiserver_running {
             let log_probe = (self.probes[finished.index].0.clone(), ProbeKind::KubeletLog);
             if let Some(&log_index) = self.index_by_probe.get(&log_probe) {
@@ -263,7 +329,6 @@ fn random_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use defib_engine::observation::APISERVER_POD_NAME;
-    use defib_engine::time::MonotonicTime;
 
     use super::*;
 
@@ -272,7 +337,7 @@ mod tests {
     }
 
     fn finished_probe(index: usize, apiserver_running: Option<bool>) -> FinishedProbe {
-        FinishedProbe { index, apiserver_running, used_cache: false }
+        FinishedProbe { index, apiserver_running, used_cache: false, suggests_fault: false }
     }
 
     /// Index 0 is the container probe and index 1 the kubelet log. The first runs are over.
@@ -282,7 +347,42 @@ mod tests {
         while schedule.take_due_probe_index(MonotonicTime(1_000)).is_some() {}
         let state = |paused| ScheduledProbeState { paused, ..ScheduledProbeState::default() };
         let index_by_probe = probes.iter().cloned().enumerate().map(|(index, probe)| (probe, index)).collect();
-        ProbeScheduler { probes, index_by_probe, states: vec![state(false), state(true)], schedule }
+        ProbeScheduler {
+            probes,
+            index_by_probe,
+            states: vec![state(false), state(true)],
+            schedule,
+            fault_suspected_until: MonotonicTime(0),
+            promotion: Arc::default(),
+        }
+    }
+
+    #[test]
+    fn scheduled_probes_are_urgent_for_a_while_after_a_fault() {
+        let mut scheduler = test_scheduler();
+        let is_scheduled = true;
+        assert_eq!(scheduler.priority(is_scheduled, MonotonicTime(1_000)), ProbePriority::Routine);
+        assert_eq!(scheduler.priority(!is_scheduled, MonotonicTime(1_000)), ProbePriority::Urgent);
+        scheduler.on_finished(FinishedProbe { suggests_fault: true, ..finished_probe(0, None) }, MonotonicTime(1_000));
+        assert_eq!(scheduler.priority(is_scheduled, MonotonicTime(10_999)), ProbePriority::Urgent);
+        assert_eq!(scheduler.priority(is_scheduled, MonotonicTime(11_000)), ProbePriority::Routine);
+    }
+
+    #[test]
+    fn start_grid_never_lengthens_an_interval() {
+        let mut scheduler = test_scheduler();
+        let mut starts = Vec::new();
+        while starts.len() < 200 {
+            // A timer fires a little late.
+            let now = grid_start(scheduler.schedule.next_due_at().unwrap()) + Duration::from_millis(2);
+            if scheduler.start_due(now).contains(&0) {
+                scheduler.on_finished(finished_probe(0, None), now);
+                starts.push(now);
+            }
+        }
+        let interval = ProbeKind::NodeContainers.interval();
+        let gaps: Vec<Duration> = starts.windows(2).map(|pair| pair[1].duration_since(pair[0])).collect();
+        assert!(gaps.iter().all(|gap| (interval * 9 / 10 - START_GRID..=interval).contains(gap)), "{gaps:?}");
     }
 
     #[test]
@@ -307,8 +407,7 @@ mod tests {
         let mut scheduler = test_scheduler();
         let containers = probe(ProbeKind::NodeContainers);
         for (used_cache, due) in [(true, Some(0)), (false, None)] {
-            scheduler
-                .on_finished(FinishedProbe { index: 0, apiserver_running: None, used_cache }, MonotonicTime(1_100));
+            scheduler.on_finished(FinishedProbe { used_cache, ..finished_probe(0, None) }, MonotonicTime(1_100));
             scheduler.on_watch_change(&containers, MonotonicTime(1_200));
             assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_500)), due);
         }

@@ -1,7 +1,7 @@
 //! The backend for real clusters: probes, actions and client routes.
 //!
 //! Each cluster has its own probes and connections. A reload replaces only those that it changes. An action in progress
-//! keeps the old connections.
+//! keeps the old connections. A cluster's probes and steps stay on one thread, and many clusters use several threads.
 //!
 //! *Network checks* dial addresses outside all clusters, to test defib's own connectivity. An *API fallback* is
 //! a local proxy to a working API server. Its `ApiRoute` says whether to bypass the VIP, and which nodes are ready. A
@@ -23,11 +23,10 @@ use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_presentation::status_hub::StatusHub;
 use defib_system::clock::Clock;
-use defib_system::timeout_clock;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::runtime_thread::RuntimeThread;
+use super::probe_threads::{ProbeThread, ProbeThreads};
 use super::{ClusterBackend, DaemonError, scheduled_snapshots, self_monitor};
 
 /// Probe requests queued per `ClusterObserver`, which runs the probes of one cluster.
@@ -37,11 +36,9 @@ pub(super) struct RealClusterBackend {
     probes: ProbeSupervisor,
     executor: StepExecutor,
     pub(super) api_fallbacks: ApiFallbackProxies,
-    /// The thread for everything that talks to clusters. Steps run there too, on the same connections.
-    cluster_thread: RuntimeThread,
 }
 
-/// Owns all probe tasks. They must be started on the cluster thread.
+/// Owns all probe tasks and their threads.
 struct ProbeSupervisor {
     clusters: BTreeMap<ClusterId, (ClusterConfig, ProbeTasks)>,
     network_checks: Option<(Vec<SocketAddr>, ProbeTasks)>,
@@ -52,6 +49,7 @@ struct ProbeSupervisor {
     /// For scheduled etcd snapshots: the clusters' published status, because a snapshot needs a cluster without a
     /// failure or a running repair, and the lock that allows one snapshot at a time. `None` disables snapshots.
     snapshot_status_and_lock: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
+    threads: ProbeThreads,
 }
 
 /// The probes of one cluster, or those of the connectivity test addresses. They end when this is dropped.
@@ -59,6 +57,8 @@ struct ProbeTasks {
     clients: Arc<FleetClients>,
     probe_requests: mpsc::Sender<(ProbeTarget, ProbeKind)>,
     _tasks: JoinSet<()>,
+    /// Steps run there too, on the same connections.
+    thread: Arc<ProbeThread>,
 }
 
 impl RealClusterBackend {
@@ -71,15 +71,12 @@ impl RealClusterBackend {
         clock: Clock,
         status_for_snapshots: Option<Arc<StatusHub>>,
     ) -> Result<RealClusterBackend, DaemonError> {
-        let cluster_thread =
-            RuntimeThread::start("clusters", async { match timeout_clock::run_stall_detection_timer().await {} })
-                .map_err(DaemonError::SpawnProbeThread)?;
+        let threads = ProbeThreads::start().map_err(DaemonError::SpawnProbeThread)?;
         // Repair steps save logs and etcd snapshots here.
         let evidence_dir = config.journal_dir.join(EVIDENCE_DIR);
         let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence_dir, events.clone());
         {
-            let _guard = cluster_thread.enter_runtime();
-            // Timer lag is measured on the thread that waits for the clusters' responses.
+            let _guard = threads.first().enter_runtime();
             tokio::spawn(self_monitor::report_own_health(config.journal_dir.clone(), clock, events.clone()));
         }
         let snapshot_status_and_lock = status_for_snapshots.map(|hub| (hub, Arc::default()));
@@ -90,8 +87,9 @@ impl RealClusterBackend {
             events,
             clock,
             snapshot_status_and_lock,
+            threads,
         };
-        let mut backend = RealClusterBackend { probes, executor, api_fallbacks, cluster_thread };
+        let mut backend = RealClusterBackend { probes, executor, api_fallbacks };
         backend.reconfigure(config);
         Ok(backend)
     }
@@ -103,8 +101,13 @@ impl RealClusterBackend {
 
     /// Applies a new configuration. Unchanged probes keep running.
     pub(super) fn reconfigure(&mut self, config: &Config) {
-        let _guard = self.cluster_thread.enter_runtime();
-        self.probes.stop_changed(config);
+        self.probes.threads.grow_for(config.clusters.len());
+        {
+            // Dropping a client may need a runtime.
+            let first_thread = Arc::clone(self.probes.threads.first());
+            let _guard = first_thread.enter_runtime();
+            self.probes.stop_changed(config);
+        }
         self.probes.start_missing(config);
     }
 }
@@ -145,6 +148,8 @@ impl ProbeSupervisor {
         network_checks: &[SocketAddr],
         started_probe_count: &mut usize,
     ) -> ProbeTasks {
+        let thread = self.threads.least_used();
+        let _guard = thread.enter_runtime();
         let (probe_requests, request_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
         let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
         let observer = Arc::new(ClusterObserver::with_shared_clients(Arc::clone(&clients), network_checks, self.clock));
@@ -153,6 +158,7 @@ impl ProbeSupervisor {
             Arc::clone(&observer),
             request_rx,
             self.events.clone(),
+            Arc::clone(&thread.admission),
             *started_probe_count,
         ));
         *started_probe_count += observer.configured_probes().len();
@@ -166,7 +172,7 @@ impl ProbeSupervisor {
                 &mut tasks,
             );
         }
-        ProbeTasks { clients, probe_requests, _tasks: tasks }
+        ProbeTasks { clients, probe_requests, _tasks: tasks, thread: Arc::clone(&thread) }
     }
 
     /// Returns a cluster's probe tasks, or the network check tasks for `None`.
@@ -187,11 +193,12 @@ impl ClusterBackend for RealClusterBackend {
     }
 
     fn start_step(&mut self, step: StepExecutionPermit, host_name: Option<&str>) {
-        let _guard = self.cluster_thread.enter_runtime();
         // Without clients the step fails, and says so.
-        let Some(ProbeTasks { clients, .. }) = self.probes.tasks_for(Some(step.cluster())) else {
+        let Some(ProbeTasks { clients, thread, .. }) = self.probes.tasks_for(Some(step.cluster())) else {
+            let _guard = self.probes.threads.first().enter_runtime();
             return self.executor.spawn_step(step);
         };
+        let _guard = thread.enter_runtime();
         if let Some(driver) = clients.node_driver(step.cluster(), step.node()) {
             driver.accept_hostname(host_name);
         }

@@ -1,9 +1,10 @@
 //! A thread with its own runtime, so that work of one kind does not delay other work.
 //!
-//! The daemon has one for its loop, one for everything that talks to clusters, and one for each socket or listener that
-//! serves requests. A slow cluster therefore cannot delay a decision, and a dashboard request cannot delay a probe.
+//! The daemon has one for its loop, at least one for the clusters, and one for each socket or listener that serves
+//! requests. A slow cluster therefore cannot delay a decision, and a dashboard request cannot delay a probe.
 
 use std::io;
+use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct RuntimeThread {
     handle: Handle,
     stop_tx: Option<oneshot::Sender<()>>,
-    exited_rx: Receiver<()>,
+    /// The mutex only lets other threads share this struct.
+    exited_rx: Mutex<Receiver<()>>,
 }
 
 impl RuntimeThread {
@@ -43,7 +45,7 @@ impl RuntimeThread {
             drop(exited_tx);
         };
         std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
-        Ok(RuntimeThread { handle, stop_tx: Some(stop_tx), exited_rx })
+        Ok(RuntimeThread { handle, stop_tx: Some(stop_tx), exited_rx: Mutex::new(exited_rx) })
     }
 
     /// Tasks that are spawned while this guard lives run on that thread.
@@ -55,6 +57,6 @@ impl RuntimeThread {
 impl Drop for RuntimeThread {
     fn drop(&mut self) {
         self.stop_tx = None;
-        let _ = self.exited_rx.recv_timeout(JOIN_TIMEOUT);
+        let _ = self.exited_rx.get_mut().map(|exited_rx| exited_rx.recv_timeout(JOIN_TIMEOUT));
     }
 }

@@ -1,5 +1,5 @@
-//! Reports defib's own health to the engine twice a second: its timer lag, and whether a pause file exists next to the
-//! journal (`touch journal/pause`; the first line is the reason).
+//! Reports defib's own health to the engine twice a second: how late its timers and probes are, and whether a pause
+//! file exists next to the journal (`touch journal/pause`; the first line is the reason).
 //!
 //! The file is checked on a separate thread, because the disk may hang. If the disk does not respond within two
 //! seconds, defib pauses too, since the file could not stop it otherwise.
@@ -10,6 +10,7 @@ use std::time::Duration;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent};
 use defib_journal::{Journal, heartbeat};
 use defib_system::clock::Clock;
+use defib_system::own_delay;
 use tokio::sync::mpsc;
 
 const PAUSE_FILE: &str = "pause";
@@ -67,7 +68,8 @@ pub(super) async fn report_own_health(journal_dir: PathBuf, clock: Clock, events
         }
         let sleep_start = clock.monotonic_now();
         tokio::time::sleep(REPORT_INTERVAL).await;
-        timer_lag = clock.monotonic_now().duration_since(sleep_start).saturating_sub(REPORT_INTERVAL);
+        let own_lag = clock.monotonic_now().duration_since(sleep_start).saturating_sub(REPORT_INTERVAL);
+        timer_lag = own_lag.max(own_delay::take_max_start_delay());
         if events.is_closed() {
             return;
         }

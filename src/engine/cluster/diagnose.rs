@@ -26,7 +26,7 @@ pub(super) const MAJORITY_FAULT_ONSET_WINDOW: Duration = Duration::from_secs(5 *
 
 /// Evaluates a rule. Without a credential for a server, defib sees only its port. Whatever that leaves unknown about
 /// etcd or the whole cluster is reported as not configured, regardless of the port's state.
-fn evaluate_rule(
+pub(super) fn evaluate_rule(
     view: &ClusterView<'_>,
     rule: &DiagnosisRule,
     subject: &FindingSubject,
@@ -87,10 +87,10 @@ impl ClusterEngine {
         let mut newly_suspect_targets = Vec::new();
         tracker.update_all(|key, tracked| {
             let rule = tracked.rule;
-            let finding_was_open = tracked.debouncer.open_since().is_some();
+            let finding_was_open = tracked.debouncer().open_since().is_some();
             let verdict = evaluate_rule(&view, rule, &key.subject, finding_was_open);
             let raised = matches!(verdict, RuleVerdict::Raised(_)) && !finding_was_open;
-            if raised && tracked.debouncer.pending_since().is_none() && rule.severity.is_outage_or_degraded() {
+            if raised && tracked.debouncer().pending_since().is_none() && rule.severity.is_outage_or_degraded() {
                 newly_suspect_targets.push(match &key.subject {
                     FindingSubject::Cluster => ProbeTarget::Vip(self.id.clone()),
                     FindingSubject::Node(node) => view.node_probe_target(node),
@@ -131,7 +131,7 @@ impl ClusterEngine {
             }
         }
         let is_pending_fault = |(_, tracked): (&FindingKey, &TrackedFinding)| {
-            tracked.rule.severity.is_outage_or_degraded() && tracked.debouncer.pending_since().is_some()
+            tracked.rule.severity.is_outage_or_degraded() && tracked.debouncer().pending_since().is_some()
         };
         self.poll_schedule.can_defer_minor_observations = !self.tracked_findings.detected().any(is_pending_fault);
     }
@@ -189,7 +189,13 @@ impl ClusterEngine {
                     (
                         Severity::Risk,
                         text,
-                        tracked.causes_since_opening.iter().filter(|cause| open.contains_key(cause)).cloned().collect(),
+                        tracked
+                            .history()
+                            .causes_since_opening
+                            .iter()
+                            .filter(|cause| open.contains_key(cause))
+                            .cloned()
+                            .collect(),
                     )
                 }
             };
@@ -197,7 +203,7 @@ impl ClusterEngine {
                 key: key.clone(),
                 layer: tracked.rule.layer(),
                 severity,
-                started_at: tracked.started_at,
+                started_at: tracked.history().started_at,
                 last_observed_at_if_stale: tracked.last_seen_if_stale().map(|time| time.wall),
                 evidence_text: text,
                 explained_by,
@@ -214,10 +220,9 @@ impl ClusterEngine {
             return None;
         }
         let began = |key: &FindingKey| {
-            let is_root = self
-                .tracked_findings
-                .get(key)
-                .is_some_and(|tracked| tracked.causes_since_opening.is_empty() && !tracked.is_flapping_and_absent());
+            let is_root = self.tracked_findings.get(key).is_some_and(|tracked| {
+                tracked.history().causes_since_opening.is_empty() && !tracked.is_flapping_and_absent()
+            });
             if is_root && key.subject != FindingSubject::Cluster { open.onset_at(key) } else { None }
         };
         let first = began(root)?;

@@ -30,9 +30,9 @@ impl ClusterEngine {
             let finding = RootCauseCandidate {
                 key,
                 rule,
-                age: poll.now.wall.duration_since(tracked.started_at),
+                age: poll.now.wall.duration_since(tracked.history().started_at),
                 is_intermittent: matches!(tracked.presence(), FindingPresence::Intermittent(_)),
-                had_other_cause: tracked.had_other_cause,
+                had_other_cause: tracked.history().had_other_cause,
                 apiserver_failure_order: self.apiserver_failure_order(tracked),
             };
             let mut context = FindingContext::collect(&view, &finding);
@@ -49,9 +49,10 @@ impl ClusterEngine {
         &'a self,
         root: &TrackedFinding,
     ) -> impl Iterator<Item = (&'a FindingKey, &'a TrackedFinding)> {
-        let from = root.started_at.earlier_by(RELATED_FINDING_WINDOW);
+        let from = root.history().started_at.earlier_by(RELATED_FINDING_WINDOW);
         self.tracked_findings.iter().filter(move |(_, tracked)| {
-            tracked.debouncer.open_since().is_some() || tracked.closed_at.is_some_and(|closed| closed.wall >= from)
+            tracked.debouncer().open_since().is_some()
+                || tracked.history().closed_at.is_some_and(|closed| closed.wall >= from)
         })
     }
 
@@ -61,11 +62,11 @@ impl ClusterEngine {
             return Vec::new();
         }
         let failures = self.findings_around(root).filter(|(_, tracked)| match tracked.rule.component {
-            Component::Apiserver => tracked.rule.severity.is_outage_or_degraded() && !tracked.had_other_cause,
+            Component::Apiserver => tracked.rule.severity.is_outage_or_degraded() && !tracked.history().had_other_cause,
             component => component == Component::ApiserverMemory,
         });
         let mut onsets: Vec<_> =
-            failures.filter_map(|(key, tracked)| Some((key.subject.node()?, tracked.started_at))).collect();
+            failures.filter_map(|(key, tracked)| Some((key.subject.node()?, tracked.history().started_at))).collect();
         onsets.sort();
         onsets.dedup_by_key(|(node, _)| *node);
         onsets.sort_by_key(|(_, at)| *at);
@@ -94,7 +95,7 @@ impl ClusterEngine {
                 }
                 _ => true,
             };
-            is_in_scope && may_affect(warning, root) && !warning.causes_since_opening.contains(root_key)
+            is_in_scope && may_affect(warning, root) && !warning.history().causes_since_opening.contains(root_key)
         };
         let related = self.findings_around(root).filter(is_related);
         let (key, warning) = related.min_by_key(|(key, warning)| {
@@ -102,10 +103,10 @@ impl ClusterEngine {
         })?;
         let title = warning.rule.render_title(key.subject.node().map(String::as_str).as_slice());
         if warning.is_present_in_last_evaluation() {
-            let evidence = warning.latest_evidence.split(". ").next().unwrap_or_default();
+            let evidence = warning.history().latest_evidence.split(". ").next().unwrap_or_default();
             return Some(format!("defib also reports that {title}, which may be related; {evidence}"));
         }
-        let age = HumanDuration(poll.now.monotonic.duration_since(warning.last_seen_at.monotonic));
+        let age = HumanDuration(poll.now.monotonic.duration_since(warning.history().last_seen_at.monotonic));
         Some(format!("Until {age} ago, defib also reported that {title}"))
     }
 }

@@ -2,26 +2,62 @@
 //! cluster by the engine).
 //!
 //! Every observation triggers a poll while a fault awaits confirmation or a repair is in progress. At other times only
-//! a significant one does, and the others wait for up to a second. A lasting outage therefore costs little more than a
-//! healthy cluster.
+//! a significant one does, and the others wait for the next regular poll. A lasting outage therefore costs little more
+//! than a healthy cluster.
 //!
 //! Values that change constantly (raft index, latency, bytes, load) are not significant by themselves: the rules that
 //! read them wait for seconds anyway.
 
-use crate::observation::{KernelLog, KubeletLog, Observation, ProbeData, ProbeOutcome};
+use std::time::Duration;
 
-/// Whether the observation differs from the previous one in more than volatile values, or the previous one was stale.
-pub(crate) fn is_significant_change(previous: Option<&Observation>, current: &Observation) -> bool {
-    let Some(previous) = previous else { return true };
-    if current.finished_at.duration_since(previous.finished_at) > current.kind.max_age() {
-        return true;
-    }
+use crate::diagnosis::DiagnosisRule;
+use crate::observation::{KernelLog, KubeletLog, Observation, ProbeData, ProbeKind, ProbeOutcome};
+
+/// Most rules read one of the probes that run at least this often.
+const LIVENESS_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How an observation differs from the previous one of the same probe, from least to most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ObservationChange {
+    Unchanged,
+    /// Only values that change constantly differ.
+    VolatileValues,
+    /// The ages of leases differ. They change constantly too, but the rules that read them do not wait long.
+    LeaseAges,
+    /// There is no previous observation, or defib was too overloaded to take one of the two.
+    NotComparable,
+    Significant,
+}
+
+pub(crate) fn classify_change(previous: Option<&Observation>, current: &Observation) -> ObservationChange {
+    let Some(previous) = previous else { return ObservationChange::NotComparable };
     match (&previous.outcome, &current.outcome) {
-        (ProbeOutcome::Healthy(previous), ProbeOutcome::Healthy(current)) => {
-            probe_data_differs_significantly(previous, current)
+        (previous, current) if previous == current => ObservationChange::Unchanged,
+        (
+            ProbeOutcome::Healthy(_),
+            ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(_) | ProbeData::LeaderLeasesFromEtcd(_)),
+        ) => ObservationChange::LeaseAges,
+        (ProbeOutcome::Healthy(previous), ProbeOutcome::Healthy(current))
+            if !probe_data_differs_significantly(previous, current) =>
+        {
+            ObservationChange::VolatileValues
         }
-        (previous, current) => previous != current,
+        (previous, current) if previous.is_due_to_overload() || current.is_due_to_overload() => {
+            ObservationChange::NotComparable
+        }
+        _ => ObservationChange::Significant,
     }
+}
+
+/// Whether the previous observation was stale when the current one arrived.
+pub(crate) fn was_stale(previous: &Observation, current: &Observation) -> bool {
+    current.finished_at.duration_since(previous.finished_at) > current.kind.max_age()
+}
+
+/// Whether a change that is not significant, in a probe of this kind, can change the rule's verdict. The volatile
+/// values of the liveness probes matter only to rules that compare them with a threshold.
+pub(crate) fn reads_volatile_values(rule: &DiagnosisRule, kind: ProbeKind) -> bool {
+    rule.probe_kinds.contains(&kind) && (kind.interval() > LIVENESS_PROBE_INTERVAL || !rule.thresholds.is_empty())
 }
 
 fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -> bool {
@@ -76,15 +112,18 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-    use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, UnknownStateCause};
+    use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, UnknownStateCause};
     use crate::testing::node_observation;
     use crate::time::MonotonicTime;
 
     fn observation_at(at_ms: u64, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
         node_observation("cp1", kind, MonotonicTime(at_ms), outcome)
+    }
+
+    fn is_significant_change(previous: Option<&Observation>, current: &Observation) -> bool {
+        classify_change(previous, current) > ObservationChange::VolatileValues
+            || previous.is_some_and(|previous| was_stale(previous, current))
     }
 
     fn etcd_status(raft_index: u64, leader_id: u64) -> ProbeOutcome {

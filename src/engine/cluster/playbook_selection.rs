@@ -59,8 +59,11 @@ impl ClusterEngine {
             self.run_state.active_run.as_ref().is_some_and(|run| run.playbook.name == playbook.name)
         };
         let restart_completions = self.interrupted_restart_playbooks(now);
-        let open_findings: Vec<_> =
-            self.tracked_findings.detected().filter(|(_, tracked)| tracked.debouncer.open_since().is_some()).collect();
+        let open_findings: Vec<_> = self
+            .tracked_findings
+            .detected()
+            .filter(|(_, tracked)| tracked.debouncer().open_since().is_some())
+            .collect();
         for playbook in restart_completions.iter().chain(self.action_policy.playbooks.iter()) {
             if playbook.is_manual_only() && !is_running(playbook) {
                 continue;
@@ -100,7 +103,7 @@ impl ClusterEngine {
         tracked: &TrackedFinding,
         now: ClockReading,
     ) -> Option<PlaybookEvaluation> {
-        let since = tracked.debouncer.confirmed_open_since()?;
+        let since = tracked.debouncer().confirmed_open_since()?;
         let nodes = match &key.subject {
             FindingSubject::Node(node) => std::slice::from_ref(node),
             FindingSubject::Cluster => self.settings.nodes.as_slice(),
@@ -223,7 +226,7 @@ impl ClusterEngine {
             if key.subject == FindingSubject::Cluster {
                 return None;
             }
-            let debouncer = &self.tracked_findings.get(&key)?.debouncer;
+            let debouncer = self.tracked_findings.get(&key)?.debouncer();
             debouncer.open_since().or(debouncer.pending_since())
         };
         let Some(own_onset) = finding_onset(node) else { return Vec::new() };
@@ -283,7 +286,7 @@ impl ClusterEngine {
         if !results.blockers.is_empty() {
             return;
         }
-        let Some(clear_since) = tracked.debouncer.clear_since() else { return };
+        let Some(clear_since) = tracked.debouncer().clear_since() else { return };
         let remaining =
             self.debounce_timing(tracked.rule).close_after.saturating_sub(now.monotonic.duration_since(clear_since));
         let finding = tracked.rule.name;
@@ -484,7 +487,7 @@ impl ClusterEngine {
                 let open = self
                     .tracked_findings
                     .get(&key)
-                    .and_then(|tracked| Some((tracked, tracked.debouncer.confirmed_open_since()?)));
+                    .and_then(|tracked| Some((tracked, tracked.debouncer().confirmed_open_since()?)));
                 let escalation_blocker = match self.escalation_position(playbook, node) {
                     EscalationPosition::PredecessorHasNotFailed(blocker) | EscalationPosition::AlreadyRun(blocker)
                         if !operator_request.skip_trigger_wait =>

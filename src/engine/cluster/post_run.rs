@@ -16,7 +16,7 @@ impl ClusterEngine {
         repairs.forget_repairs_on_nodes(|node| is_shut_down_on_request(&self.cluster_view(poll), node));
         self.past_runs.recent_repairs = repairs;
         let tracked = &self.tracked_findings;
-        let open_since = |key: &_| tracked.get(key).and_then(|finding| finding.debouncer.open_since());
+        let open_since = |key: &_| tracked.get(key).and_then(|finding| finding.debouncer().open_since());
         for recurrence in self.past_runs.recent_repairs.take_recurrences(open_since, poll.now.monotonic) {
             self.past_runs.action_ledger.record_repair_status(&recurrence.run_id, RepairStatus::Recurred);
             let text = format!(

@@ -8,7 +8,8 @@
 //!
 //! The hypervisor of a failed machine is probed once: it responds when the machine does not, but is itself under load
 //! in such outages. The machine's metrics, its kernel log and etcd's metrics are also probed once: they show the cause,
-//! and a freezing machine may not respond at their next interval.
+//! and a freezing machine may not respond at their next interval. Without node access, a closed etcd port also makes
+//! defib read the metrics of the other members once, which confirm that the member has exited.
 //!
 //! Over SSH, each request starts processes on a node that may be short of CPU. If such a probe last succeeded, it is
 //! sent only to the burst's target, and only in the last round, when the runtime has recorded a container's exit. A
@@ -37,6 +38,8 @@ const ROUND_OFFSETS: [Duration; 5] = [
     Duration::from_millis(200),
     Duration::from_millis(400),
 ];
+/// The index of the round that may read the peers' etcd metrics. The peers have noticed a closed connection by then.
+const PEER_METRICS_ROUND: usize = 2;
 /// A wide burst repeats the probes that were sent longer ago than this.
 const REPROBE_AGE: Duration = Duration::from_millis(500);
 /// The maximum number of bursts per target within [`BURST_WINDOW`].
@@ -93,6 +96,7 @@ struct ProbeBurst {
     next_round: usize,
     scope: BurstScope,
     hypervisor_probed: bool,
+    peer_metrics_considered: bool,
 }
 
 impl BurstScheduler {
@@ -122,7 +126,9 @@ impl BurstScheduler {
                     burst.next_round = 0;
                 }
                 burst.scope = BurstScope::Wide;
-            } else if previous.is_some_and(|previous| has_target_answered(&previous.outcome)) {
+            } else if previous
+                .is_some_and(|previous| has_target_answered(&previous.outcome) || previous.outcome.is_due_to_overload())
+            {
                 self.start_burst(target.clone(), Some(kind), BurstScope::Wide, now);
             }
         } else if has_target_answered(&observation.outcome)
@@ -152,8 +158,15 @@ impl BurstScheduler {
             return;
         };
         *slot = Some(now);
-        self.active
-            .insert(target, ProbeBurst { trigger, started_at: now, next_round: 0, scope, hypervisor_probed: false });
+        let burst = ProbeBurst {
+            trigger,
+            started_at: now,
+            next_round: 0,
+            scope,
+            hypervisor_probed: false,
+            peer_metrics_considered: false,
+        };
+        self.active.insert(target, burst);
     }
 
     /// Whether any wide burst is active.
@@ -240,6 +253,9 @@ impl BurstScheduler {
                     requests.extend(DIAGNOSTIC_PROBES.into_iter().filter(is_due).map(|kind| (target.clone(), kind)));
                 }
             }
+            if burst.next_round > PEER_METRICS_ROUND && !std::mem::replace(&mut burst.peer_metrics_considered, true) {
+                requests.extend(peer_metrics_probes(cluster, store, settings, target));
+            }
             for (related, kind) in related_probes(cluster, settings) {
                 let latest = store.latest_observation(&related, kind);
                 let has_answered = latest.is_some_and(|latest| has_target_answered(&latest.outcome));
@@ -283,6 +299,31 @@ fn related_probes<'a>(
     let node = |node: &String| ProbeTarget::Node(cluster.clone(), node.clone());
     let nodes = settings.nodes.iter().map(node).flat_map(|node| LIVENESS_PROBES.map(|kind| (node.clone(), kind)));
     nodes.chain(std::iter::once((ProbeTarget::Vip(cluster.clone()), ProbeKind::Vip)))
+}
+
+/// Returns the probes of the peers' etcd metrics if the target's etcd port is closed and only the peers can confirm
+/// that etcd has exited: defib has no node access. Omits peers that have reported the lost connection already.
+fn peer_metrics_probes(
+    cluster: &ClusterId,
+    store: &ObservationStore,
+    settings: &ClusterSettings,
+    target: &ProbeTarget,
+) -> Vec<(ProbeTarget, ProbeKind)> {
+    let is_port_closed = store
+        .latest_observation(target, ProbeKind::EtcdStatus)
+        .is_some_and(|status| status.outcome == ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+    if !is_port_closed || settings.enabled_probes.contains(&ProbeKind::NodeServices) {
+        return Vec::new();
+    }
+    let member_id = target.node().and_then(|node| store.etcd_membership.member_id(node));
+    let may_confirm = |peer: &ProbeTarget| match store.latest_observation(peer, ProbeKind::EtcdMetrics) {
+        Some(Observation { outcome: ProbeOutcome::Healthy(ProbeData::EtcdMetrics(metrics)), .. }) => {
+            member_id.is_some_and(|id| !metrics.disconnected_peer_ids.contains(&id))
+        }
+        _ => false,
+    };
+    let peers = ProbeKind::EtcdMetrics.targets(cluster, &settings.nodes).into_iter().filter(|peer| peer != target);
+    peers.filter(may_confirm).map(|peer| (peer, ProbeKind::EtcdMetrics)).collect()
 }
 
 /// Whether the probe last succeeded more than [`REPROBE_AGE`] ago. A failed probe is not repeated.

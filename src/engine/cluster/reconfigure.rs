@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use super::api_route_selection::RouteSelector;
 use super::circuit_breaker::CircuitBreaker;
-use super::tracked_finding::{FindingTable, TrackedFinding, finding_changed_record};
+use super::finding_table::FindingTable;
+use super::tracked_finding::{TrackedFinding, finding_changed_record};
 use super::{ClusterEngine, ClusterStatus, ObservationState};
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
@@ -124,5 +125,6 @@ impl ClusterEngine {
         // Evaluate the cluster again, without waiting for the next regular poll.
         self.poll_schedule.has_new_event = true;
         self.poll_schedule.can_defer_minor_observations = false;
+        self.poll_schedule.steady_state.reset();
     }
 }

@@ -244,8 +244,8 @@ impl ClusterEngine {
             ProbeTarget::WholeCluster(_) | ProbeTarget::NetworkCheck(_) => Vec::new(),
         };
         findings.iter().filter_map(|key| self.tracked_findings.get(key)).any(|tracked| {
-            tracked.debouncer.open_since().is_some()
-                && tracked.debouncer.clear_since().is_none()
+            tracked.debouncer().open_since().is_some()
+                && tracked.debouncer().clear_since().is_none()
                 && tracked.last_unknown_reason.is_none()
         })
     }

@@ -31,7 +31,7 @@ impl ClusterEngine {
     fn describe_interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
         let left_stopped = kubelet_left_stopped::RULE.finding_key(&run.target_node);
         let open =
-            self.tracked_findings.get(&left_stopped).is_some_and(|finding| finding.debouncer.open_since().is_some());
+            self.tracked_findings.get(&left_stopped).is_some_and(|finding| finding.debouncer().open_since().is_some());
         let restart = self.past_runs.action_ledger.interrupted_restart(&self.id, &run.target_node, now)?;
         if !open || restart.run_id != run.id {
             return None;
@@ -63,7 +63,7 @@ impl ClusterEngine {
         let since = self
             .tracked_findings
             .get(&holder_apiserver_not_ready::RULE.finding_key(&run.target_node))?
-            .debouncer
+            .debouncer()
             .confirmed_open_since()?;
         let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
         let holder = view.vip_holder()?;

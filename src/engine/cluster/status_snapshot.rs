@@ -29,7 +29,7 @@ impl ClusterEngine {
         let flapping_absent = open_findings.absent_intermittent_findings.iter().chain(absent).cloned().collect();
         // A flapping quorum does not count as lost.
         let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
-            key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer.open_since().is_some()
+            key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer().open_since().is_some()
         };
         let quorum_lost = self.tracked_findings.detected().any(is_quorum_lost);
         let mut status = ClusterStatus {

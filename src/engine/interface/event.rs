@@ -42,7 +42,7 @@ pub enum EngineEvent {
 /// The state of defib itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DefibProcessHealth {
-    /// The recent lag of defib's own timers.
+    /// How late defib's timers fired or its probes started, at most, since the previous event.
     pub timer_lag: Duration,
     /// The first line of the operator's pause file; `None` if there is no such file.
     pub pause_reason_from_file: Option<String>,

@@ -54,6 +54,8 @@ pub struct EtcdMetrics {
     pub peer_sent_failures: Option<f64>,
     /// `etcd_network_peer_received_bytes_total`, by the ID of the sending member. Bounded by the probe.
     pub received_bytes_by_peer: Vec<(u64, f64)>,
+    /// The IDs of the members for which `etcd_network_active_peers` is 0. Bounded by the probe.
+    pub disconnected_peer_ids: Vec<u64>,
     /// `etcd_server_proposals_failed_total`.
     pub proposals_failed: Option<f64>,
     /// `etcd_server_slow_apply_total`.

@@ -117,6 +117,10 @@ impl ObservationStore {
         if known.is_some_and(|known| known.sent_at > observation.sent_at) {
             return;
         }
+        // Such a result says nothing about the target, so it must not interrupt what the earlier results have shown.
+        if observation.outcome.is_due_to_overload() {
+            return self.replace_latest(observation);
+        }
         let unchanged = known.is_some_and(|known| known.outcome == observation.outcome);
         if let ProbeTarget::Node(_, node) = &observation.target
             && let ProbeOutcome::Healthy(probe_data) = &observation.outcome

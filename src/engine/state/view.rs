@@ -53,8 +53,10 @@ pub struct CrossClusterContext {
     pub has_any_external_target_responded: bool,
     /// When defib sent the newest probe that got a response, from any cluster or connectivity test address.
     pub last_connected_at: MonotonicTime,
-    /// The recent delay of defib's own timers.
+    /// How late defib's probes recently started. Zero except in the one cluster that reports it.
     pub timer_lag: Duration,
+    /// defib's probes start so late that it saves CPU time where it can. The same in all clusters.
+    pub is_defib_overloaded: bool,
     /// A disruptive run is in progress in another cluster.
     pub has_disruptive_run_elsewhere: bool,
     /// How often machines may be rebooted.

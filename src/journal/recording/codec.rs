@@ -41,6 +41,13 @@ pub(crate) trait RecordingCodec: Sized {
     fn encode(&self) -> Value;
     fn decode(value: &Value) -> Result<Self, DecodeError>;
 
+    /// Appends the JSON text of [`Self::encode`]. Structs, enums and containers write it without building a [`Value`],
+    /// because every probe result is recorded.
+    fn write_json(&self, out: &mut Vec<u8>) {
+        // Writing a `Value` to a `Vec` cannot fail.
+        let _ = serde_json::to_writer(out, &self.encode());
+    }
+
     /// The value of a missing field, which older versions did not write. `None` decodes the field from null.
     fn default_if_absent() -> Option<Self> {
         None
@@ -67,6 +74,35 @@ pub(crate) fn encode_variant(name: &str, fields: Vec<(&str, Value)>) -> Value {
     }
     let body: Map<String, Value> = fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     Value::Object(Map::from_iter([(name.to_owned(), Value::Object(body))]))
+}
+
+/// Replaces the comma after the last item of an object or list, if it has any, by the closing bracket.
+pub(crate) fn close_json(out: &mut Vec<u8>, bracket: u8) {
+    out.pop_if(|last| *last == b',');
+    out.push(bracket);
+}
+
+/// Appends a JSON object with these keys and values.
+macro_rules! write_object {
+    ($out:ident $(, $key:literal: $value:expr)*) => {{
+        $out.push(b'{');
+        $(
+            $out.extend_from_slice(concat!('"', $key, "\":").as_bytes());
+            $value.write_json($out);
+            $out.push(b',');
+        )*
+        $crate::recording::codec::close_json($out, b'}');
+    }};
+}
+
+/// Appends the JSON text of [`encode_variant`].
+macro_rules! write_variant {
+    ($out:ident, $tag:literal) => { $out.extend_from_slice(concat!('"', $tag, '"').as_bytes()) };
+    ($out:ident, $tag:literal $(, $key:literal: $value:expr)+) => {{
+        $out.extend_from_slice(concat!("{\"", $tag, "\":").as_bytes());
+        $crate::recording::codec::write_object!($out $(, $key: $value)+);
+        $out.push(b'}');
+    }};
 }
 
 /// Splits an encoded variant into its name and its fields.
@@ -97,6 +133,10 @@ macro_rules! fields {
                 Value::Object(Map::from_iter([$(($key.to_owned(), self.$field.encode())),*]))
             }
 
+            fn write_json(&self, out: &mut Vec<u8>) {
+                $crate::recording::codec::write_object!(out $(, $key: self.$field)*);
+            }
+
             fn decode(value: &Value) -> Result<Self, DecodeError> {
                 let decoded = $type {
                     $($field: fields!(@decode value $key $($absent)?),)*
@@ -125,6 +165,14 @@ macro_rules! variants {
                 }
             }
 
+            fn write_json(&self, out: &mut Vec<u8>) {
+                match self {
+                    $($type::$variant $(($($item),*))? $({$($field),*})? => $crate::recording::codec::write_variant!(
+                        out, $tag $($(, $item_key: $item)*)? $($(, $key: $field)*)?
+                    ),)*
+                }
+            }
+
             fn decode(value: &Value) -> Result<Self, DecodeError> {
                 let (name, body) = split_variant(value)?;
                 let _ = body;
@@ -145,6 +193,8 @@ macro_rules! variants {
 
 pub(crate) use fields;
 pub(crate) use variants;
+pub(crate) use write_object;
+pub(crate) use write_variant;
 
 impl RecordingCodec for bool {
     fn encode(&self) -> Value {
@@ -159,6 +209,10 @@ impl RecordingCodec for bool {
 impl RecordingCodec for String {
     fn encode(&self) -> Value {
         Value::String(self.clone())
+    }
+
+    fn write_json(&self, out: &mut Vec<u8>) {
+        let _ = serde_json::to_writer(out, self);
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
@@ -272,6 +326,10 @@ impl<T: RecordingCodec> RecordingCodec for Box<T> {
         self.as_ref().encode()
     }
 
+    fn write_json(&self, out: &mut Vec<u8>) {
+        self.as_ref().write_json(out);
+    }
+
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         T::decode(value).map(Box::new)
     }
@@ -280,6 +338,15 @@ impl<T: RecordingCodec> RecordingCodec for Box<T> {
 impl<T: RecordingCodec> RecordingCodec for Vec<T> {
     fn encode(&self) -> Value {
         self.iter().map(RecordingCodec::encode).collect()
+    }
+
+    fn write_json(&self, out: &mut Vec<u8>) {
+        out.push(b'[');
+        for item in self {
+            item.write_json(out);
+            out.push(b',');
+        }
+        close_json(out, b']');
     }
 
     fn default_if_absent() -> Option<Self> {

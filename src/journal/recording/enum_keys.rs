@@ -49,6 +49,7 @@ variants! {
         NoCredential: "NoCredential",
         UnsupportedStorageFormat(detail: "detail"): "Unreadable",
         SshSetup(detail: "detail"): "SshSetup",
+        DefibOverloaded: "DefibOverloaded",
     }
     ProbeKind {
         NodeServices: "TalosServices",

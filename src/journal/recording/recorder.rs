@@ -9,23 +9,24 @@
 //! An *intent* is the journal entry that defib writes before it starts a repair step.
 //! A playbook is *exhausted* once defib gives up on it; an operator's *ack* lets it run again.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::command::OperatorCommandPayload;
-use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::event::{DefibProcessHealth, EngineEvent};
 use defib_engine::interface::record::{IncidentState, JournalBatch, JournalRecord};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::time::{ClockReading, UnixMs};
-use serde_json::Value;
 
 use super::codec::RecordingCodec;
+use super::line_buffer::LineBuffer;
+use super::writer::RecordingStart;
 use super::{
     ENGINE_INPUT_KEY, MAX_FILE_BYTES, RECORDINGS_DIR, RecordedAction, RecordedBatch, RecordedRow, RecordedSettings,
-    RecordedState, RecordingHeader, RecordingLine, RecordingWriter, numbered_checksummed_line, single_key_object,
+    RecordedState, RecordingHeader, RecordingLine, RecordingWriter, numbered_checksummed_line, to_json,
 };
 use crate::{engine_output_to_rows, restore};
 
@@ -34,8 +35,10 @@ use crate::{engine_output_to_rows, restore};
 const BUFFER_DURATION: Duration = Duration::from_secs(420);
 /// The buffer limit for all clusters together.
 const MAX_TOTAL_BYTES: usize = 128 * 1024 * 1024;
-/// The buffer limit for one cluster. Three nodes write about 6 kB a second, so seven minutes take 2.6 MB.
+/// The buffer limit for one cluster. Seven minutes of three nodes take about 0.5 MB when compressed.
 const MAX_CLUSTER_BYTES: usize = 16 * 1024 * 1024;
+/// Most encoded events are smaller.
+const TYPICAL_EVENT_BYTES: usize = 512;
 /// How long a recording continues after its cluster's last incident closed.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 /// The longest duration of a recording.
@@ -51,6 +54,10 @@ pub struct FlightRecorder {
     /// When the current iteration of the engine's loop began.
     iteration_started_at: ClockReading,
     rings: BTreeMap<ClusterId, RingBuffer>,
+    /// The events of the current iteration by cluster, as JSON with commas between them.
+    pending_events: BTreeMap<ClusterId, Vec<u8>>,
+    /// The reason in the pause file, as last recorded for all clusters.
+    pause_reason_from_file: Option<String>,
 }
 
 /// The buffered lines of one cluster.
@@ -62,22 +69,11 @@ struct RingBuffer {
     initial_state_at: ClockReading,
     /// No line was evicted since the process started.
     begins_at_process_start: bool,
-    lines: VecDeque<BufferedLine>,
+    lines: LineBuffer,
     /// The number of the newest line.
     last_line_number: u64,
-    bytes: usize,
-    /// Events of the current iteration.
-    events: Vec<Value>,
     open_incident_ids: BTreeSet<String>,
     recording: Option<ActiveRecording>,
-}
-
-#[derive(Debug)]
-struct BufferedLine {
-    recorded_at: ClockReading,
-    bytes: Vec<u8>,
-    /// The line's batch, if any. Needed to update `initial_state` when the line is evicted.
-    batch: Option<Box<JournalBatch>>,
 }
 
 /// A recording that is being written.
@@ -106,6 +102,8 @@ impl FlightRecorder {
             bytes_per_cluster: bytes_per_cluster(settings),
             iteration_started_at: now,
             rings,
+            pending_events: BTreeMap::new(),
+            pause_reason_from_file: None,
         }
     }
 
@@ -123,9 +121,8 @@ impl FlightRecorder {
                 self.writer.queue_append(id, ring.end_line("the configuration changed"));
                 self.writer.queue_end_file(id);
             }
-            while !ring.lines.is_empty() {
-                ring.evict_oldest();
-            }
+            ring.lines.compress_newest_block();
+            ring.evict_lines(0, self.iteration_started_at);
             // An incident that is still open is recorded again, with the new settings.
             ring.open_incident_ids.clear();
         }
@@ -164,51 +161,44 @@ impl FlightRecorder {
             EngineEvent::ConnectionLost { target, .. } => target.cluster(),
             EngineEvent::JournalBatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => Some(cluster),
             EngineEvent::CommandReceived(command) => command.action.cluster(),
-            EngineEvent::DefibProcessHealth(_) => None,
+            EngineEvent::DefibProcessHealth(health) => return self.record_process_health(health),
         };
-        let value = event.encode();
         match cluster {
-            Some(cluster) => {
-                if let Some(ring) = self.rings.get_mut(cluster) {
-                    ring.events.push(value);
-                }
-            }
-            None => {
-                for ring in self.rings.values_mut() {
-                    ring.events.push(value.clone());
-                }
-            }
+            Some(cluster) => add_event(&mut self.pending_events, cluster, event),
+            None => self.rings.keys().for_each(|cluster| add_event(&mut self.pending_events, cluster, event)),
         }
     }
 
+    /// Only the first cluster evaluates the timer lag. The others need the event only for the pause file.
+    fn record_process_health(&mut self, health: &DefibProcessHealth) {
+        let mut clusters = self.settings.clusters.keys();
+        if let Some(first) = clusters.next() {
+            add_event(&mut self.pending_events, first, &EngineEvent::DefibProcessHealth(health.clone()));
+        }
+        if health.pause_reason_from_file.is_none() && self.pause_reason_from_file.is_none() {
+            return;
+        }
+        self.pause_reason_from_file.clone_from(&health.pause_reason_from_file);
+        let event = EngineEvent::DefibProcessHealth(DefibProcessHealth { timer_lag: Duration::ZERO, ..health.clone() });
+        clusters.for_each(|cluster| add_event(&mut self.pending_events, cluster, &event));
+    }
+
     /// Buffers this iteration's events as one line per cluster. `due_clusters` are those that the engine evaluates
-    /// next, in sorted order.
-    pub fn record_loop_iteration<'a>(
-        &mut self,
-        now: ClockReading,
-        mut due_clusters: impl Iterator<Item = &'a ClusterId>,
-    ) {
+    /// next.
+    pub fn record_loop_iteration<'a>(&mut self, now: ClockReading, due_clusters: impl Iterator<Item = &'a ClusterId>) {
         self.iteration_started_at = now;
-        let mut next_due = due_clusters.next();
-        for (id, ring) in &mut self.rings {
-            let is_due = next_due == Some(id);
-            if is_due {
-                next_due = due_clusters.next();
-            }
-            if is_due || !ring.events.is_empty() {
-                let events = Value::Array(std::mem::take(&mut ring.events));
-                let engine_input = Value::Object(
-                    [("now".to_owned(), now.encode()), ("events".to_owned(), events)].into_iter().collect(),
-                );
-                let bytes = ring.next_line(single_key_object(ENGINE_INPUT_KEY, engine_input));
-                ring.push_line(
-                    id,
-                    &self.writer,
-                    self.bytes_per_cluster,
-                    BufferedLine { recorded_at: now, bytes, batch: None },
-                );
-            }
-            ring.stop_if_done(id, now, &self.writer);
+        for id in due_clusters {
+            self.pending_events.entry(id.clone()).or_default();
+        }
+        if self.pending_events.is_empty() {
+            return;
+        }
+        let line_start = format!("{{\"{ENGINE_INPUT_KEY}\":{{\"now\":{},\"events\":[", now.encode());
+        for (id, events) in std::mem::take(&mut self.pending_events) {
+            let Some(ring) = self.rings.get_mut(&id) else { continue };
+            ring.push_line(&id, &self.writer, &[line_start.as_bytes(), &events, b"]}}"].concat(), now, None);
+            ring.evict_lines(self.bytes_per_cluster, now);
+            ring.stop_if_done(&id, now, &self.writer);
         }
     }
 
@@ -233,12 +223,7 @@ impl FlightRecorder {
                 })
                 .collect(),
         });
-        let buffered = BufferedLine {
-            recorded_at: now,
-            bytes: ring.next_line(line.encode()),
-            batch: Some(Box::new(batch.clone())),
-        };
-        ring.push_line(&batch.cluster, &self.writer, self.bytes_per_cluster, buffered);
+        ring.push_line(&batch.cluster, &self.writer, &to_json(&line.encode()), now, Some(batch));
         for record in &batch.records {
             let JournalRecord::IncidentChanged { incident_id, state, .. } = record else { continue };
             if *state == IncidentState::Closed {
@@ -259,62 +244,56 @@ impl RingBuffer {
             initial_state: state_for_cluster(saved, id),
             initial_state_at: now,
             begins_at_process_start: true,
-            lines: VecDeque::new(),
+            lines: LineBuffer::default(),
             last_line_number: 0,
-            bytes: 0,
-            events: Vec::new(),
             open_incident_ids: BTreeSet::new(),
             recording: None,
         }
     }
 
-    fn next_line(&mut self, value: Value) -> Vec<u8> {
-        self.last_line_number += 1;
-        numbered_checksummed_line(value, self.last_line_number)
-    }
-
     /// Builds the last line of a recording. It is not buffered, so its number is reused.
     fn end_line(&self, reason: &str) -> Vec<u8> {
-        numbered_checksummed_line(RecordingLine::End(reason.to_owned()).encode(), self.last_line_number + 1)
+        numbered_checksummed_line(&to_json(&RecordingLine::End(reason.to_owned()).encode()), self.last_line_number + 1)
     }
 
-    /// Buffers a line, evicts lines that are too old or too many, and appends the line to the active recording.
-    fn push_line(&mut self, id: &str, writer: &RecordingWriter, max_bytes: usize, buffered: BufferedLine) {
+    /// Buffers a line, and appends it to the active recording. `batch` is the journal batch that the line describes.
+    fn push_line(
+        &mut self,
+        id: &str,
+        writer: &RecordingWriter,
+        json: &[u8],
+        now: ClockReading,
+        batch: Option<&JournalBatch>,
+    ) {
+        self.last_line_number += 1;
         if let Some(recording) = &mut self.recording {
-            recording.bytes += buffered.bytes.len() as u64;
-            if !writer.queue_append(id, buffered.bytes.clone()) {
+            let line = numbered_checksummed_line(json, self.last_line_number);
+            recording.bytes += line.len() as u64;
+            if !writer.queue_append(id, line) {
                 tracing::warn!(cluster = id, "recording stopped early because the disk is too slow");
                 writer.queue_end_file(id);
                 self.recording = None;
             }
         }
-        let now = buffered.recorded_at;
-        self.bytes += buffered.bytes.len();
-        self.lines.push_back(buffered);
-        let is_expired =
-            |first: &BufferedLine| now.monotonic.duration_since(first.recorded_at.monotonic) > BUFFER_DURATION;
-        while let Some(first) = self.lines.front()
-            && (self.bytes > max_bytes || is_expired(first))
-        {
-            self.evict_oldest();
+        self.lines.push(json, now, batch);
+    }
+
+    /// Evicts the lines that are too old or too many, and applies their batches to the initial state.
+    fn evict_lines(&mut self, max_bytes: usize, now: ClockReading) {
+        while let Some(block) = self.lines.evict_block(max_bytes, BUFFER_DURATION, now.monotonic) {
+            self.begins_at_process_start = false;
+            for (at, batch) in &block.batches {
+                let elapsed = self.advance_initial_state_to(*at);
+                restore::apply_batch(&mut self.initial_state, batch, elapsed);
+            }
+            let elapsed = self.advance_initial_state_to(block.last_line_at);
+            restore::add_elapsed_to_saved_ages(&mut self.initial_state, elapsed);
         }
     }
 
-    /// Evicts the oldest engine input, with its batches.
-    fn evict_oldest(&mut self) {
-        while let Some(first) = self.lines.pop_front() {
-            self.begins_at_process_start = false;
-            self.bytes -= first.bytes.len();
-            let elapsed = first.recorded_at.monotonic.duration_since(self.initial_state_at.monotonic);
-            self.initial_state_at = first.recorded_at;
-            match first.batch {
-                Some(batch) => restore::apply_batch(&mut self.initial_state, &batch, elapsed),
-                None => restore::add_elapsed_to_saved_ages(&mut self.initial_state, elapsed),
-            }
-            if self.lines.front().is_none_or(|next| next.batch.is_none()) {
-                break;
-            }
-        }
+    /// Sets the time of the initial state, and returns by how much it has advanced.
+    fn advance_initial_state_to(&mut self, at: ClockReading) -> Duration {
+        at.monotonic.duration_since(std::mem::replace(&mut self.initial_state_at, at).monotonic)
     }
 
     /// Starts a recording for a new incident, with all buffered lines.
@@ -348,15 +327,11 @@ impl RingBuffer {
                 .collect(),
             initial_state: RecordedState(self.initial_state.clone()),
         };
-        let mut bytes = numbered_checksummed_line(
-            RecordingLine::Header(Box::new(header)).encode(),
-            self.last_line_number - self.lines.len() as u64,
-        );
-        for line in &self.lines {
-            bytes.extend_from_slice(&line.bytes);
-        }
-        let length = bytes.len() as u64;
-        if writer.queue_begin_file(id, file_name(id, incident, now), bytes) {
+        let header = to_json(&RecordingLine::Header(Box::new(header)).encode());
+        let lines = self.lines.snapshot();
+        let length = header.len() as u64 + lines.file_bytes;
+        let start = RecordingStart { header, header_line_number: self.last_line_number - lines.line_count, lines };
+        if writer.queue_begin_file(id, file_name(id, incident, now), start) {
             self.recording = Some(ActiveRecording { since: now, quiet_since: None, bytes: length });
         } else {
             tracing::warn!(cluster = id, incident, "cannot start recording because the disk is too slow");
@@ -393,6 +368,15 @@ impl Drop for FlightRecorder {
             self.writer.queue_end_file(id);
         }
     }
+}
+
+/// Appends an event to a cluster's pending events.
+fn add_event(pending_events: &mut BTreeMap<ClusterId, Vec<u8>>, cluster: &ClusterId, event: &EngineEvent) {
+    let events = pending_events.entry(cluster.clone()).or_insert_with(|| Vec::with_capacity(TYPICAL_EVENT_BYTES));
+    if !events.is_empty() {
+        events.push(b',');
+    }
+    event.write_json(events);
 }
 
 fn bytes_per_cluster(settings: &FleetSettings) -> usize {

@@ -182,6 +182,7 @@ fields! {
         heartbeat_send_failures: "heartbeat_send_failures",
         peer_sent_failures: "peer_sent_failures",
         received_bytes_by_peer: "received_bytes" or Vec::new(),
+        disconnected_peer_ids: "disconnected_peers",
         proposals_failed: "proposals_failed",
         slow_apply_count: "slow_apply",
         peer_round_trip_time: "peer_round_trip",

@@ -253,6 +253,9 @@ fn every_event_round_trips() {
         assert!(events.iter().any(is_of_kind), "no probe of kind {}", kind.name());
     }
     let input = RecordedEngineInput { now: clock_at(3), events };
+    let mut json = Vec::new();
+    input.write_json(&mut json);
+    assert_eq!(serde_json::from_slice::<Value>(&json).unwrap(), input.encode());
     let line = RecordingLine::EngineInput(input.clone()).to_bytes();
     assert_eq!(RecordingLine::parse(line.trim_ascii_end()), Ok(RecordingLine::EngineInput(input)));
 }
@@ -432,7 +435,8 @@ fn records_minutes_before_incident_with_earlier_state() {
         ("I-9", clock_at(2_000), false)
     );
     let before = header.incident_opened_at.monotonic.duration_since(header.first_iteration_at.monotonic);
-    assert!((420..=422).contains(&before.as_secs()), "{before:?}");
+    // Lines are evicted in blocks of up to ten seconds.
+    assert!((420..=431).contains(&before.as_secs()), "{before:?}");
     let RecordedState(saved) = &header.initial_state;
     let age = header.first_iteration_at.monotonic.duration_since(MonotonicTime(600_000));
     assert_eq!(

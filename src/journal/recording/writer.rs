@@ -13,7 +13,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use defib_system::private_files;
 
-use super::RECORDING_EXTENSION;
+use super::line_buffer::LineSnapshot;
+use super::{RECORDING_EXTENSION, numbered_checksummed_line};
 
 /// The queue capacity in lines: a large fleet writes this many within seconds.
 const QUEUE_CAPACITY: usize = 1024;
@@ -25,9 +26,18 @@ const MAX_TOTAL_BYTES: u64 = 512 * 1024 * 1024;
 /// A command for the writer thread.
 #[derive(Debug)]
 enum WriterCommand {
-    Begin { cluster: String, name: String, bytes: Vec<u8> },
+    Begin { cluster: String, name: String, start: RecordingStart },
     Append { cluster: String, bytes: Vec<u8> },
     End { cluster: String },
+}
+
+/// The beginning of a file.
+#[derive(Debug)]
+pub(super) struct RecordingStart {
+    /// The first line as a JSON object.
+    pub(super) header: Vec<u8>,
+    pub(super) header_line_number: u64,
+    pub(super) lines: LineSnapshot,
 }
 
 /// The queue to the writer thread.
@@ -51,8 +61,8 @@ impl RecordingWriter {
     }
 
     /// Begins a cluster's file. Returns `false` if the queue is full.
-    pub(super) fn queue_begin_file(&self, cluster: &str, name: String, bytes: Vec<u8>) -> bool {
-        self.try_send(WriterCommand::Begin { cluster: cluster.to_owned(), name, bytes })
+    pub(super) fn queue_begin_file(&self, cluster: &str, name: String, start: RecordingStart) -> bool {
+        self.try_send(WriterCommand::Begin { cluster: cluster.to_owned(), name, start })
     }
 
     /// Adds to a cluster's file. Returns `false` if the queue is full.
@@ -85,8 +95,8 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
     let mut open_files: BTreeMap<String, (PathBuf, File)> = BTreeMap::new();
     for command in incoming {
         let (cluster, result) = match command {
-            WriterCommand::Begin { cluster, name, bytes } => {
-                match begin_file(dir, &name, &bytes) {
+            WriterCommand::Begin { cluster, name, start } => {
+                match begin_file(dir, &name, &start) {
                     Ok((path, file)) => {
                         tracing::info!(cluster, file = %path.display(), "recording started");
                         open_files.insert(cluster, (path, file));
@@ -114,13 +124,14 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
     }
 }
 
-/// Deletes old recordings if necessary, and creates the file with its first `bytes`.
-fn begin_file(dir: &Path, name: &str, bytes: &[u8]) -> std::io::Result<(PathBuf, File)> {
+/// Deletes old recordings if necessary, and creates the file with its first lines.
+fn begin_file(dir: &Path, name: &str, start: &RecordingStart) -> std::io::Result<(PathBuf, File)> {
     private_files::create_private_dir_all(dir)?;
     prune(dir)?;
     let path = dir.join(name).with_extension(RECORDING_EXTENSION);
     let mut file = private_files::create_new_private_file(&path)?;
-    file.write_all(bytes)?;
+    file.write_all(&numbered_checksummed_line(&start.header, start.header_line_number))?;
+    start.lines.write_to(&mut file, start.header_line_number)?;
     file.sync_data()?;
     Ok((path, file))
 }

@@ -69,6 +69,8 @@ pub(crate) struct SimNodeMetrics {
     stalled_peer_id: Option<u64>,
     /// A member whose received-bytes counter grows.
     active_peer_id: Option<u64>,
+    /// A member to which etcd reports no connection.
+    disconnected_peer_id: Option<u64>,
     leaderless: bool,
     etcd_started_at: MonotonicTime,
     pub(crate) db_in_use_mib: f64,
@@ -102,6 +104,7 @@ impl SimNodeMetrics {
             failed_sends: RateCounter::default(),
             stalled_peer_id: None,
             active_peer_id: None,
+            disconnected_peer_id: None,
             leaderless: false,
             etcd_started_at: MonotonicTime(0),
             db_in_use_mib: 40.0,
@@ -141,6 +144,10 @@ impl SimNodeMetrics {
                 self.stalled_peer_id = Some(number.ok_or_else(|| format!("invalid node `{node}`"))?);
             }
             ["hears", node] => self.active_peer_id = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
+            ["disconnected", "from", node] => {
+                let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
+                self.disconnected_peer_id = Some(number.ok_or_else(|| format!("invalid node `{node}`"))?);
+            }
             ["metrics", "say", "no", "leader"] => self.leaderless = true,
             ["heartbeats", "in", "time"] => self.late_heartbeats.set_rate(0.0, now),
             ["restarts"] => {
@@ -226,6 +233,7 @@ impl SimNodeMetrics {
                 .into_iter()
                 .chain(self.active_peer_id.map(|member| (member, sent_at.0 as f64)))
                 .collect(),
+            disconnected_peer_ids: self.disconnected_peer_id.into_iter().collect(),
             quota_bytes: Some(self.db_quota_mib * MIB),
             db_size_bytes: Some(self.db_size_mib * MIB),
             db_in_use_bytes: Some(self.db_in_use_mib * MIB),

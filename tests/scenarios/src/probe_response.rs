@@ -14,6 +14,8 @@ pub(crate) enum SimResponse {
     NameNotResolved,
     /// defib does not send the probe, because its own certificate has expired.
     OwnCertificateExpired,
+    /// The probe times out while defib itself is late.
+    DefibOverloaded,
     /// The probe itself is stuck: it yields no observation, not even a failure.
     ProbeStuck,
     /// Two listeners share the address: a healthy response and this response alternate every two seconds.
@@ -37,6 +39,7 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
         "unauthorized" => Ok(SimResponse::Unauthorized),
         "name does not resolve" => Ok(SimResponse::NameNotResolved),
         "not probed" => Ok(SimResponse::OwnCertificateExpired),
+        "defib overloaded" => Ok(SimResponse::DefibOverloaded),
         "stuck" => Ok(SimResponse::ProbeStuck),
         "refused" => fails(ProbeFailure::ConnectionRefused),
         "reset" => fails(ProbeFailure::ConnectionReset),

@@ -316,6 +316,9 @@ impl ScenarioWorld {
                 let error = "cannot resolve api.example.org (Name or service not known)".to_owned();
                 (ProbeOutcome::Unknown(UnknownStateCause::LocalError(error)), RESPONSE_LATENCY)
             }
+            SimResponse::DefibOverloaded => {
+                (ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded), RESPONSE_LATENCY)
+            }
             SimResponse::OwnCertificateExpired => {
                 let error = "the client certificate has expired".to_owned();
                 (ProbeOutcome::Unknown(UnknownStateCause::LocalError(error)), RESPONSE_LATENCY)

@@ -45,6 +45,11 @@ pub async fn probe_apiserver(client: &ApiServerClient, kind: ProbeKind, timeouts
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
+/// Whether the server counts as not ready only because `/readyz` did not respond in time.
+pub(crate) fn has_readyz_timed_out(status: &ApiserverStatus) -> bool {
+    status.failing_checks == [READYZ_TIMED_OUT]
+}
+
 async fn fetch_version(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Result<String, ProbeError> {
     let response = client.get("/version", StallAwareInstant::now() + timeouts.total).await?;
     if response.status == 200 { parse_version(&response.body) } else { Err(response.into_failure().into()) }

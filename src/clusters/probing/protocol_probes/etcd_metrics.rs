@@ -17,7 +17,7 @@ const MAX_BUCKETS: usize = 64;
 /// Maximum peers per member. etcd recommends at most seven members.
 const MAX_PEERS: usize = 16;
 
-const METRIC_NAMES: [&str; 22] = [
+const METRIC_NAMES: [&str; 23] = [
     "etcd_disk_wal_fsync_duration_seconds_bucket",
     "etcd_disk_wal_fsync_duration_seconds_sum",
     "etcd_disk_wal_fsync_duration_seconds_count",
@@ -40,6 +40,7 @@ const METRIC_NAMES: [&str; 22] = [
     "process_start_time_seconds",
     "etcd_network_peer_received_bytes_total",
     "process_resident_memory_bytes",
+    "etcd_network_active_peers",
 ];
 
 /// Scrapes once. A 200 response without etcd's metrics comes from some other server.
@@ -98,13 +99,18 @@ fn record_sample(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
             return;
         }
         "etcd_network_peer_received_bytes_total" => {
-            let sender = sample.label("From").and_then(|id| u64::from_str_radix(&id, 16).ok());
             // Keepalive messages are counted under member 0.
-            if let Some(id) = sender
+            if let Some(id) = member_id_label(sample, "From")
                 && id != 0
                 && metrics.received_bytes_by_peer.len() < MAX_PEERS
             {
                 metrics.received_bytes_by_peer.push((id, value));
+            }
+            return;
+        }
+        "etcd_network_active_peers" => {
+            if value == 0.0 && metrics.disconnected_peer_ids.len() < MAX_PEERS {
+                metrics.disconnected_peer_ids.extend(member_id_label(sample, "Remote"));
             }
             return;
         }
@@ -120,6 +126,10 @@ fn record_sample(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
         _ => return,
     };
     *field = Some(value);
+}
+
+fn member_id_label(sample: &PrometheusSample<'_>, label: &str) -> Option<u64> {
+    u64::from_str_radix(&sample.label(label)?, 16).ok()
 }
 
 /// Adds a sample to a histogram. There may be one sample per peer.
@@ -210,11 +220,14 @@ etcd_network_peer_round_trip_time_seconds_sum{To="b"} 0.25
 etcd_network_peer_round_trip_time_seconds_count{To="b"} 10
 etcd_network_peer_sent_failures_total{To="a"} 4
 etcd_network_peer_sent_failures_total{To="b"} 5
+etcd_network_active_peers{Local="c",Remote="a"} 1
+etcd_network_active_peers{Local="c",Remote="b"} 0
 "#,
         );
         let expected = HistogramSample { buckets: vec![(0.1, 12.0), (f64::INFINITY, 13.0)], sum: 0.75, count: 13.0 };
         assert_eq!(metrics.peer_round_trip_time, expected);
         assert_eq!(metrics.peer_sent_failures, Some(9.0));
+        assert_eq!(metrics.disconnected_peer_ids, [0xb]);
         assert_eq!((metrics.has_leader, metrics.quota_bytes), (None, None));
     }
 
@@ -251,6 +264,7 @@ etcd_network_peer_sent_failures_total{To="b"} 5
             process_start_time_s: Some(20.0),
             received_bytes_by_peer: vec![(0x1f, 21.0)],
             resident_bytes: Some(22.0),
+            disconnected_peer_ids: Vec::new(),
         };
         assert_eq!(parse_metrics(&text), expected);
     }

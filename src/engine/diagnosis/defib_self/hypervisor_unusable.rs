@@ -75,7 +75,8 @@ fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
         | ProbeOutcome::Unknown(
             UnknownStateCause::NoCredential
             | UnknownStateCause::UnsupportedStorageFormat(_)
-            | UnknownStateCause::SshSetup(_),
+            | UnknownStateCause::SshSetup(_)
+            | UnknownStateCause::DefibOverloaded,
         ) => None,
     }
 }

@@ -38,11 +38,12 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     }
     let is_local_failure = |observation: &&Observation| {
         matches!(observation.outcome, ProbeOutcome::Unknown(UnknownStateCause::LocalError(_)))
+            || observation.outcome.is_due_to_overload()
     };
     let unanswered = recent_observations(view).filter(|observation| !is_local_failure(observation)).count();
     if unanswered == 0 && view.fleet.failed_network_check_count == 0 {
         let local_reason = recent_observations(view).find_map(|observation| match &observation.outcome {
-            ProbeOutcome::Unknown(cause @ UnknownStateCause::LocalError(_)) => {
+            ProbeOutcome::Unknown(cause @ (UnknownStateCause::LocalError(_) | UnknownStateCause::DefibOverloaded)) => {
                 Some(reason!("defib could not send any probes ({why})", why = cause.to_string()))
             }
             _ => None,

@@ -1,6 +1,6 @@
-//! defib's host is overloaded, so defib's own delays look like slow servers and timeouts.
+//! defib is short of CPU time, so it probes less often. Only the first cluster by name reports this.
 //!
-//! Raised when defib's timers lag by [`TIMER_LAG_OPEN_THRESHOLD`], clears below [`TIMER_LAG_CLEAR_THRESHOLD`]. The
+//! Raised when probes start late by [`TIMER_LAG_OPEN_THRESHOLD`], clears below [`TIMER_LAG_CLEAR_THRESHOLD`]. The
 //! limit is a third of the shortest probe timeout, 1.5 s.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
@@ -12,11 +12,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-overloaded",
-    description: "defib's timers are firing at least 500ms late (resolves below 200ms), which inflates the latencies \
-                  that defib measures",
-    title: "defib's host is overloaded, so measurements are unreliable",
+    description: "defib's probes are starting at least 500ms late (resolves below 200ms). defib probes healthy clusters \
+                  less often, and treats a timeout that its own delay may have caused as unknown. This affects all \
+                  clusters, and is reported only for the first by name",
+    title: "defib is overloaded, so it may detect faults late",
     troubleshooting_steps: &[
-        "Check the load on defib's host: `top`. Add CPU capacity or move other workloads off the host.",
+        "Check the load on defib's host: `top`. Add CPU capacity, raise defib's CPU limit, or move other \
+         workloads off the host.",
     ],
     kubeadm_steps_override: &[],
     component: Component::DefibSetup,
@@ -60,7 +62,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     }
     let limit = view.threshold_duration(&TIMER_LAG_OPEN_THRESHOLD);
     RuleVerdict::raised(format!(
-        "defib's timers are firing {} late ({})",
+        "defib's probes are starting {} late ({})",
         HumanDuration(lag),
         describe_crossed_threshold(
             lag >= limit,

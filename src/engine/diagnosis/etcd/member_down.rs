@@ -20,8 +20,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-down",
     description: "the node reports that etcd is not running. Without node access, the etcd port refuses \
                   connections and a second signal confirms it (the local API server fails its etcd check or is also \
-                  down, or the other members receive no traffic from this member). etcd stays available while a \
-                  majority of its members are running",
+                  down, or the other members have lost their connection to this member or receive no traffic from \
+                  it). etcd stays available while a majority of its members are running",
     title: "etcd on {node} is not running",
     troubleshooting_steps: &[
         "If etcd on {node} does not restart within a minute, check its logs: `talosctl -n {address} logs etcd`.",

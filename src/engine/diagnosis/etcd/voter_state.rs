@@ -174,8 +174,19 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
     {
         return Some(format!("the etcd and API server ports are both closed, and etcd on {peer} reports no leader"));
     }
+    if let Some(peer) = peer_disconnected_from(view, node) {
+        return Some(format!("the etcd port is closed and etcd on {peer} has lost its connection to {node}"));
+    }
     view.leader_receiving_nothing_from(node)
         .map(|peer| format!("the etcd port is closed and etcd on {peer} receives no traffic from {node}"))
+}
+
+/// Returns a peer that reports no connection to the member. When a process exits, the kernel closes its connections, so
+/// its peers notice at once.
+fn peer_disconnected_from<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a NodeName> {
+    let member_id = view.observations.etcd_membership.member_id(node)?;
+    let is_disconnected = |metrics: &EtcdMetrics| metrics.disconnected_peer_ids.contains(&member_id);
+    view.nodes().iter().find(|peer| view.node_probe_data::<EtcdMetrics>(peer).is_ok_and(is_disconnected))
 }
 
 /// Whether the API server's port is closed too, on a node that is known to be an etcd member. This is a weak signal,

@@ -68,9 +68,11 @@ impl LatestResultsByNode {
         self.0.iter_mut().map(|(_, results)| results)
     }
 
-    /// Compares the last byte first, because the names in one cluster usually differ there.
+    /// Compares from the last byte, because the names in one cluster usually differ there. For short names, this loop
+    /// is faster than a call to `memcmp`.
     #[inline]
     fn position(&self, node: &str) -> Option<usize> {
-        self.0.iter().position(|(name, _)| name.as_bytes().last() == node.as_bytes().last() && name == node)
+        let is_node = |name: &str| name.len() == node.len() && name.bytes().rev().eq(node.bytes().rev());
+        self.0.iter().position(|(name, _)| is_node(name))
     }
 }
