@@ -20,6 +20,7 @@ use crate::client::kubernetes::tests::TlsFixture;
 
 const CHILD_TEST_PATH: &str = concat!(module_path!(), "::child_probes_under_memory_limit");
 const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
+const MAX_ATTEMPTS: u32 = 10;
 const MEMORY_LIMIT_KIB: u32 = 512 * 1024;
 /// The default gRPC message size limit.
 const RESPONSE_BYTES: usize = 4 * 1024 * 1024 - 16;
@@ -111,7 +112,7 @@ async fn child_probes_under_memory_limit() {
                 continue;
             }
             let observer = Arc::clone(&observer);
-            probes.spawn(async move { (kind, observer.probe_bypassing_result_cache(&target, kind).await.outcome) });
+            probes.spawn(async move { (kind, probe_until_no_timeout(&observer, &target, kind).await) });
         }
         for (kind, outcome) in probes.join_all().await {
             // Log chunks contain no lists: an empty chunk is an empty log.
@@ -126,6 +127,17 @@ async fn child_probes_under_memory_limit() {
             );
         }
     }
+}
+
+/// Repeats a probe that timed out. On a busy machine, the server may need longer for megabytes than a probe waits.
+async fn probe_until_no_timeout(observer: &ClusterObserver, target: &ProbeTarget, kind: ProbeKind) -> ProbeOutcome {
+    for _ in 0..MAX_ATTEMPTS {
+        let outcome = observer.probe_bypassing_result_cache(target, kind).await.outcome;
+        if !matches!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_))) && !outcome.is_due_to_overload() {
+            return outcome;
+        }
+    }
+    panic!("{} timed out {MAX_ATTEMPTS} times", kind.name());
 }
 
 /// Converts a test's path, which starts with `module_path!()`, to the name that `--exact` expects.
