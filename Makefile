@@ -186,6 +186,7 @@ simulate: build-tools ## run defib against a simulated cluster with random seeds
 
 bench: BIN := target/dist
 bench: setup ## measure resource usage and detection time for docs/performance.md (QUICK=1 takes a tenth of the samples)
+	@deploy/setup.sh bench
 	@echo "== building (a few minutes the first time)"
 	cargo build --profile dist --locked -p defib -p defib-lab -p defib-bench
 	@$(BIN)/defib-lab build

@@ -6,6 +6,7 @@
 #   lab      lab dependencies: containerd, runc and network tools
 #   judges   test dependencies: Prometheus, Alertmanager, HAProxy, a JSON Schema validator, a browser, npm, pip,
 #            and the tools used in the commands that defib prints
+#   bench    Prometheus and blackbox_exporter, for the comparison in `make bench`
 #   kubeadm  tools for building the root file system of the kubeadm lab
 #   dist     tools for building the packages
 #   install  tools for testing the packages
@@ -50,6 +51,8 @@ case $purpose in
     packages=(gcc-aarch64-linux-gnu musl-tools ca-certificates) ;;
   install)
     packages=(systemd-container debootstrap podman runc qemu-user-static curl python3) ;;
+  bench)
+    packages=(prometheus prometheus-blackbox-exporter) ;;
   kubeadm)
     packages=(mmdebstrap debian-archive-keyring openssh-client) ;;
   judges)
@@ -62,7 +65,7 @@ case $purpose in
     go_output=$(cd "$(dirname "$0")/../tests/lab/programs/talos" && go list -m 2>&1) || fail "$needs_go: ${go_output##*$'\n'}"
     packages=(containerd runc containernetworking-plugins iproute2 nftables iputils-arping openssl) ;;
   *)
-    fail "usage: setup.sh [build|lint|lab|judges|kubeadm|dist|install]" ;;
+    fail "usage: setup.sh [build|lint|lab|judges|bench|kubeadm|dist|install]" ;;
 esac
 
 missing=()
@@ -95,8 +98,8 @@ for index in "${!missing[@]}"; do
 done
 # The system-wide services are not needed, because the lab runs one containerd per node.
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" > /dev/null
-# The tests start their own Prometheus, Alertmanager and HAProxy.
-for service in prometheus prometheus-alertmanager haproxy; do
+# The tests start their own Prometheus, Alertmanager, blackbox_exporter and HAProxy.
+for service in prometheus prometheus-alertmanager prometheus-blackbox-exporter haproxy; do
   if [[ " ${missing[*]} " = *" $service "* ]] && [ -d /run/systemd/system ]; then
     "${as_root[@]}" systemctl disable --now --quiet "$service"
   fi

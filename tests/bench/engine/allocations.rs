@@ -1,5 +1,5 @@
-//! Measures the engine's allocations for the same 500 healthy clusters that `defib-bench-engine` times: the memory that
-//! it holds, and how often it allocates for an observation (a probe result) that causes no output.
+//! Measures the engine's allocations for the same healthy clusters that `defib-bench-engine` times: the memory that it
+//! holds, and how often it allocates for an observation (a probe result) that causes no output.
 //!
 //! A separate binary, so that nothing else pays for the counting. Prints one JSON object, which `defib-bench` reads.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
@@ -35,7 +35,7 @@ struct AllocationOutput {
 }
 
 /// Observations without output, by case: identical to the previous one, with new values to store, or coinciding with
-/// the cluster's once-a-second evaluation.
+/// the cluster's regular evaluation.
 #[derive(Default, Serialize)]
 struct NoOutputAllocationCounts {
     #[serde(rename = "same")]

@@ -16,9 +16,9 @@ use defib_simulator::ClusterModel;
 use defib_simulator::vip::SimulatedVipProvider;
 
 /// The fleet size that the engine's performance goals are set for.
-pub(crate) const CLUSTER_COUNT: usize = 500;
-/// Virtual seconds until windows and debouncers are filled.
-pub(crate) const WARMUP_S: u64 = 60;
+pub(crate) const CLUSTER_COUNT: usize = 1_000;
+/// Virtual seconds until the staggered first probes are over, and the sample windows are filled.
+pub(crate) const WARMUP_S: u64 = 210;
 /// The nodes of every cluster.
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 /// An arbitrary wall-clock start time.
@@ -63,7 +63,7 @@ fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
         enabled_probes: ProbeKind::kinds_enabled_by_default().collect::<BTreeSet<_>>(),
         ..ClusterSettings::default()
     };
-    let numbered_cluster = |number: usize| (format!("cluster-{number:03}"), cluster.clone());
+    let numbered_cluster = |number: usize| (format!("cluster-{number:04}"), cluster.clone());
     FleetSettings {
         mode: OperatingMode::Act,
         clusters: (0..clusters).map(numbered_cluster).collect(),
@@ -84,7 +84,8 @@ impl BenchEnvironment {
     fn new(settings: &FleetSettings) -> BenchEnvironment {
         let mut probes = Vec::new();
         for (cluster, cluster_settings) in &settings.clusters {
-            for &kind in &cluster_settings.enabled_probes {
+            // The daemon reads the kubelet log only while an API server is not running.
+            for &kind in cluster_settings.enabled_probes.iter().filter(|kind| **kind != ProbeKind::KubeletLog) {
                 probes.extend(kind.targets(cluster, &cluster_settings.nodes).into_iter().map(|target| (target, kind)));
             }
         }

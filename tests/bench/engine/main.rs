@@ -1,4 +1,4 @@
-//! Times the engine alone: 500 healthy clusters of three nodes, each probed at the regular intervals, in virtual time.
+//! Times the engine alone: 1,000 healthy clusters of three nodes, probed at the regular intervals, in virtual time.
 //!
 //! The observations come from `defib_simulator` and are generated outside the timed sections. Measured in
 //! real time: ingesting one observation, evaluating a cluster, and finding that no cluster is due, which is the most

@@ -1,11 +1,12 @@
 //! Measures the time from a fault to its confirmed finding, on three real etcds and three real API servers without
-//! kubelets.
+//! kubelets. One kind of fault uses the full lab instead, where defib has node access.
 //!
 //! A round injects one fault or two unrelated ones, waits for the findings, heals the faults, waits until nothing is
 //! open, and then sleeps a random fraction of a second so that faults fall anywhere between two probes. A finding that
 //! does not appear within [`DETECTION_DEADLINE`] counts as that time. Recovery time is not measured.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use defib_lab::layout::{LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
@@ -13,6 +14,7 @@ use defib_lab::{Lab, LabFault, LabUpOptions};
 
 use crate::daemon::{DaemonProcess, FindingEvent, FindingReader, now_ms, write_config_without_talos};
 use crate::error::{BenchError, poll_until};
+use crate::full_lab;
 use crate::measurement::{Measurement, MeasurementGoal};
 
 /// An undetected fault counts as detected at this time.
@@ -41,13 +43,20 @@ enum InjectedFault {
     ApiserverHang(LabNode),
     FreezeAndDisconnect(LabNode),
     VipLoss,
+    /// On the full lab, which restarts the member by itself.
+    EtcdKillWithNodeAccess(LabNode),
+    /// Kills every etcd member but this node's.
+    QuorumKill(LabNode),
+    /// Freezes every etcd member but this node's.
+    QuorumHang(LabNode),
 }
 
 impl InjectedFault {
     /// Returns the expected finding's scope and the accepted names.
     fn expected_finding(self) -> (&'static str, &'static [&'static str]) {
         match self {
-            Self::EtcdKill(node) => (node.name(), &["etcd-member-down"]),
+            Self::QuorumKill(_) | Self::QuorumHang(_) => ("cluster", &["etcd-quorum-lost"]),
+            Self::EtcdKill(node) | Self::EtcdKillWithNodeAccess(node) => (node.name(), &["etcd-member-down"]),
             Self::ApiserverKill(node) => (node.name(), &["apiserver-down"]),
             Self::EtcdHang(node) => (node.name(), &["etcd-member-hung"]),
             Self::ApiserverHang(node) => (node.name(), &["apiserver-hung", "apiserver-down", "apiserver-not-ready"]),
@@ -63,7 +72,11 @@ impl InjectedFault {
 
     fn inject(self, lab: &Lab) -> Result<(), BenchError> {
         match self {
-            Self::EtcdKill(node) => lab.inject_fault(LabFault::Kill(node, LabComponent::Etcd))?,
+            Self::EtcdKill(node) | Self::EtcdKillWithNodeAccess(node) => {
+                lab.inject_fault(LabFault::Kill(node, LabComponent::Etcd))?
+            }
+            Self::QuorumKill(survivor) => peers(survivor).try_for_each(|node| Self::EtcdKill(node).inject(lab))?,
+            Self::QuorumHang(survivor) => peers(survivor).try_for_each(|node| Self::EtcdHang(node).inject(lab))?,
             Self::ApiserverKill(node) => lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver))?,
             Self::EtcdHang(node) => lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?,
             Self::ApiserverHang(node) => lab.inject_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
@@ -81,9 +94,16 @@ impl InjectedFault {
             Self::ApiserverHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
             Self::FreezeAndDisconnect(node) => lab.remove_fault(LabFault::FreezeAndDisconnect(node))?,
             Self::VipLoss => set_vip(lab, "replace")?,
+            Self::EtcdKillWithNodeAccess(_) => {}
+            Self::QuorumKill(survivor) => peers(survivor).try_for_each(|node| Self::EtcdKill(node).heal(lab))?,
+            Self::QuorumHang(survivor) => peers(survivor).try_for_each(|node| Self::EtcdHang(node).heal(lab))?,
         }
         Ok(())
     }
+}
+
+fn peers(node: LabNode) -> impl Iterator<Item = LabNode> {
+    LabNode::CONTROL_PLANES.into_iter().filter(move |peer| *peer != node)
 }
 
 /// Runs `ip address VERB` for the VIP on its holder: `replace` adds and announces the VIP, and `del` removes it.
@@ -132,7 +152,10 @@ struct DetectionSeries {
 }
 
 /// The values of `--fault`. `silence` freezes a process, and `cut-off` freezes and disconnects a whole node.
-pub(crate) const FAULT_KINDS: [&str; 4] = ["etcd-death", "apiserver-death", "silence", "cut-off"];
+pub(crate) const FAULT_KINDS: [&str; 6] =
+    ["etcd-death", "apiserver-death", "silence", "cut-off", "quorum", NODE_ACCESS_KIND];
+/// Kills etcd members on the full lab.
+const NODE_ACCESS_KIND: &str = "etcd-death-with-node-access";
 
 /// Measures all of [`FAULT_KINDS`], or one, with `rounds` samples each. Reports progress to `progress`.
 pub(crate) fn measure_detection_time(
@@ -140,76 +163,83 @@ pub(crate) fn measure_detection_time(
     only_kind: Option<&str>,
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
-    progress("starting three etcd members and three API servers, without kubelets");
-    let lab = Lab::start_etcd_and_apiservers_only(&LabUpOptions::default())?;
-    let measured = measure_on(&lab, rounds, only_kind, progress);
-    let teardown = lab.tear_down();
-    let measurements = measured?;
-    teardown?;
+    let selected = FAULT_KINDS.into_iter().filter(|kind| only_kind.is_none_or(|only_kind| only_kind == *kind));
+    let (with_node_access, without): (Vec<_>, Vec<_>) = selected.partition(|kind| *kind == NODE_ACCESS_KIND);
+    let mut measurements = Vec::new();
+    if !without.is_empty() {
+        progress("starting three etcd members and three API servers, without kubelets");
+        let lab = Lab::start_etcd_and_apiservers_only(&LabUpOptions::default())?;
+        let config = set_vip(&lab, "replace").and_then(|()| write_config_without_talos(lab.layout()));
+        let measured = config.and_then(|config| measure_on(&lab, config, rounds, &without, progress));
+        let teardown = lab.tear_down();
+        measurements.extend(measured?);
+        teardown?;
+    }
+    if !with_node_access.is_empty() {
+        progress("starting the full lab");
+        let lab = Lab::up(&LabUpOptions::default())?;
+        let config = full_lab::write_config(lab.layout());
+        let measured = config.and_then(|config| measure_on(&lab, config, rounds, &with_node_access, progress));
+        let teardown = lab.tear_down();
+        measurements.extend(measured?);
+        teardown?;
+    }
     Ok(measurements)
 }
 
 fn measure_on(
     lab: &Lab,
+    config: PathBuf,
     rounds: usize,
-    only_kind: Option<&str>,
+    kinds: &[&str],
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
-    set_vip(lab, "replace")?;
-    let mut bench = DetectionBench { lab, session: None, detections: Vec::new(), rng_state: now_ms().unsigned_abs() };
+    let rng_state = now_ms().unsigned_abs();
+    let mut bench = DetectionBench { lab, config, session: None, detections: Vec::new(), rng_state };
     bench.await_findings_cleared()?;
-
-    let node = |round: usize| LabNode::CONTROL_PLANES[round % LabNode::CONTROL_PLANES.len()];
-    for (index, kind) in
-        FAULT_KINDS.into_iter().filter(|kind| only_kind.is_none_or(|only_kind| only_kind == *kind)).enumerate()
-    {
+    for (index, kind) in kinds.iter().enumerate() {
         if index > 0 {
             std::thread::sleep(PROBE_BURST_COOLDOWN);
         }
-        match kind {
-            "etcd-death" => {
-                progress(&format!("killing an etcd member and removing the VIP, {rounds} times"));
-                for round in 0..rounds {
-                    bench.run_round(&[InjectedFault::EtcdKill(node(round)), InjectedFault::VipLoss])?;
-                }
-            }
-            "apiserver-death" => {
-                progress(&format!("killing {rounds} API servers, two at a time"));
-                for round in 0..rounds.div_ceil(2) {
-                    let began = std::time::Instant::now();
-                    let mut faults =
-                        vec![InjectedFault::ApiserverKill(LabNode::Cp1), InjectedFault::ApiserverKill(LabNode::Cp2)];
-                    // The route reverts only after the VIP has been healthy for 30 s, so only an occasional loss can
-                    // measure it.
-                    if round % ROUNDS_PER_VIP_BYPASS_MEASUREMENT == ROUNDS_PER_VIP_BYPASS_MEASUREMENT - 1 {
-                        faults.push(InjectedFault::VipLoss);
-                    }
-                    bench.run_round(&faults)?;
-                    std::thread::sleep(PROBE_BURST_COOLDOWN.saturating_sub(began.elapsed()));
-                }
-            }
-            "silence" => {
-                progress(&format!("freezing an etcd member and another node's API server, {rounds} times"));
-                for round in 0..rounds {
-                    bench.run_round(&[
-                        InjectedFault::EtcdHang(node(round)),
-                        InjectedFault::ApiserverHang(node(round + 1)),
-                    ])?;
-                }
-            }
-            _ => {
-                progress(&format!("freezing and disconnecting a node, {rounds} times"));
-                for round in 0..rounds {
-                    bench.run_round(&[InjectedFault::FreezeAndDisconnect([LabNode::Cp1, LabNode::Cp2][round % 2])])?;
-                }
+        progress(&format!("injecting `{kind}` {rounds} times"));
+        // Each of these rounds kills two API servers.
+        let rounds = if *kind == "apiserver-death" { rounds.div_ceil(2) } else { rounds };
+        for round in 0..rounds {
+            let began = std::time::Instant::now();
+            bench.run_round(&faults_of_round(kind, round))?;
+            if *kind == "apiserver-death" {
+                std::thread::sleep(PROBE_BURST_COOLDOWN.saturating_sub(began.elapsed()));
             }
         }
     }
     Ok(bench.measurements())
 }
 
+/// Returns the faults that are injected together in one round of one of [`FAULT_KINDS`].
+fn faults_of_round(kind: &str, round: usize) -> Vec<InjectedFault> {
+    let node = |round: usize| LabNode::CONTROL_PLANES[round % LabNode::CONTROL_PLANES.len()];
+    match kind {
+        "etcd-death" => vec![InjectedFault::EtcdKill(node(round)), InjectedFault::VipLoss],
+        "apiserver-death" => {
+            let mut faults =
+                vec![InjectedFault::ApiserverKill(LabNode::Cp1), InjectedFault::ApiserverKill(LabNode::Cp2)];
+            // The route reverts after the VIP has been healthy for 30 s, so only an occasional loss can measure it.
+            if round % ROUNDS_PER_VIP_BYPASS_MEASUREMENT == ROUNDS_PER_VIP_BYPASS_MEASUREMENT - 1 {
+                faults.push(InjectedFault::VipLoss);
+            }
+            faults
+        }
+        "silence" => vec![InjectedFault::EtcdHang(node(round)), InjectedFault::ApiserverHang(node(round + 1))],
+        "cut-off" => vec![InjectedFault::FreezeAndDisconnect([LabNode::Cp1, LabNode::Cp2][round % 2])],
+        "quorum" if round.is_multiple_of(2) => vec![InjectedFault::QuorumKill(node(round))],
+        "quorum" => vec![InjectedFault::QuorumHang(node(round))],
+        _ => vec![InjectedFault::EtcdKillWithNodeAccess(node(round))],
+    }
+}
+
 struct DetectionBench<'a> {
     lab: &'a Lab,
+    config: PathBuf,
     session: Option<DaemonSession>,
     detections: Vec<Detection>,
     rng_state: u64,
@@ -222,16 +252,12 @@ struct DaemonSession {
 }
 
 impl DaemonSession {
-    fn start(lab: &Lab) -> Result<DaemonSession, BenchError> {
+    fn start(lab: &Lab, config: &Path) -> Result<DaemonSession, BenchError> {
         let run_dir = lab.layout().run_dir();
         let journal = run_dir.join("bench-journal");
         // The first time there is nothing to remove.
         let _ = (std::fs::remove_dir_all(&journal), std::fs::remove_file(journal.with_extension("mark")));
-        let mut daemon = DaemonProcess::start_in_lab(
-            lab,
-            &write_config_without_talos(lab.layout())?,
-            &run_dir.join("bench-defib.log"),
-        )?;
+        let mut daemon = DaemonProcess::start_in_lab(lab, config, &run_dir.join("bench-defib.log"))?;
         let findings = FindingReader::await_journal(&journal, &mut daemon)?;
         std::thread::sleep(SETTLE_TIME * 4);
         Ok(DaemonSession { daemon, findings })
@@ -243,7 +269,7 @@ impl DetectionBench<'_> {
     fn read_new_events(&mut self) -> Result<Vec<FindingEvent>, BenchError> {
         let session = match &mut self.session {
             Some(session) => session,
-            None => self.session.insert(DaemonSession::start(self.lab)?),
+            None => self.session.insert(DaemonSession::start(self.lab, &self.config)?),
         };
         session.daemon.check_running()?;
         session.findings.read_new_events()
@@ -323,8 +349,20 @@ impl DetectionBench<'_> {
     fn measurements(&self) -> Vec<Measurement> {
         let kill_goal = Some(MeasurementGoal::P99AtMost(500.0));
         let hang_goal = Some(MeasurementGoal::P99AtMost(3_000.0));
-        let definitions: [(&str, Option<MeasurementGoal>, FaultFilter); 6] = [
-            ("etcd member killed -> finding", kill_goal, |fault| matches!(fault, InjectedFault::EtcdKill(_))),
+        let quorum_goal = Some(MeasurementGoal::P99AtMost(4_000.0));
+        let definitions: [(&str, Option<MeasurementGoal>, FaultFilter); 9] = [
+            ("etcd member killed -> finding", Some(MeasurementGoal::P99AtMost(2_000.0)), |fault| {
+                matches!(fault, InjectedFault::EtcdKill(_))
+            }),
+            ("etcd member killed -> finding, with node access", kill_goal, |fault| {
+                matches!(fault, InjectedFault::EtcdKillWithNodeAccess(_))
+            }),
+            ("two etcd members killed -> lost quorum", quorum_goal, |fault| {
+                matches!(fault, InjectedFault::QuorumKill(_))
+            }),
+            ("two etcd members frozen -> lost quorum", quorum_goal, |fault| {
+                matches!(fault, InjectedFault::QuorumHang(_))
+            }),
             ("API server killed -> finding", kill_goal, |fault| matches!(fault, InjectedFault::ApiserverKill(_))),
             ("etcd member frozen -> finding", hang_goal, |fault| matches!(fault, InjectedFault::EtcdHang(_))),
             ("API server frozen -> finding", hang_goal, |fault| matches!(fault, InjectedFault::ApiserverHang(_))),
@@ -342,6 +380,9 @@ impl DetectionBench<'_> {
                     Some(name) => drop(series.finding_names.insert(name.clone())),
                     None => series.missed += 1,
                 }
+            }
+            if series.samples.is_empty() {
+                continue;
             }
             let mut notes: Vec<String> = series.finding_names.into_iter().collect();
             if series.missed > 0 {

@@ -72,9 +72,9 @@ impl AllocationCounts {
     }
 }
 
-/// Runs both binaries in turn. Each takes at most about twenty seconds of one core.
+/// Runs both binaries in turn. Each takes about half a minute of one core.
 pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
-    progress("timing the engine with 500 simulated clusters");
+    progress("timing the engine with 1,000 simulated clusters");
     let TimingReport {
         clusters,
         observations,
@@ -105,7 +105,7 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
             format!("engine: {clusters} clusters, heap"),
             "MB",
             vec![heap_bytes as f64 / 1e6],
-            Some(MeasurementGoal::MedianAtMost(64.0)),
+            Some(MeasurementGoal::MedianAtMost(128.0)),
         ),
         observations_without_output
             .unchanged

@@ -7,6 +7,8 @@
 
 pub(crate) mod cluster_size;
 mod mock_fleet;
+pub(crate) mod overload;
+pub(crate) mod prometheus_comparison;
 mod responses;
 
 use std::collections::BTreeMap;
@@ -26,6 +28,12 @@ use crate::{http, procfs};
 
 /// The daemon's listen address.
 const LISTEN_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 9872);
+/// What the status of a healthy cluster contains.
+const HEALTHY_STATUS_FRAGMENT: &str = "\"verdict\":\"healthy\"";
+/// The engine evaluates a cluster less often once it has been healthy for a little less than this.
+pub(crate) const STEADY_STATE_DELAY: Duration = Duration::from_secs(40);
+/// The goal for each cluster.
+const CPU_PERCENT_PER_CLUSTER: f64 = 0.2;
 /// How long all clusters may take to reach the expected status after the start.
 const STARTUP_DEADLINE: Duration = Duration::from_secs(180);
 /// The timeout of a request to the daemon.
@@ -35,7 +43,7 @@ const MAX_FINDING_RECORDS: usize = 10_000;
 /// The number of timed requests per endpoint.
 const TIMED_REQUESTS: usize = 10;
 
-/// Watches this many clusters, and measures for `duration` once all are reported healthy.
+/// Watches this many clusters, and measures for `duration` once all have been healthy for [`STEADY_STATE_DELAY`].
 pub(crate) fn measure_fleet_cost(
     clusters: u16,
     duration: Duration,
@@ -45,13 +53,14 @@ pub(crate) fn measure_fleet_cost(
     let mock = MockFleet::start(&dir.0, clusters, ClusterNodeCounts::DEFAULT)?;
     progress(&format!("monitoring {clusters} mock clusters on the loopback interface"));
     let began = Instant::now();
-    let daemon = start_daemon(&dir, &mock, "\"verdict\":\"healthy\"", clusters)?;
+    let daemon = start_daemon(&dir, &mock, HEALTHY_STATUS_FRAGMENT, clusters)?;
     let time_until_all_healthy = began.elapsed();
     progress(&format!(
         "all clusters are healthy after {:.0} s; measuring for {} s",
         time_until_all_healthy.as_secs_f64(),
         duration.as_secs()
     ));
+    std::thread::sleep(STEADY_STATE_DELAY);
     let unhealthy = count_unhealthy_probes()?;
     let daemon_cpu = procfs::cpu_time(daemon.pid())?;
     let mock_cpu = procfs::cpu_time(std::process::id())?;
@@ -65,21 +74,19 @@ pub(crate) fn measure_fleet_cost(
     let daemon_cpu = cpu_percent(procfs::cpu_time(daemon.pid())?, daemon_cpu);
     let mock_cpu = cpu_percent(procfs::cpu_time(std::process::id())?, mock_cpu);
     let unhealthy = count_unhealthy_probes()?.saturating_sub(unhealthy);
-    let memory = procfs::process_memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
+    let memory = procfs::process_memory(daemon.pid())?.resident_mb();
     let healthz = time_requests("/healthz")?;
     let metrics = time_requests("/metrics")?;
-    let raised = count_raised_findings(&dir.0.join("journal"))?;
-    let summary = raised.iter().map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ");
+    let raised = read_raised_findings(&dir.journal())?;
     let name = |label: &str| format!("{clusters} clusters: {label}");
-    let single_sample = |label, unit, value, goal| {
-        Measurement::from_samples(name(label), unit, vec![value], Some(MeasurementGoal::MedianAtMost(goal)))
-    };
+    let single_sample = |label, unit, value, limit| Measurement::with_upper_limit(name(label), unit, value, limit);
     Ok(vec![
-        single_sample("false findings since the start", "findings", raised.values().sum::<usize>() as f64, 0.0)
-            .with_note(summary),
+        false_findings_measurement(name("false findings since the start"), &raised),
         single_sample("start -> all reported healthy", "s", time_until_all_healthy.as_secs_f64(), 60.0),
-        single_sample("CPU", "% of a core", daemon_cpu, 50.0).with_note(format!("mock servers: {mock_cpu:.0}")),
-        single_sample("resident memory", "MB", memory, 512.0),
+        single_sample("CPU", "% of a core", daemon_cpu, f64::from(clusters) * CPU_PERCENT_PER_CLUSTER)
+            .with_note(format!("mock servers: {mock_cpu:.0}")),
+        // 120 MB for 100 clusters, and 300 MB for 300.
+        single_sample("resident memory", "MB", memory, 30.0 + 0.9 * f64::from(clusters)),
         single_sample("probes that were not healthy", "probes", unhealthy as f64, 0.0),
         Measurement::from_samples(
             name("etcd probe interval"),
@@ -120,6 +127,10 @@ impl BenchTempDir {
         std::fs::create_dir_all(&path).map_err(BenchError::wrap_io_error(&path))?;
         Ok(Self(path))
     }
+
+    fn journal(&self) -> PathBuf {
+        self.0.join("journal")
+    }
 }
 
 impl Drop for BenchTempDir {
@@ -152,18 +163,49 @@ fn time_requests(path: &str) -> Result<Vec<f64>, BenchError> {
     (0..TIMED_REQUESTS).map(time_request).collect()
 }
 
-/// Counts how often the journal shows each finding raised. Ignores advice, because the mock has no watchdogs.
-fn count_raised_findings(journal: &Path) -> Result<BTreeMap<String, usize>, BenchError> {
-    let mut raised = BTreeMap::new();
+/// A finding that the daemon raised.
+struct RaisedFinding {
+    cluster: String,
+    name: String,
+    at_ms: i64,
+}
+
+/// Returns the findings that the journal shows as raised. Ignores advice, because the mock has no watchdogs.
+fn read_raised_findings(journal: &Path) -> Result<Vec<RaisedFinding>, BenchError> {
+    let mut raised = Vec::new();
     for row in JournalReader::open(journal)?.recent_records(MAX_FINDING_RECORDS, None, &["finding"])?.rows {
         if let RecordBody::Finding(FindingBody { finding, change: ConditionChange::Raised, .. }) = row.body
             // Advice has no health level.
             && defib_presentation::api::HealthLevel::from_rule_name(&finding).is_some()
         {
-            *raised.entry(finding).or_default() += 1;
+            raised.push(RaisedFinding { cluster: row.cluster, name: finding, at_ms: row.at_ms });
         }
     }
     Ok(raised)
+}
+
+/// Returns the number of findings as a measurement whose goal is zero.
+fn false_findings_measurement<'a>(name: String, findings: impl IntoIterator<Item = &'a RaisedFinding>) -> Measurement {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for finding in findings {
+        *counts.entry(&finding.name).or_default() += 1;
+    }
+    let summary = counts.iter().map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ");
+    Measurement::with_upper_limit(name, "findings", counts.values().sum::<usize>() as f64, 0.0).with_note(summary)
+}
+
+/// Waits until a cluster's quorum is reported as lost, and returns the seconds since `fault_at_ms`. Returns the timeout
+/// if that does not happen.
+fn await_quorum_finding(journal: &Path, cluster: &str, fault_at_ms: i64, timeout: Duration) -> Result<f64, BenchError> {
+    let is_lost_quorum = |finding: &RaisedFinding| finding.cluster == cluster && finding.name == "etcd-quorum-lost";
+    let found = poll_until("the lost quorum", timeout, Duration::from_millis(500), || {
+        Ok(read_raised_findings(journal)?.into_iter().find(is_lost_quorum))
+    });
+    match found {
+        Ok(finding) => Ok((finding.at_ms - fault_at_ms) as f64 / 1_000.0),
+        Err(BenchError::Timeout { .. }) => Ok(timeout.as_secs_f64()),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]

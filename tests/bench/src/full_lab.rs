@@ -49,7 +49,7 @@ fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>
             "defib run, three nodes: resident (VmRSS)",
             "MB",
             mb(memory.resident_kib),
-            Some(MeasurementGoal::MedianAtMost(20.0)),
+            Some(MeasurementGoal::MedianAtMost(16.0)),
         )
         .with_note(format!("{threads} threads")),
         Measurement::from_samples(
@@ -59,7 +59,7 @@ fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>
             None,
         ),
         Measurement::from_samples("defib run, three nodes: heap and stacks", "MB", mb(memory.anonymous_kib), None),
-        Measurement::from_samples("defib run, three nodes: CPU", "% of a core", vec![cores * 100.0], None),
+        Measurement::with_upper_limit("defib run, three nodes: CPU", "% of a core", cores * 100.0, 0.7),
         Measurement::from_samples(
             "binary size",
             "MB",
@@ -69,11 +69,11 @@ fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>
     ])
 }
 
-/// Writes the lab's configuration with a separate journal.
-fn write_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
+/// Writes the lab's configuration with the journal `bench-journal`.
+pub(crate) fn write_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
     let text = std::fs::read_to_string(layout.observe_mode_config_file())
         .map_err(BenchError::wrap_io_error(layout.observe_mode_config_file()))?;
-    let text = text.replace("\njournal: journal\n", "\njournal: bench-run\n");
+    let text = text.replace("\njournal: journal\n", "\njournal: bench-journal\n");
     let path = layout.run_dir().join("bench-run.yaml");
     std::fs::write(&path, text).map_err(BenchError::wrap_io_error(&path))?;
     Ok(path)

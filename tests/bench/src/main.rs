@@ -1,8 +1,8 @@
 //! `make bench`: measures defib against real components and reports a table and a JSON file.
 //!
 //! It starts and stops its own labs in turn: one without kubelets for repeated fault injection (`detection_time`), and
-//! a full one (`full_lab`). The engine alone (`engine`), many clusters under one daemon (`fleet`) and a large cluster
-//! (`fleet::cluster_size`) need neither a lab nor root. Only the goals listed next to the measurements are checked;
+//! a full one (`full_lab`). The engine alone (`engine`) and the benchmarks with mock clusters (`fleet`) need no lab,
+//! and only `fleet::overload` needs root. Only the goals listed next to the measurements are checked;
 //! docs/performance.md explains them. The machine must be otherwise idle.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use error::BenchError;
+use fleet::overload::OverloadSettings;
 use measurement::{Measurement, render_table};
 use serde::Serialize;
 
@@ -38,12 +39,20 @@ struct BenchArgs {
     /// Take a tenth of the samples: enough for a smoke test, too few to quote
     #[arg(long)]
     quick: bool,
-    /// Run only this benchmark. `size` compares a large cluster with a small one, and `whole` uses the full lab
-    #[arg(long, value_parser = ["detect", "engine", "fleet", "size", "whole"])]
+    /// Run only this benchmark. `size` compares a large cluster with a small one, `overload` limits defib's CPU time,
+    /// and `whole` uses the full lab
+    #[arg(long, value_parser = ["detect", "engine", "fleet", "overload", "prometheus", "size", "whole"])]
     only: Option<String>,
-    /// The number of clusters in the `fleet` benchmark
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=500))]
-    clusters: u16,
+    /// The number of clusters in `fleet` (default: 30, 100 and 300) and in `overload` (default: 200)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=500))]
+    clusters: Option<u16>,
+    /// The CPU quota in `overload`, in percent of a core
+    #[arg(long, value_name = "PERCENT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100))]
+    cpu_quota: u32,
+    /// How long `fleet` measures and `overload` lasts (default: 60, or 10 with --quick). The flight recorder's memory
+    /// is full after 420
+    #[arg(long, value_name = "N")]
+    seconds: Option<u64>,
     /// Inject only this kind of fault in the `detect` benchmark
     #[arg(long, value_parser = detection_time::FAULT_KINDS, requires = "only")]
     fault: Option<String>,
@@ -81,41 +90,44 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(cli: BenchArgs) -> Result<(), BenchError> {
-    let initial_load_average = procfs::load_average()?;
-    let machine = procfs::describe_machine()?;
-    println!("{machine}; initial load average {initial_load_average}");
+fn measure(cli: &BenchArgs) -> Result<Vec<Measurement>, BenchError> {
     let is_selected = |part: &str| cli.only.as_deref().is_none_or(|only| only == part);
+    let duration = Duration::from_secs(cli.seconds.unwrap_or(if cli.quick { 10 } else { 60 }));
+    let long_duration = Duration::from_secs(if cli.quick { 20 } else { 120 });
     let mut measurements = Vec::new();
     if is_selected("engine") {
         measurements.extend(engine::measure_engine(print_progress)?);
     }
     if is_selected("fleet") {
-        measurements.extend(fleet::measure_fleet_cost(
-            cli.clusters,
-            Duration::from_secs(if cli.quick { 10 } else { 60 }),
-            print_progress,
-        )?);
+        for clusters in cli.clusters.map_or(vec![30, 100, 300], |clusters| vec![clusters]) {
+            measurements.extend(fleet::measure_fleet_cost(clusters, duration, print_progress)?);
+        }
+    }
+    if is_selected("overload") {
+        let settings = OverloadSettings { clusters: cli.clusters.unwrap_or(200), cpu_quota: cli.cpu_quota, duration };
+        measurements.extend(fleet::overload::measure_overload(settings, print_progress)?);
+    }
+    if is_selected("prometheus") {
+        measurements.extend(fleet::prometheus_comparison::compare_with_prometheus(duration, print_progress)?);
     }
     if is_selected("size") {
-        measurements.extend(fleet::cluster_size::measure_cluster_size_cost(
-            Duration::from_secs(if cli.quick { 20 } else { 120 }),
-            print_progress,
-        )?);
+        measurements.extend(fleet::cluster_size::measure_cluster_size_cost(long_duration, print_progress)?);
     }
     if is_selected("whole") {
-        measurements.extend(full_lab::measure_full_lab_cost(
-            Duration::from_secs(if cli.quick { 20 } else { 120 }),
-            print_progress,
-        )?);
+        measurements.extend(full_lab::measure_full_lab_cost(long_duration, print_progress)?);
     }
     if is_selected("detect") {
-        measurements.extend(detection_time::measure_detection_time(
-            if cli.quick { 3 } else { 30 },
-            cli.fault.as_deref(),
-            print_progress,
-        )?);
+        let rounds = if cli.quick { 3 } else { 30 };
+        measurements.extend(detection_time::measure_detection_time(rounds, cli.fault.as_deref(), print_progress)?);
     }
+    Ok(measurements)
+}
+
+fn run(cli: BenchArgs) -> Result<(), BenchError> {
+    let initial_load_average = procfs::load_average()?;
+    let machine = procfs::describe_machine()?;
+    println!("{machine}; initial load average {initial_load_average}");
+    let measurements = measure(&cli)?;
     println!("\n{}", render_table(&measurements));
     let at_ms = daemon::now_ms();
     let report = BenchReport {

@@ -74,6 +74,11 @@ impl Measurement {
         }
     }
 
+    /// A single value whose goal is to stay at or below `limit`.
+    pub(crate) fn with_upper_limit(name: impl Into<String>, unit: &'static str, value: f64, limit: f64) -> Self {
+        Self::from_samples(name, unit, vec![value], Some(MeasurementGoal::MedianAtMost(limit)))
+    }
+
     pub(crate) fn with_note(mut self, note: impl Into<String>) -> Self {
         self.note = note.into();
         self

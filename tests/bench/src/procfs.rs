@@ -18,6 +18,12 @@ pub(crate) struct ProcessMemory {
     pub(crate) anonymous_kib: u64,
 }
 
+impl ProcessMemory {
+    pub(crate) fn resident_mb(self) -> f64 {
+        self.resident_kib as f64 * 1024.0 / 1e6
+    }
+}
+
 pub(crate) fn process_memory(pid: u32) -> Result<ProcessMemory, BenchError> {
     let rollup = read(&format!("/proc/{pid}/smaps_rollup"))?;
     Ok(ProcessMemory {

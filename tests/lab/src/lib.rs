@@ -11,6 +11,7 @@
 
 mod binaries;
 mod client_config_files;
+mod cpu_quota;
 pub mod drill;
 mod etcd_and_apiservers_only;
 mod etcd_rejoin;
@@ -41,6 +42,7 @@ pub use binaries::{
     provide_kubernetes_and_etcd_clis, provide_lab_binaries, provide_proxmox_clients, provide_talos_node_binaries,
     provide_talosctl,
 };
+pub use cpu_quota::ProcessCpuQuota;
 pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner};
 pub use exec::{ExecError, ExecTarget, exec_at_target};
 pub use fault::LabFault;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::mock_fleet::{ClusterNodeCounts, MockFleet};
-use super::{BenchTempDir, count_raised_findings, start_daemon};
+use super::{BenchTempDir, HEALTHY_STATUS_FRAGMENT, read_raised_findings, start_daemon};
 use crate::error::BenchError;
 use crate::measurement::{Measurement, MeasurementGoal};
 use crate::procfs;
@@ -37,12 +37,7 @@ pub(crate) fn measure_cluster_size_cost(
         )
         .with_note(format!("{large:.1} and {small:.1} {unit}"))
     };
-    let findings = Measurement::from_samples(
-        name("false findings"),
-        "findings",
-        vec![findings as f64],
-        Some(MeasurementGoal::MedianAtMost(0.0)),
-    );
+    let findings = Measurement::with_upper_limit(name("false findings"), "findings", findings as f64, 0.0);
     Ok(COST_LABELS_AND_UNITS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
 }
 
@@ -59,7 +54,7 @@ fn measure_costs(
     let dir = BenchTempDir::new()?;
     let mock = MockFleet::start(&dir.0, 1, node_counts)?;
     let ready_status_fragment = match node_counts.worker_count {
-        0 => "\"verdict\":\"healthy\"".to_owned(),
+        0 => HEALTHY_STATUS_FRAGMENT.to_owned(),
         workers => format!("\"reporting\":{workers}"),
     };
     let mut daemon = start_daemon(&dir, &mock, &ready_status_fragment, 1)?;
@@ -71,7 +66,7 @@ fn measure_costs(
     let requests = mock.take_request_count();
     let seconds = measuring_since.elapsed().as_secs_f64();
     daemon.check_running()?;
-    let resident = procfs::process_memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
+    let resident = procfs::process_memory(daemon.pid())?.resident_mb();
     let costs = [cpu_time_used.as_secs_f64() / seconds * 100.0, resident, requests as f64 / seconds * 60.0];
-    Ok((costs, count_raised_findings(&dir.0.join("journal"))?.values().sum()))
+    Ok((costs, read_raised_findings(&dir.journal())?.len()))
 }

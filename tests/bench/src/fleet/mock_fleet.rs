@@ -1,14 +1,16 @@
-//! Many healthy mock control planes in one thread. Each has its own node addresses and VIP on the loopback interface.
+//! Many mock control planes in one thread. Each has its own node addresses and VIP on the loopback interface.
 //!
 //! One port serves everything: the path selects API server, etcd or Talos, and the dialed address selects the cluster
-//! and node. Clients and servers use certificates from one CA. Faults are not simulated.
+//! and node. Clients and servers use certificates from one CA. The only fault is a lost quorum:
+//! every node but the first freezes.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::future::ready;
+use std::future::{pending, ready};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use base64::Engine as _;
@@ -17,7 +19,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::PrivateKeyDer;
@@ -79,7 +81,11 @@ impl MockNodeId {
 }
 
 /// The last byte of a VIP.
-const VIP_OCTET: u8 = 100;
+pub(super) const VIP_OCTET: u8 = 100;
+
+pub(super) fn cluster_name(cluster_number: u16) -> String {
+    format!("c{cluster_number:03}")
+}
 
 /// The intervals between each etcd's status requests, and the total number of requests.
 #[derive(Debug, Default)]
@@ -89,14 +95,39 @@ struct RequestStats {
     intervals_ms: Vec<f64>,
 }
 
+/// What all connections of a fleet share.
+#[derive(Debug)]
+struct ServerState {
+    node_counts: ClusterNodeCounts,
+    etcd_metrics: Bytes,
+    stats: Mutex<RequestStats>,
+    cluster_without_quorum: OnceLock<u16>,
+}
+
+impl ServerState {
+    fn has_quorum(&self, node_id: MockNodeId) -> bool {
+        self.cluster_without_quorum.get() != Some(&node_id.cluster_number)
+    }
+
+    /// Never returns if the node is frozen.
+    async fn hang_if_frozen(&self, node_id: MockNodeId) {
+        if !self.has_quorum(node_id) && node_id.node_number > 1 {
+            pending::<()>().await;
+        }
+    }
+
+    fn lock_stats(&self) -> std::sync::MutexGuard<'_, RequestStats> {
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// A mock fleet that serves until the process exits.
 #[derive(Debug)]
 pub(super) struct MockFleet {
     dir: PathBuf,
     clusters: u16,
-    node_counts: ClusterNodeCounts,
-    port: u16,
-    stats: Arc<Mutex<RequestStats>>,
+    pub(super) port: u16,
+    state: Arc<ServerState>,
 }
 
 impl MockFleet {
@@ -111,13 +142,23 @@ impl MockFleet {
         listener.set_nonblocking(true).map_err(BenchError::wrap_io_error("a port"))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(BenchError::wrap_io_error("an event loop"))?;
-        let stats = Arc::new(Mutex::new(RequestStats::default()));
-        let server_stats = Arc::clone(&stats);
-        std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, node_counts, server_stats)));
-        Ok(Self { dir: dir.to_owned(), clusters, node_counts, port, stats })
+        let state = Arc::new(ServerState {
+            node_counts,
+            etcd_metrics: responses::etcd_metrics().into(),
+            stats: Mutex::default(),
+            cluster_without_quorum: OnceLock::new(),
+        });
+        let server_state = Arc::clone(&state);
+        std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, server_state)));
+        Ok(Self { dir: dir.to_owned(), clusters, port, state })
     }
 
-    /// Returns a defib configuration that watches all clusters.
+    /// Freezes every node of one cluster but the first, for good. Only the first call has an effect.
+    pub(super) fn break_quorum(&self, cluster_number: u16) {
+        self.state.cluster_without_quorum.get_or_init(|| cluster_number);
+    }
+
+    /// Returns a defib configuration that watches all clusters, and may restart their kubelets and API servers.
     pub(super) fn render_defib_config(&self, listen: SocketAddr) -> String {
         let port = self.port;
         let dir = self.dir.display();
@@ -125,9 +166,10 @@ impl MockFleet {
         let cluster = |cluster: u16| {
             let address = |node| MockNodeId { cluster_number: cluster, node_number: node }.address();
             let node = |node| format!("      - {{ name: cp{node}, address: {} }}\n", address(node));
-            let nodes: String = (1..=self.node_counts.control_plane_count).map(node).collect();
+            let nodes: String = (1..=self.state.node_counts.control_plane_count).map(node).collect();
             format!(
-                "  - name: c{cluster:03}
+                "  - name: {}
+    arm: [restart-kubelet, restart-apiserver]
     vip: {}:{port}
     ports: {{ apiserver: {port}, etcd: {port}, talos: {port} }}
     nodes:
@@ -135,32 +177,27 @@ impl MockFleet {
     etcd: {files}
     talos: {{ talosconfig: {dir}/talosconfig }}
 ",
+                cluster_name(cluster),
                 address(VIP_OCTET)
             )
         };
         let clusters: String = (0..self.clusters).map(cluster).collect();
-        format!("mode: observe\njournal: {dir}/journal\nlisten: {listen}\nclusters:\n{clusters}")
+        format!("mode: act\njournal: {dir}/journal\nlisten: {listen}\nclusters:\n{clusters}")
     }
 
     /// Returns the intervals between etcd status requests since the last call, in milliseconds.
     pub(super) fn take_etcd_probe_intervals_ms(&self) -> Vec<f64> {
-        std::mem::take(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner).intervals_ms)
+        std::mem::take(&mut self.state.lock_stats().intervals_ms)
     }
 
     /// Returns the number of requests since the last call.
     pub(super) fn take_request_count(&self) -> u64 {
-        std::mem::take(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner).requests)
+        std::mem::take(&mut self.state.lock_stats().requests)
     }
 }
 
-async fn serve(
-    listener: std::net::TcpListener,
-    acceptors: HashMap<MockNodeId, TlsAcceptor>,
-    node_counts: ClusterNodeCounts,
-    stats: Arc<Mutex<RequestStats>>,
-) {
+async fn serve(listener: std::net::TcpListener, acceptors: HashMap<MockNodeId, TlsAcceptor>, state: Arc<ServerState>) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
-    let metrics = Bytes::from(responses::etcd_metrics());
     loop {
         let Ok((stream, _)) = listener.accept().await else { continue };
         let node_id = stream.local_addr().ok().and_then(|address| MockNodeId::from_address(address.ip()));
@@ -168,45 +205,53 @@ async fn serve(
         else {
             continue;
         };
-        tokio::spawn(serve_connection(stream, acceptor, node_id, node_counts, metrics.clone(), Arc::clone(&stats)));
+        tokio::spawn(serve_connection(stream, acceptor, node_id, Arc::clone(&state)));
     }
 }
 
-async fn serve_connection(
-    stream: TcpStream,
-    acceptor: TlsAcceptor,
-    node_id: MockNodeId,
-    node_counts: ClusterNodeCounts,
-    metrics: Bytes,
-    stats: Arc<Mutex<RequestStats>>,
-) {
+async fn respond(request: Request<Incoming>, node_id: MockNodeId, state: Arc<ServerState>) -> Response<GrpcBody> {
+    state.hang_if_frozen(node_id).await;
+    let has_quorum = state.has_quorum(node_id);
+    let path = request.uri().path().to_owned();
+    state.lock_stats().requests += 1;
+    if path.ends_with("/Status") {
+        let mut stats = state.lock_stats();
+        if let Some(last) = stats.last_status_request_at.insert(node_id, Instant::now()) {
+            stats.intervals_ms.push(last.elapsed().as_secs_f64() * 1_000.0);
+        }
+    }
+    let plain = |body| Response::new(Full::new(body).with_trailers(Box::pin(ready(None)) as Trailers));
+    let is_grpc = request.headers().get(CONTENT_TYPE).is_some_and(|value| value == "application/grpc");
+    match path.as_str() {
+        "/metrics" if has_quorum => plain(state.etcd_metrics.clone()),
+        "/metrics" => plain(responses::etcd_metrics_without_leader().into()),
+        "/api/v1/nodes" => plain(responses::node_table(node_id, state.node_counts).into()),
+        "/readyz" | "/health" if !has_quorum => {
+            let mut response = plain(Bytes::from_static(b"[-]etcd failed: reason withheld\n"));
+            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+            response
+        }
+        _ if !is_grpc => plain(Bytes::from_static(APISERVER_VERSION_RESPONSE)),
+        _ => {
+            let request = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+            if !has_quorum && responses::needs_quorum(&path, &request) {
+                pending::<()>().await;
+            }
+            let payload = responses::grpc_response(&path, &request, node_id, state.node_counts, has_quorum);
+            grpc_reply(payload, responses::is_open_ended(&path, &request))
+        }
+    }
+}
+
+async fn serve_connection(stream: TcpStream, acceptor: TlsAcceptor, node_id: MockNodeId, state: Arc<ServerState>) {
     let _ = stream.set_nodelay(true);
+    state.hang_if_frozen(node_id).await;
     let Ok(stream) = acceptor.accept(stream).await else { return };
     let (_, tls_session) = stream.get_ref();
     let is_http2 = tls_session.alpn_protocol() == Some(b"h2");
-    let service = service_fn(move |request: Request<Incoming>| {
-        let metrics = metrics.clone();
-        let stats = Arc::clone(&stats);
-        async move {
-            let path = request.uri().path().to_owned();
-            stats.lock().unwrap_or_else(PoisonError::into_inner).requests += 1;
-            if path.ends_with("/Status") {
-                let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(last) = stats.last_status_request_at.insert(node_id, Instant::now()) {
-                    stats.intervals_ms.push(last.elapsed().as_secs_f64() * 1_000.0);
-                }
-            }
-            let plain = |body| Response::new(Full::new(body).with_trailers(ready(None)));
-            Ok::<_, Infallible>(match path.as_str() {
-                "/metrics" => plain(metrics),
-                "/api/v1/nodes" => plain(responses::node_table(node_id, node_counts).into()),
-                _ if !is_http2 => plain(Bytes::from_static(APISERVER_VERSION_RESPONSE)),
-                _ => {
-                    let request = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-                    grpc_reply(responses::grpc_response(&path, &request, node_id, node_counts))
-                }
-            })
-        }
+    let service = service_fn(move |request| {
+        let response = respond(request, node_id, Arc::clone(&state));
+        async move { Ok::<_, Infallible>(response.await) }
     });
     // An error only means that the client has disconnected.
     let _ = if is_http2 {
@@ -217,15 +262,16 @@ async fn serve_connection(
     };
 }
 
-type Trailers = std::future::Ready<Option<Result<HeaderMap, Infallible>>>;
+type Trailers = Pin<Box<dyn Future<Output = Option<Result<HeaderMap, Infallible>>> + Send>>;
 type GrpcBody = http_body_util::combinators::WithTrailers<Full<Bytes>, Trailers>;
 
 /// Builds a gRPC response. `None` becomes status 5, *not found*.
-fn grpc_reply(payload: Option<Vec<u8>>) -> Response<GrpcBody> {
+fn grpc_reply(payload: Option<Vec<u8>>, stays_open: bool) -> Response<GrpcBody> {
     let status = HeaderValue::from_static(if payload.is_some() { "0" } else { "5" });
     let trailers = HeaderMap::from_iter([(hyper::header::HeaderName::from_static("grpc-status"), status)]);
     let body = Full::new(Bytes::from(payload.unwrap_or_default()));
-    let mut response = Response::new(body.with_trailers(ready(Some(Ok(trailers)))));
+    let trailers: Trailers = if stays_open { Box::pin(pending()) } else { Box::pin(ready(Some(Ok(trailers)))) };
+    let mut response = Response::new(body.with_trailers(trailers));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
@@ -249,7 +295,7 @@ impl MockCa {
     fn write(&self, dir: &Path) -> Result<(), BenchError> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(Vec::new())?;
-        params.distinguished_name.push(DnType::OrganizationName, "os:reader");
+        params.distinguished_name.push(DnType::OrganizationName, "os:operator");
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         let ca = self.certificate.pem();
         let key = key.serialize_pem();

@@ -1,4 +1,4 @@
-//! The responses of a healthy control plane, in protocol buffers and Prometheus text.
+//! The responses of a control plane, in protocol buffers and Prometheus text.
 //!
 //! Messages are encoded by field number: the benchmark needs only a few fields of each response, and a realistic size.
 //! The numbers are those of etcd's `rpc.proto`, Talos's `machine.proto` and COSI's `state.proto`.
@@ -77,18 +77,30 @@ impl AsRef<[u8]> for ProtoBuilder {
     }
 }
 
+/// Whether a request is a linearizable read: a `Range` without field 7, `serializable`.
+pub(super) fn needs_quorum(path: &str, request: &[u8]) -> bool {
+    path.ends_with("/Range") && !request.windows(2).any(|field| field == [7 << 3, 1])
+}
+
+/// Whether the response is a stream that stays open: a resource watch, or a log with the field `follow`.
+pub(super) fn is_open_ended(path: &str, request: &[u8]) -> bool {
+    let is_set = |field: u8| request.windows(2).any(|bytes| bytes == [field << 3, 1]);
+    path.ends_with("/Watch") || path.ends_with("/Dmesg") && is_set(1) || path.ends_with("/Logs") && is_set(4)
+}
+
 /// Returns the framed response messages, or `None` for an unknown method.
 pub(super) fn grpc_response(
     path: &str,
     request: &[u8],
     node_id: MockNodeId,
     node_counts: ClusterNodeCounts,
+    has_quorum: bool,
 ) -> Option<Vec<u8>> {
     let (service, method) = path.trim_start_matches('/').split_once('/')?;
     let message = match service {
         "machine.MachineService" => {
-            // Logs are not requested while an API server is running, so they are empty.
-            if method == "Logs" {
+            // Logs are not requested while an API server is running, so they are empty. No log grows.
+            if method == "Logs" || is_open_ended(path, request) {
                 return Some(Vec::new());
             }
             if method == "Dmesg" {
@@ -105,7 +117,7 @@ pub(super) fn grpc_response(
         }
         "cosi.resource.State" if method == "Watch" => ProtoBuilder::default().bytes(1, bootstrapped_event()),
         "cosi.resource.State" => ProtoBuilder::default().bytes(1, resource_response(request, node_id)?),
-        _ => etcd_response(method, request, node_id, node_counts)?,
+        _ => etcd_response(method, request, node_id, node_counts, has_quorum)?,
     };
     Some(message.framed())
 }
@@ -115,6 +127,7 @@ fn etcd_response(
     request: &[u8],
     MockNodeId { cluster_number, node_number }: MockNodeId,
     node_counts: ClusterNodeCounts,
+    has_quorum: bool,
 ) -> Option<ProtoBuilder> {
     let member_id = |node_number: u8| 0xab00 + u64::from(node_number);
     let raft_index = unix_time().as_secs() * RAFT_ENTRIES_PER_SECOND;
@@ -125,7 +138,8 @@ fn etcd_response(
     let response = ProtoBuilder::default().bytes(1, header.number(4, 7));
     Some(match method {
         "Status" => {
-            let status = response.bytes(2, "3.6.16").number(3, 60 << 20).number(4, member_id(1)).number(5, raft_index);
+            let leader_id = if has_quorum { member_id(1) } else { 0 };
+            let status = response.bytes(2, "3.6.16").number(3, 60 << 20).number(4, leader_id).number(5, raft_index);
             status.number(6, 7).number(7, raft_index).number(9, 40 << 20).bytes(11, "3.6.0").number(12, 8 << 30)
         }
         "MemberList" => response.add_each(1..=node_counts.control_plane_count, |list, node_number| {
@@ -262,6 +276,10 @@ pub(super) fn etcd_metrics() -> String {
         let _ = writeln!(text, "grpc_server_handled_total{{{labels},grpc_type=\"unary\"}} 0");
     }
     text
+}
+
+pub(super) fn etcd_metrics_without_leader() -> String {
+    etcd_metrics().replace("\netcd_server_has_leader 1\n", "\netcd_server_has_leader 0\n")
 }
 
 fn unix_time() -> Duration {

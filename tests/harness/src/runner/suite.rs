@@ -31,12 +31,13 @@ pub(crate) enum SuiteScheduling {
 }
 
 /// The suites that are not [`SuiteTier::Unprivileged`] and [`SuiteScheduling::Parallel`].
-const SPECIAL_SUITES: [(&str, SuiteTier, SuiteScheduling); 6] = [
+const SPECIAL_SUITES: [(&str, SuiteTier, SuiteScheduling); 7] = [
     ("scenarios", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
     ("cases", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
     ("simulation", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
     ("proxmox", SuiteTier::Lab, SuiteScheduling::Parallel),
     ("commands", SuiteTier::Lab, SuiteScheduling::Parallel),
+    ("overload", SuiteTier::Lab, SuiteScheduling::Exclusive),
     ("e2e", SuiteTier::Lab, SuiteScheduling::RunsAsOneProcess),
 ];
 

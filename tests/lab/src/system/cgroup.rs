@@ -141,7 +141,12 @@ impl CgroupHierarchies {
 
     /// Moves the calling process into a cgroup, in every hierarchy.
     pub(crate) fn move_current_process(&self, name: &str) -> Result<(), CgroupError> {
-        let pid = std::process::id().to_string();
+        self.move_process(name, std::process::id())
+    }
+
+    /// Moves a process and all its threads into a cgroup, in every hierarchy.
+    pub(crate) fn move_process(&self, name: &str, pid: u32) -> Result<(), CgroupError> {
+        let pid = pid.to_string();
         self.roots().iter().try_for_each(|root| write_cgroup_file(&root.join(name).join("cgroup.procs"), &pid))
     }
 
