@@ -339,12 +339,9 @@ impl ClusterEngine {
         fleet: CrossClusterContext,
         rate_limiter: &mut ProbeRateLimiter,
     ) -> Option<PollOutput> {
-        if !self.poll_schedule.has_new_event
-            && (now.monotonic < self.poll_schedule.wake_at || self.postpone_poll_if_overloaded(fleet, now.monotonic))
-        {
+        if !self.take_due_poll(fleet, now.monotonic) {
             return None;
         }
-        self.poll_schedule.has_new_event = false;
         if self.journal_outbox.detect_write_timeout(now.monotonic) {
             self.operator_commands.fail_replies_awaiting_journal();
             self.withdraw_unsaved_run();
@@ -405,6 +402,14 @@ impl ClusterEngine {
         self.update_steady_state(fleet, now.monotonic);
         self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
         Some(output)
+    }
+
+    /// Returns whether a poll is due, and if so, marks the new events as handled.
+    fn take_due_poll(&mut self, fleet: CrossClusterContext, now: MonotonicTime) -> bool {
+        if std::mem::take(&mut self.poll_schedule.has_new_event) {
+            return true;
+        }
+        now >= self.poll_schedule.wake_at && !self.postpone_poll_if_overloaded(fleet, now)
     }
 
     /// Synchronizes the change history with the journal records of this poll.

@@ -30,6 +30,7 @@ use defib_engine::observation::{
 };
 use defib_engine::time::MonotonicTime;
 use defib_engine::time::probe_schedule::ProbeSchedule;
+use defib_system::clock::Clock;
 use defib_system::timeout_clock;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -84,9 +85,6 @@ pub async fn run_probe_scheduler_on_shared_thread(
         // All other probes that start here were requested.
         let is_scheduled = !to_start.is_empty();
         if to_start.is_empty() {
-            let next = scheduler.schedule.next_due_at();
-            let wake_at = next.map(|due| Instant::from_std(clock.to_instant(grid_start(due))));
-            let due = sleep_until_or_forever(wake_at);
             tokio::select! {
                 () = &mut events_closed => return,
                 request = probe_requests.recv() => match request {
@@ -118,7 +116,7 @@ pub async fn run_probe_scheduler_on_shared_thread(
                         }
                     }
                 },
-                () = due => {}
+                () = sleep_until_due(clock, scheduler.schedule.next_due_at()) => {}
             }
         }
         for index in to_start {
@@ -130,9 +128,10 @@ pub async fn run_probe_scheduler_on_shared_thread(
     }
 }
 
-async fn sleep_until_or_forever(wake_at: Option<Instant>) {
-    match wake_at {
-        Some(wake_at) => tokio::time::sleep_until(wake_at).await,
+/// Sleeps until the next probe starts, or forever if none is scheduled.
+async fn sleep_until_due(clock: Clock, due_at: Option<MonotonicTime>) {
+    match due_at {
+        Some(due_at) => tokio::time::sleep_until(Instant::from_std(clock.to_instant(grid_start(due_at)))).await,
         None => std::future::pending().await,
     }
 }
