@@ -21,10 +21,10 @@ use super::verdict::MutatingCall;
 use crate::fault::{FaultError, LabFault};
 use crate::https::LabHttpsClient;
 use crate::layout::{
-    API_FALLBACK_ADDRESS, API_SERVER_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP,
+    API_FALLBACK_ADDRESS, API_SERVER_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP, node_cgroup,
 };
 use crate::proxmox::{HypervisorFault, InventoryFile};
-use crate::system::namespace;
+use crate::system::{cgroup_usage, namespace};
 use crate::{Lab, LabError, LabUpOptions, client_config_files};
 
 /// The VIP's name among the probes' targets; the other targets are named after their nodes.
@@ -141,6 +141,12 @@ impl<'a> DrillContext<'a> {
             boot_count: guest.boot_count,
         };
         Ok(inventory.guests.iter().map(|(id, vm)| (*id, guest(vm))).collect())
+    }
+
+    /// Returns the CPU pressure of a node's VM over the last ten seconds in percent, as the hypervisor reports it.
+    pub(super) fn cpu_pressure_percent(&self, node: LabNode) -> f64 {
+        let [some, _full] = cgroup_usage::pressure_stall_percent(self.lab.cgroups(), &node_cgroup(node, None), "cpu");
+        some
     }
 
     /// Starts a client on the defib host that connects through defib's API fallback, a proxy to the ready API servers.

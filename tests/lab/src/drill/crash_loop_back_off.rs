@@ -107,15 +107,25 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     })
 }
 
-/// Waits until the cluster is healthy, starts defib, and lets it observe the healthy cluster. Returns the time from
-/// which calls to nodes count.
+/// Runs [`start_defib_and_warm_up`] once the cluster is healthy.
 pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
+    await_apiservers_and_vip(context)?;
+    start_defib_and_warm_up(context)
+}
+
+/// Waits until every API server and the VIP are ready.
+pub(super) fn await_apiservers_and_vip(context: &DrillContext<'_>) -> Result<(), DrillError> {
     context.timeline.log(TimelineSource::Lab, "waiting until every API server and the VIP are ready");
     context.readyz_probes.wait_for_target_states(
         "every API server and the VIP to be ready",
         INITIAL_HEALTH_TIMEOUT,
         apiservers_and_vip_ready,
     )?;
+    Ok(())
+}
+
+/// Starts defib, and lets it observe the healthy cluster. Returns the time from which calls to nodes count.
+pub(super) fn start_defib_and_warm_up(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
     let started_at = now_unix_ms();
     if !context.is_defib_enabled() {
         return Ok(started_at);

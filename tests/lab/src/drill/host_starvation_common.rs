@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::DrillError;
 use super::clock::{UnixMs, now_unix_ms, poll_until};
 use super::context::{DrillContext, DrillVmState};
-use super::crash_loop_back_off::start_defib_on_healthy_cluster;
+use super::crash_loop_back_off::{await_apiservers_and_vip, start_defib_and_warm_up};
 use super::journal::{DrillIncident, DrillJournal, DrillJournalRecord};
 use super::timeline::TimelineSource;
 use super::verdict::{self, DrillEvaluationInput, DrillVerdict, MutatingCall};
@@ -28,6 +28,10 @@ const PRIORITY_CPU_UNITS: u64 = 1_024;
 const ROOT_CAUSE: &str = "host-starved";
 /// The root cause must be identified within this time after the neighbors start.
 const DETECTION_LIMIT_MS: u64 = 30_000;
+/// Below this CPU pressure, defib resolves [`ROOT_CAUSE`].
+const IDLE_CPU_PRESSURE_PERCENT: f64 = 25.0;
+/// The timeout for the CPU pressure to fall after the API servers have started.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The acceptable run outcomes. A run that was `withdrawn` or only issued instructions (`told`) did nothing.
 const ACCEPTED_OUTCOMES: [&str; 3] = ["recovered", "withdrawn", "told"];
 
@@ -49,11 +53,22 @@ pub(super) fn start_defib_with_playbook(
     playbook: &str,
 ) -> Result<DrillInitialState, DrillError> {
     context.allow_hypervisor_playbooks(&[playbook])?;
-    let started_at = start_defib_on_healthy_cluster(context)?;
+    await_idle_nodes(context)?;
+    let started_at = start_defib_and_warm_up(context)?;
     let initial_vm_states = context.vm_states()?;
     let first_fault_at = now_unix_ms();
     context.timeline.set_first_fault_time(first_fault_at);
     Ok(DrillInitialState { started_at, initial_vm_states, first_fault_at })
+}
+
+/// Waits until the API servers are ready and no node waits much for a CPU. API servers that have just started starve
+/// each other, and defib would rightly raise a node's CPU share before the drill's fault.
+fn await_idle_nodes(context: &DrillContext<'_>) -> Result<(), DrillError> {
+    await_apiservers_and_vip(context)?;
+    context.timeline.log(TimelineSource::Lab, "waiting until the nodes' CPU pressure is low");
+    let is_idle = |node| context.cpu_pressure_percent(node) < IDLE_CPU_PRESSURE_PERCENT;
+    let are_all_idle = || LabNode::CONTROL_PLANES.into_iter().all(is_idle).then_some(());
+    Ok(poll_until("the nodes' CPU pressure to fall", IDLE_TIMEOUT, are_all_idle)?)
 }
 
 /// Makes the neighbors use all CPU time.
