@@ -3,7 +3,9 @@
 //! The estimate is Jacobson's (RFC 6298): a smoothed round-trip time and its mean deviation. The timeout is four times
 //! their sum, because a new connection takes up to four round trips. It is at least [`MIN_TIMEOUT`], to allow for a
 //! retransmission, and at most the probe kind's deadline, which also applies before the first response. Each timeout
-//! doubles it, so that a slow target succeeds on the second or third request. A response resets the doubling.
+//! doubles it, so that a slow target succeeds on the second or third request. A response within the undoubled timeout
+//! resets the doubling. A slower one counts as if it had taken that long: it may have waited for the end of a hang or
+//! of a leader election, and must not delay the detection of the next fault.
 //!
 //! A target that responds with 429 (Too Many Requests) gets a backoff: the requested delay or an exponential one,
 //! capped at [`MAX_BACKOFF`] so that its observations stay recent.
@@ -52,7 +54,7 @@ pub(super) fn min_conclusive_wait(own_delay: Duration) -> Duration {
 pub struct AdaptiveTimeout {
     /// The smoothed round-trip time and its mean deviation.
     rtt_estimate: Option<(Duration, Duration)>,
-    /// Timeouts since the last response.
+    /// Timeouts since the last response within the undoubled timeout.
     consecutive_timeout_count: u32,
     /// Consecutive responses with status 429.
     throttled_count: u32,
@@ -84,20 +86,28 @@ impl AdaptiveTimeout {
 
     /// Returns the timeout for the first response, at most `bound`.
     fn first_response_timeout(&self, bound: Duration) -> Duration {
-        let Some((round_trip, deviation)) = self.rtt_estimate else { return bound };
-        let base = (round_trip + deviation).saturating_mul(4).max(MIN_TIMEOUT);
-        base.saturating_mul(1 << self.consecutive_timeout_count).min(bound)
+        self.undoubled_timeout().saturating_mul(1 << self.consecutive_timeout_count).min(bound)
+    }
+
+    /// Returns the timeout that the latency estimate implies. It is unlimited before the first response.
+    fn undoubled_timeout(&self) -> Duration {
+        let Some((round_trip, deviation)) = self.rtt_estimate else { return Duration::MAX };
+        (round_trip + deviation).saturating_mul(4).max(MIN_TIMEOUT)
     }
 
     /// Records the latency of a first response.
     pub fn record_response_latency(&mut self, latency: Duration) {
+        let limit = self.undoubled_timeout();
+        if latency <= limit {
+            self.consecutive_timeout_count = 0;
+        }
+        let latency = latency.min(limit);
         self.rtt_estimate = Some(match self.rtt_estimate {
             None => (latency, latency / 2),
             Some((round_trip, deviation)) => {
                 ((round_trip * 7 + latency) / 8, (deviation * 3 + round_trip.abs_diff(latency)) / 4)
             }
         });
-        self.consecutive_timeout_count = 0;
         self.throttled_count = 0;
         self.backoff = Duration::ZERO;
     }
@@ -158,6 +168,31 @@ mod tests {
         assert_eq!(waits, [ms(1_000), BOUND, BOUND, BOUND]);
         timeout.record_response_latency(ms(2));
         assert_eq!(timeout.first_response_timeout(BOUND), MIN_TIMEOUT);
+    }
+
+    #[test]
+    fn one_slow_response_raises_the_timeout_by_half() {
+        let mut timeout = AdaptiveTimeout::default();
+        timeout.record_response_latency(Duration::ZERO);
+        timeout.record_response_latency(ms(4_000));
+        assert_eq!(timeout.first_response_timeout(ms(5_000)), ms(750));
+    }
+
+    #[test]
+    fn target_that_becomes_slow_stops_timing_out_after_its_first_response() {
+        let mut timeout = AdaptiveTimeout::default();
+        timeout.record_response_latency(ms(2));
+        let latency = ms(3_000);
+        let mut timed_out = Vec::new();
+        for request in 0..50 {
+            if latency > timeout.first_response_timeout(ms(5_000)) {
+                timeout.record_timeout();
+                timed_out.push(request);
+            } else {
+                timeout.record_response_latency(latency);
+            }
+        }
+        assert_eq!(timed_out, [0, 1, 2]);
     }
 
     #[test]
