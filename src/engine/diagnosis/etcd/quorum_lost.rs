@@ -4,9 +4,10 @@
 //! the server's own 7 s. So defib probes all voters and relies only on what etcd and its machines report. Quorum is
 //! lost if so many voters have no leader, time out on reads while responding, or are not running, that the rest are too
 //! few. It is also lost if one voter reports such a failure and all others are unresponsive. A voter whose response
-//! defib cannot read may still be serving.
+//! defib cannot read may still be serving. If the minority that responds reports no leader, defib does not wait for the
+//! reads to time out.
 
-use super::voter_state::{EtcdVoterState, VoterTally, tally_voters, voter_state};
+use super::voter_state::{EtcdVoterState, VoterTally, leaderless_minority_size, tally_voters, voter_state};
 use crate::diagnosis::apiserver::{apiserver_failed_etcd_check, is_vip_ready};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -37,7 +38,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let Some(VoterTally { responding_voters, unknown_reason, has_too_few_for_quorum, .. }) = tally_voters(view) else {
-        return RuleVerdict::ConditionAbsent;
+        // A voter's last read succeeded, but its next one may be about to time out.
+        return match leaderless_minority_size(view) {
+            Some(responding_voters) => RuleVerdict::raised(describe_missing(view, responding_voters)),
+            None => RuleVerdict::ConditionAbsent,
+        };
     };
     let is_listening =
         |node: &&NodeName| view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential();

@@ -50,7 +50,6 @@ impl EtcdVoterState {
 /// Returns the state of the member on this node.
 pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterState {
     let read_probe = ProbeKind::EtcdReadLinearizable;
-    let status_probe = ProbeKind::EtcdStatus;
     let read = view.lookup_node_probe(node, read_probe);
     if read.probe_data().is_some() {
         return EtcdVoterState::Serving;
@@ -68,6 +67,11 @@ pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterS
             _ => EtcdVoterState::Unknown(view.missing_data_reason(node, read_probe)),
         };
     }
+    state_after_failed_status_probe(view, node)
+}
+
+fn state_after_failed_status_probe(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterState {
+    let status_probe = ProbeKind::EtcdStatus;
     if let Some(evidence) = proof_etcd_is_not_running(view, node).or_else(|| indirect_evidence_etcd_is_down(view, node))
     {
         return EtcdVoterState::ProcessAbsent(evidence);
@@ -288,6 +292,33 @@ pub(crate) struct VoterTally {
 pub(crate) fn unknown_quorum_reason(view: &ClusterView<'_>) -> Option<UnknownVerdictReason> {
     let tally = tally_voters(view)?;
     if tally.has_too_few_for_quorum { None } else { tally.unknown_reason }
+}
+
+/// Returns how many voters report no leader, if they are a minority and all others are unresponsive or not running.
+/// Uses the status probes, which show this before the reads time out. A read that succeeded earlier does not count.
+pub(crate) fn leaderless_minority_size(view: &ClusterView<'_>) -> Option<usize> {
+    let mut leaderless_count = 0;
+    for node in view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)) {
+        let ProbeLookup::Fresh(status_probe) = view.lookup_node_probe(node, ProbeKind::EtcdStatus) else { return None };
+        match view.node_probe_data::<EtcdStatus>(node) {
+            Ok(status) if status.leader_id == 0 => leaderless_count += 1,
+            Ok(_) => return None,
+            Err(_) => match state_after_failed_status_probe(view, node) {
+                EtcdVoterState::Unresponsive | EtcdVoterState::ProcessAbsent(_) => {}
+                _ => return None,
+            },
+        }
+        let liveness = view.observations.etcd_member_liveness.get(node);
+        let failing_since =
+            liveness.unresponsive_since.or(liveness.machine_unreachable_since).unwrap_or(status_probe.sent_at);
+        if let ProbeLookup::Fresh(read) = view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable)
+            && view.etcd_serves_linearizable_reads(node)
+            && read.finished_at >= failing_since
+        {
+            return None;
+        }
+    }
+    (1..view.quorum_size()).contains(&leaderless_count).then_some(leaderless_count)
 }
 
 /// Tallies the voters. Returns `None` if one of them is serving.
