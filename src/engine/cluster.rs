@@ -277,7 +277,7 @@ impl ClusterEngine {
         }
         let previous = self.observation_state.store.latest_observation(&observation.target, observation.kind);
         let change = observation_significance::classify_change(previous, &observation);
-        let is_late = previous.is_some_and(|previous| observation_significance::was_stale(previous, &observation));
+        let is_significant = observation_significance::is_significant(change, previous, &observation);
         if previous.is_none_or(|previous| previous.sent_at <= observation.sent_at) {
             self.observation_state.probe_bursts.on_observation(&observation, previous, now.monotonic);
         }
@@ -291,9 +291,7 @@ impl ClusterEngine {
         }
         match self.needs_poll_in_steady_state(change, kind, node_index, now) {
             Some(needs_poll) => needs_poll,
-            None => {
-                is_late || change >= ObservationChange::LeaseAges || !self.poll_schedule.can_defer_minor_observations
-            }
+            None => is_significant || !self.poll_schedule.can_defer_minor_observations,
         }
     }
 

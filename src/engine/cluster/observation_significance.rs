@@ -49,9 +49,12 @@ pub(crate) fn classify_change(previous: Option<&Observation>, current: &Observat
     }
 }
 
-/// Whether the previous observation was stale when the current one arrived.
-pub(crate) fn was_stale(previous: &Observation, current: &Observation) -> bool {
-    current.finished_at.duration_since(previous.finished_at) > current.kind.max_age()
+/// Whether an observation needs a poll at once outside the steady state: more than its volatile values changed, or the
+/// previous observation was stale when it arrived.
+pub(crate) fn is_significant(change: ObservationChange, previous: Option<&Observation>, current: &Observation) -> bool {
+    let was_stale =
+        |previous: &Observation| current.finished_at.duration_since(previous.finished_at) > current.kind.max_age();
+    change > ObservationChange::VolatileValues || previous.is_some_and(was_stale)
 }
 
 /// Whether a change that is not significant, in a probe of this kind, can change the rule's verdict. The volatile
@@ -122,8 +125,7 @@ mod tests {
     }
 
     fn is_significant_change(previous: Option<&Observation>, current: &Observation) -> bool {
-        classify_change(previous, current) > ObservationChange::VolatileValues
-            || previous.is_some_and(|previous| was_stale(previous, current))
+        is_significant(classify_change(previous, current), previous, current)
     }
 
     fn etcd_status(raft_index: u64, leader_id: u64) -> ProbeOutcome {

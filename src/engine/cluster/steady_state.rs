@@ -32,7 +32,6 @@ pub(super) struct SteadyStateTracker {
     healthy_since: Option<MonotonicTime>,
     /// The context of the last poll, if the cluster is in the steady state.
     steady_context: Option<CrossClusterContext>,
-    last_poll_at: MonotonicTime,
 }
 
 impl SteadyStateTracker {
@@ -51,14 +50,13 @@ impl ClusterEngine {
         let healthy_since = *tracker.healthy_since.get_or_insert(now);
         if now.duration_since(healthy_since) >= SETTLE_TIME || fleet.is_defib_overloaded {
             tracker.steady_context = Some(fleet);
-            tracker.last_poll_at = now;
         }
     }
 
     /// Postpones a regular poll in the steady state if defib is overloaded. Returns whether it did.
     pub(super) fn postpone_poll_if_overloaded(&mut self, fleet: CrossClusterContext, now: MonotonicTime) -> bool {
         let was_polled_recently =
-            now.duration_since(self.poll_schedule.steady_state.last_poll_at) < POLL_INTERVAL_WHILE_OVERLOADED;
+            now.duration_since(self.status.evaluated_at.monotonic) < POLL_INTERVAL_WHILE_OVERLOADED;
         if fleet.is_defib_overloaded
             && was_polled_recently
             && let Some(next_poll_at) = self.next_steady_state_poll_at(now)
