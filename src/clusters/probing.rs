@@ -295,11 +295,8 @@ impl ClusterObserver {
         let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
-        let outcome = discard_timeout_if_defib_was_late(
-            outcome,
-            started_at.elapsed(),
-            own_delay::max_request_delay_since(started_at),
-        );
+        let own_delay = || own_delay::max_request_delay_since(started_at);
+        let outcome = discard_timeout_if_defib_was_late(outcome, started_at.elapsed(), own_delay);
         let access_route =
             if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.access_route() } else { probe.access_route };
         let observation = make_observation(
@@ -324,13 +321,17 @@ impl ClusterObserver {
 }
 
 /// Returns *unknown* for a timeout that defib's own delay may have caused. `waited` is the probe's real duration.
-fn discard_timeout_if_defib_was_late(outcome: ProbeOutcome, waited: Duration, own_delay: Duration) -> ProbeOutcome {
+fn discard_timeout_if_defib_was_late(
+    outcome: ProbeOutcome,
+    waited: Duration,
+    own_delay: impl FnOnce() -> Duration,
+) -> ProbeOutcome {
     let has_timed_out = match &outcome {
         ProbeOutcome::Unhealthy(failure) => matches!(failure, ProbeFailure::Timeout(_)),
         ProbeOutcome::Healthy(ProbeData::Apiserver(status)) => protocol_probes::apiserver::has_readyz_timed_out(status),
         ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
     };
-    if has_timed_out && waited < min_conclusive_wait(own_delay) {
+    if has_timed_out && waited < min_conclusive_wait(own_delay()) {
         return ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded);
     }
     outcome

@@ -315,7 +315,7 @@ fn timeout_is_unknown_if_defib_took_more_than_half_of_the_wait() {
     let waited = Duration::from_millis(1_000);
     let outcome = |failure: &ProbeFailure, own_delay_ms| {
         let own_delay = Duration::from_millis(own_delay_ms);
-        super::discard_timeout_if_defib_was_late(ProbeOutcome::Unhealthy(failure.clone()), waited, own_delay)
+        super::discard_timeout_if_defib_was_late(ProbeOutcome::Unhealthy(failure.clone()), waited, || own_delay)
     };
     let timeout = ProbeFailure::Timeout(TimeoutStage::Response);
     assert_eq!(outcome(&timeout, 500), ProbeOutcome::Unhealthy(timeout.clone()));
