@@ -27,17 +27,15 @@ pub(crate) struct FindingTable {
     /// The part of `by_key` for [`FindingTable::detected`]. A poll scans it a dozen times.
     detected_by_key: Vec<usize>,
     /// Indices into `entries` for [`FindingTable::reading_volatile_values`], by probe kind.
-    volatile_value_readers: Vec<Vec<usize>>,
+    volatile_value_readers: Vec<Box<[usize]>>,
 }
 
 impl FindingTable {
     /// Builds the table from entries ordered from the lowest layer up.
     pub(crate) fn new(mut entries: Vec<(FindingKey, TrackedFinding)>) -> FindingTable {
         entries.shrink_to_fit();
-        let mut by_key: Vec<(FindingKey, usize)> =
-            entries.iter().enumerate().map(|(index, (key, _))| (key.clone(), index)).collect();
-        by_key.sort();
-        let by_key = by_key.into_iter().map(|(_, index)| index).collect();
+        let mut by_key: Vec<usize> = (0..entries.len()).collect();
+        by_key.sort_by_key(|&index| &entries[index].0);
         let readers_of = |kind: &ProbeKind| {
             (0..entries.len()).filter(|&index| reads_volatile_values(entries[index].1.rule, *kind)).collect()
         };

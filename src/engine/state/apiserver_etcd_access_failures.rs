@@ -5,10 +5,10 @@
 //! the earlier response. After an election, or when quorum returns, an API server lags by seconds, so a failure counts
 //! only if it lasts. Bounded to one entry per node.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{ApiserverStatus, NodeName, Observation, ProbeData};
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// A failure counts when it has lasted this long.
@@ -19,7 +19,7 @@ const RETENTION: Duration = Duration::from_secs(3_600);
 
 /// For each node: since when, and until when, its API server failed to use etcd while etcd worked.
 #[derive(Clone, Debug, Default)]
-pub struct EtcdAccessFailures(BTreeMap<NodeName, (MonotonicTime, MonotonicTime)>);
+pub struct EtcdAccessFailures(NodeMap<(MonotonicTime, MonotonicTime)>);
 
 impl EtcdAccessFailures {
     /// Updates the failures from one observation. `etcd_serves` tells whether a linearizable read through the same
@@ -31,7 +31,8 @@ impl EtcdAccessFailures {
             return;
         }
         let at = observation.finished_at;
-        self.0.entry(node.clone()).and_modify(|(_, until)| *until = at).or_insert((at, at));
+        let (_, until) = self.0.get_or_insert_with(node, || (at, at));
+        *until = at;
     }
 
     /// Returns how long ago a node's API server last failed to use a working etcd. `None` if the failure was too short,

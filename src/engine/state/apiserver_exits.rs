@@ -3,10 +3,10 @@
 //! A log is readable only while the runtime keeps the dead container, so defib remembers the cause until the API server
 //! is ready, its pod is replaced, or an hour has passed. Bounded to one entry per node.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{ApiserverStatus, ContainerExit, KubeletLog, NodeName, Observation, ProbeData};
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// A kubelet retries at least every 5 minutes, and each attempt writes a new log.
@@ -17,7 +17,7 @@ const MIN_EXIT_GAP: Duration = Duration::from_secs(8);
 
 /// The last exit of each node's API server.
 #[derive(Clone, Debug, Default)]
-pub struct ApiserverExits(BTreeMap<NodeName, RecordedExit>);
+pub struct ApiserverExits(NodeMap<RecordedExit>);
 
 #[derive(Clone, Debug)]
 struct RecordedExit {

@@ -3,11 +3,11 @@
 //! A dead API server does not serve `/readyz`, so its last response is remembered until it is ready again. Bounded to
 //! one entry per node. `diagnosis` draws the conclusions.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause};
 use crate::state::apiserver_etcd_access_failures::is_etcd_readyz_check;
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// A starting API server is not ready for some seconds. One that still fails a check after this time is stuck.
@@ -17,7 +17,7 @@ const SHUTDOWN_CHECK: &str = "shutdown";
 
 /// The last failure of every API server.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ApiserverFailures(BTreeMap<NodeName, ApiserverFailure>);
+pub(crate) struct ApiserverFailures(NodeMap<ApiserverFailure>);
 
 /// The last failure of one API server.
 #[derive(Clone, Debug, Default)]
@@ -58,10 +58,7 @@ impl ApiserverFailures {
     /// Updates the failures from one observation.
     pub(crate) fn record(&mut self, observation: &Observation) {
         let (Some(node), ProbeKind::Apiserver) = (observation.target.node(), observation.kind) else { return };
-        let failure = match self.0.get_mut(node) {
-            Some(failure) => failure,
-            None => self.0.entry(node.clone()).or_default(),
-        };
+        let failure = self.0.get_or_default(node);
         let at = observation.finished_at;
         match &observation.outcome {
             ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.is_ready => {

@@ -2,17 +2,16 @@
 //!
 //! Bounded to one entry per node. `diagnosis` interprets the state.
 
-use std::collections::BTreeMap;
-
 use crate::observation::{
     LifecycleStage, NodeName, Observation, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
     TimeoutStage,
 };
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// The liveness of every etcd member.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MemberLivenessTracker(BTreeMap<NodeName, MemberLiveness>);
+pub(crate) struct MemberLivenessTracker(NodeMap<MemberLiveness>);
 
 /// The liveness of one etcd member.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,10 +41,7 @@ impl MemberLivenessTracker {
     /// Updates the liveness from one observation.
     pub(crate) fn record(&mut self, observation: &Observation) {
         let Some(node) = observation.target.node() else { return };
-        let state = match self.0.get_mut(node) {
-            Some(state) => state,
-            None => self.0.entry(node.clone()).or_default(),
-        };
+        let state = self.0.get_or_default(node);
         // Keeps the start time of a condition while it holds.
         let since = |holds: bool, previous: Option<MonotonicTime>| {
             if holds { Some(previous.unwrap_or(observation.sent_at)) } else { None }

@@ -4,9 +4,10 @@
 //! Bounded to one report and one list per configured node. The first list does not count as a change. `diagnosis`
 //! detects members that report different lists at the same time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::observation::{EtcdMembers, NodeName, Observation, ProbeData};
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// What a member last reported about itself.
@@ -32,15 +33,15 @@ const MAX_RAFT_INDEX_DROP_AFTER_CRASH: u64 = 500;
 /// The history of etcd's members.
 #[derive(Clone, Debug, Default)]
 pub struct EtcdMembership {
-    reports: BTreeMap<NodeName, EtcdMemberReport>,
+    reports: NodeMap<EtcdMemberReport>,
     /// For each member that now has older data, or another cluster's: its last report before that, and the detection
     /// time.
-    rollbacks: BTreeMap<NodeName, (EtcdMemberReport, MonotonicTime)>,
+    rollbacks: NodeMap<(EtcdMemberReport, MonotonicTime)>,
     /// The members in the last list, as `(id, is_learner)`.
     listed: BTreeSet<(u64, bool)>,
     changed_at: Option<MonotonicTime>,
     /// The last list that each node's member returned.
-    lists: BTreeMap<NodeName, EtcdMembers>,
+    lists: NodeMap<EtcdMembers>,
     /// The name of the voter that last left a list, and when defib saw that.
     last_removal: Option<(String, MonotonicTime)>,
 }

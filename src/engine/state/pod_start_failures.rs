@@ -4,17 +4,17 @@
 //! log. So defib remembers the last reason until the kubelet logs another one, the pod runs, or the kubelet would have
 //! repeated it. Bounded to one entry per node.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{
     KubeletLog, NodeName, Observation, PodStartFailure, PodStartFailureKind, ProbeData, is_apiserver_running,
 };
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// The last reason of each node's kubelet, and when it was read.
 #[derive(Clone, Debug, Default)]
-pub struct PodStartFailures(BTreeMap<NodeName, (PodStartFailure, MonotonicTime)>);
+pub struct PodStartFailures(NodeMap<(PodStartFailure, MonotonicTime)>);
 
 impl PodStartFailures {
     /// Updates the failures from one observation.

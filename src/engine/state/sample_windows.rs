@@ -6,7 +6,7 @@
 //! [`MAX_SAMPLES`] samples per node and kind, [`MAX_EVENTS`] events per type. The values are interpreted in
 //! `diagnosis`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::observation::{
@@ -14,6 +14,7 @@ use crate::observation::{
     MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind,
     ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
 };
+use crate::state::node_map::NodeMap;
 use crate::state::quantile::histogram_quantile;
 use crate::time::MonotonicTime;
 
@@ -41,24 +42,24 @@ const TRACKED_PODS: [&str; 4] = [APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME
 /// One cluster's sample and event history, kept in addition to the latest observation of each kind.
 #[derive(Clone, Debug, Default)]
 pub struct SampleWindows {
-    etcd: BTreeMap<NodeName, ProcessSamples<EtcdMetrics>>,
-    machines: BTreeMap<NodeName, ProcessSamples<MachineMetrics>>,
+    etcd: NodeMap<ProcessSamples<EtcdMetrics>>,
+    machines: NodeMap<ProcessSamples<MachineMetrics>>,
     elections: ElectionTracker,
-    boots: BTreeMap<NodeName, VecDeque<MonotonicTime>>,
+    boots: NodeMap<VecDeque<MonotonicTime>>,
     /// When each machine's clock last jumped against defib's.
-    clock_jumps: BTreeMap<NodeName, MonotonicTime>,
-    pod_starts: BTreeMap<NodeName, [PodStarts; TRACKED_PODS.len()]>,
+    clock_jumps: NodeMap<MonotonicTime>,
+    pod_starts: NodeMap<[PodStarts; TRACKED_PODS.len()]>,
     vip_certificates: VecDeque<(MonotonicTime, String)>,
-    apiserver_certificate_fingerprints: BTreeMap<NodeName, String>,
-    apiserver_ready_since: BTreeMap<NodeName, MonotonicTime>,
+    apiserver_certificate_fingerprints: NodeMap<String>,
+    apiserver_ready_since: NodeMap<MonotonicTime>,
     /// Whether each API server was ready at its last probe, and when that last changed.
-    readiness: BTreeMap<NodeName, (bool, Option<MonotonicTime>)>,
+    readiness: NodeMap<(bool, Option<MonotonicTime>)>,
     /// When the VIP last led to a closed port, or to an API server that was not ready.
     pub(crate) vip_hit_unready_apiserver_at: Option<MonotonicTime>,
     /// When the probe of the VIP last failed.
     pub(crate) vip_failed_at: Option<MonotonicTime>,
     /// When the hypervisor last reported CPU usage for a running VM.
-    vm_active_at: BTreeMap<NodeName, MonotonicTime>,
+    vm_active_at: NodeMap<MonotonicTime>,
 }
 
 /// Samples of one process, the oldest first.
@@ -206,15 +207,12 @@ impl SampleWindows {
         };
         match (&observation.target, probe_data) {
             (ProbeTarget::Node(_, node), ProbeData::EtcdMetrics(metrics)) => {
-                self.etcd.entry(node.clone()).or_default().push(at, metrics, is_same_process);
+                self.etcd.get_or_default(node).push(at, metrics, is_same_process);
             }
             (ProbeTarget::Node(_, node), ProbeData::MachineMetrics(machine)) => self.observe_machine(node, machine, at),
             (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
             (ProbeTarget::Node(_, node), ProbeData::NodeContainers(containers)) => {
-                let starts = match self.pod_starts.get_mut(node) {
-                    Some(starts) => starts,
-                    None => self.pod_starts.entry(node.clone()).or_default(),
-                };
+                let starts = self.pod_starts.get_or_default(node);
                 for (pod_starts, name) in starts.iter_mut().zip(TRACKED_PODS) {
                     pod_starts.observe(at, name, containers);
                 }
@@ -248,7 +246,7 @@ impl SampleWindows {
 
     /// Adds a machine's sample, and detects clock jumps and reboots.
     fn observe_machine(&mut self, node: &NodeName, machine: &MachineMetrics, at: MonotonicTime) {
-        let samples = self.machines.entry(node.clone()).or_default();
+        let samples = self.machines.get_or_default(node);
         let previous = samples.0.back().map(|(_, sample)| sample);
         if let Some(before) = previous.and_then(|sample| sample.clock_offset_ms)
             && let Some(current) = machine.clock_offset_ms
@@ -262,7 +260,7 @@ impl SampleWindows {
         let counters_continue =
             samples.push(at, machine, |earlier, later| later.cpu_times.total_s() >= earlier.cpu_times.total_s());
         if !counters_continue && !same_boot_time {
-            push_bounded(self.boots.entry(node.clone()).or_default(), at);
+            push_bounded(self.boots.get_or_default(node), at);
         }
     }
 

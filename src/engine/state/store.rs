@@ -9,11 +9,11 @@ mod host_history;
 mod latest_results;
 pub(crate) mod memory_history;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::change_tracker::ChangeTracker;
-use self::latest_results::{LatestResults, LatestResultsByNode};
+use self::latest_results::LatestResults;
 use crate::observation::{
     APISERVER_POD_NAME, ClusterApiState, LifecycleStage, MachineReplacement, NodeName, Observation, PodContainer,
     ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
@@ -24,6 +24,7 @@ use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
 use crate::state::etcd_member_liveness::MemberLivenessTracker;
 use crate::state::etcd_membership::EtcdMembership;
+use crate::state::node_map::NodeMap;
 use crate::state::pod_start_failures::PodStartFailures;
 use crate::state::sample_windows::{CLOCK_JUMP_THRESHOLD, SampleWindows};
 use crate::time::{ClockReading, MonotonicTime};
@@ -36,22 +37,22 @@ pub(crate) const CLUSTER_API_STATE_TTL: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Debug, Default)]
 pub struct ObservationStore {
     /// By node, so that frequent look-ups need no [`ProbeTarget`].
-    pub(crate) latest_by_node: LatestResultsByNode,
+    pub(crate) latest_by_node: NodeMap<LatestResults>,
     pub(crate) latest_for_vip: LatestResults,
     pub(crate) latest_for_cluster: LatestResults,
-    pub(crate) apiserver_pods: BTreeMap<NodeName, ApiserverPodState>,
+    pub(crate) apiserver_pods: NodeMap<ApiserverPodState>,
     /// The last known Cluster API state of each node, and when it was reported.
-    cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
+    cluster_api: NodeMap<(ClusterApiState, MonotonicTime)>,
     /// Detects recent changes to the cluster, such as upgrades, that may explain an outage.
     pub(crate) change_tracker: ChangeTracker,
     /// The last known boot stage of each machine. A machine that is off cannot report how it shut down.
-    pub(crate) last_lifecycle_stages: BTreeMap<NodeName, LifecycleStage>,
+    pub(crate) last_lifecycle_stages: NodeMap<LifecycleStage>,
     /// The platform that the last known version of an API server names. An API server that is down reports none.
     pub(crate) platform_from_version: Option<Platform>,
     /// The nodes that were cordoned when the API last listed them.
     pub(crate) cordoned_nodes: BTreeSet<NodeName>,
     /// The last known VM IDs. An operator needs them when the hypervisor does not respond.
-    pub(crate) vm_ids: BTreeMap<NodeName, u64>,
+    pub(crate) vm_ids: NodeMap<u64>,
     /// What an operator needs to know about the hypervisor hosts, even after they recover or stop responding.
     pub(crate) host_history: host_history::HostHistory,
     /// How the memory of each machine has changed.
@@ -61,14 +62,14 @@ pub struct ObservationStore {
     pub(crate) apiserver_failures: ApiserverFailures,
     /// When each machine was last seen shutting down on purpose: according to its stage, or because an operator stopped
     /// its VM.
-    pub(crate) intentional_shutdowns: BTreeMap<NodeName, MonotonicTime>,
+    pub(crate) intentional_shutdowns: NodeMap<MonotonicTime>,
     /// The nodes whose virtual machine a task has destroyed, and which has not run since.
     pub(crate) nodes_with_destroyed_vm: BTreeSet<NodeName>,
     pub(crate) local_clock_jump_detector: ClockJumpDetector,
     /// Each node's last readable kernel log from before a failed read.
-    pub(crate) last_readable_kernel_logs: BTreeMap<NodeName, Observation>,
+    pub(crate) last_readable_kernel_logs: NodeMap<Observation>,
     /// The foreign machine that last responded at a node's address, and when.
-    pub(crate) last_unexpected_hostname_by_node: BTreeMap<NodeName, (String, MonotonicTime)>,
+    pub(crate) last_unexpected_hostname_by_node: NodeMap<(String, MonotonicTime)>,
     /// Recent metric samples, for rates and percentiles.
     pub sample_windows: SampleWindows,
     pub etcd_membership: EtcdMembership,
@@ -175,7 +176,7 @@ impl ObservationStore {
     /// Stores the observation as the latest of its kind. If it is a failed kernel log read, keeps the previous log.
     fn replace_latest(&mut self, observation: Observation) {
         let kinds = match &observation.target {
-            ProbeTarget::Node(_, node) => self.latest_by_node.get_or_insert(node),
+            ProbeTarget::Node(_, node) => self.latest_by_node.get_or_default(node),
             ProbeTarget::Vip(_) => &mut self.latest_for_vip,
             ProbeTarget::WholeCluster(_) => &mut self.latest_for_cluster,
             // The fleet engine stores these, because they belong to no cluster.
@@ -273,7 +274,7 @@ impl ObservationStore {
                 container_id: None,
                 exited_at: None,
             };
-            let pod = self.apiserver_pods.entry(node.clone()).or_insert_with(|| new_pod(at));
+            let pod = self.apiserver_pods.get_or_insert_with(node, || new_pod(at));
             // A new UID means a new pod, wherever it is in the list.
             if !uids.is_subset(&pod.uids) {
                 *pod = new_pod(at);

@@ -16,6 +16,7 @@ use crate::observation::{
 };
 use crate::platform::systemd;
 use crate::reason::join_with_and;
+use crate::state::node_map::NodeMap;
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 const MAX_TRACKED_CHANGES: usize = 64;
@@ -28,7 +29,7 @@ pub(crate) struct ChangeTracker {
     history: Arc<[ClusterChange]>,
     /// The changes that are not yet in the journal.
     pending: Vec<ClusterChange>,
-    nodes: BTreeMap<NodeName, NodeBaseline>,
+    nodes: NodeMap<NodeBaseline>,
     /// The newest tasks of each node's host, by the host's name.
     tasks: BTreeMap<String, Vec<StartedHostTask>>,
     /// The members already recorded as joined (`true`) or left. Every other member reports the same event later.
@@ -84,15 +85,12 @@ fn change_at(
 
 impl ChangeTracker {
     /// Compares one observation with the previous one. `vm_ids` maps nodes to their VM IDs.
-    pub(super) fn observe(&mut self, observation: &Observation, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
+    pub(super) fn observe(&mut self, observation: &Observation, now: ClockReading, vm_ids: &NodeMap<u64>) {
         let ProbeOutcome::Healthy(probe_data) = &observation.outcome else { return };
         if let ProbeData::NewWorkloads(workloads) = probe_data {
             self.observe_workloads(workloads, observation.sent_at, now);
         }
         let Some(node) = observation.target.node() else { return };
-        if !self.nodes.contains_key(node) {
-            self.nodes.insert(node.clone(), NodeBaseline::default());
-        }
         let source = ChangeSource { node, sent_at: observation.sent_at, now };
         match probe_data {
             ProbeData::NodeServices(services) => {
@@ -146,7 +144,7 @@ impl ChangeTracker {
         if version.is_empty() {
             return;
         }
-        let Some(baseline) = self.nodes.get_mut(node) else { return };
+        let baseline = self.nodes.get_or_default(node);
         let (known, since) = baseline.versions.entry(component).or_default();
         if known != version {
             if !known.is_empty() {
@@ -160,7 +158,7 @@ impl ChangeTracker {
 
     /// Compares a list with the same member's previous list, because the list of a partitioned member does not change.
     fn observe_members(&mut self, ChangeSource { node, sent_at, now }: ChangeSource<'_>, list: &EtcdMembers) {
-        let Some((known, last_seen)) = self.nodes.get_mut(node).map(|baseline| &mut baseline.members) else { return };
+        let (known, last_seen) = &mut self.nodes.get_or_default(node).members;
         let since = std::mem::replace(last_seen, sent_at);
         if known == list {
             return;
@@ -184,7 +182,7 @@ impl ChangeTracker {
     }
 
     fn observe_configuration(&mut self, ChangeSource { node, now, .. }: ChangeSource<'_>, at: UnixMs) {
-        let Some(baseline) = self.nodes.get_mut(node) else { return };
+        let baseline = self.nodes.get_or_default(node);
         if baseline
             .machine_config_applied_at
             .replace(at)
@@ -195,7 +193,7 @@ impl ChangeTracker {
         }
     }
 
-    fn observe_tasks(&mut self, host: &HypervisorHost, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
+    fn observe_tasks(&mut self, host: &HypervisorHost, now: ClockReading, vm_ids: &NodeMap<u64>) {
         if self.tasks.get(&host.name) == Some(&host.recently_started_tasks) {
             return;
         }

@@ -3,10 +3,10 @@
 //!
 //! Memory is bounded: one name and one observation per node.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{HypervisorHost, NodeName, Observation, ProbeData};
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// A host that uses this much of its CPU is busy. By default, the finding `host-busy` clears below it.
@@ -18,9 +18,9 @@ const BUSY_SNAPSHOT_TTL: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostHistory {
     /// The last known host of each node.
-    pub(crate) host_name_by_node: BTreeMap<NodeName, String>,
+    pub(crate) host_name_by_node: NodeMap<String>,
     /// The last time the host was busy with a guest whose CPU usage can be limited.
-    last_busy_snapshot_by_node: BTreeMap<NodeName, (MonotonicTime, HypervisorHost)>,
+    last_busy_snapshot_by_node: NodeMap<(MonotonicTime, HypervisorHost)>,
 }
 
 impl HostHistory {

@@ -1,8 +1,8 @@
-//! The latest observation of each probe kind, for one target and for every node.
+//! The latest observation of each probe kind for one target.
 //!
-//! Every poll looks up thousands of these, so they are arrays. Search trees took a quarter of the engine's time.
+//! Every poll looks up thousands of these, so they are in an array. Search trees took a quarter of the engine's time.
 
-use crate::observation::{NodeName, Observation, ProbeKind};
+use crate::observation::{Observation, ProbeKind};
 
 /// The latest observations of one target, indexed by probe kind.
 #[derive(Clone, Debug)]
@@ -38,41 +38,5 @@ impl LatestResults {
     /// Iterates in the order of [`ProbeKind`].
     pub(super) fn values(&self) -> impl Iterator<Item = &Observation> {
         self.0.iter().filter_map(Option::as_deref)
-    }
-}
-
-/// The latest observations of a cluster's few nodes, ordered by node name.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LatestResultsByNode(Vec<(NodeName, LatestResults)>);
-
-impl LatestResultsByNode {
-    #[inline]
-    pub(crate) fn get(&self, node: &str) -> Option<&LatestResults> {
-        self.position(node).map(|index| &self.0[index].1)
-    }
-
-    pub(super) fn get_or_insert(&mut self, node: &NodeName) -> &mut LatestResults {
-        let index = self.position(node).unwrap_or_else(|| {
-            let index = self.0.partition_point(|(name, _)| name < node);
-            self.0.insert(index, (node.clone(), LatestResults::default()));
-            index
-        });
-        &mut self.0[index].1
-    }
-
-    pub(crate) fn values(&self) -> impl Iterator<Item = &LatestResults> {
-        self.0.iter().map(|(_, results)| results)
-    }
-
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut LatestResults> {
-        self.0.iter_mut().map(|(_, results)| results)
-    }
-
-    /// Compares from the last byte, because the names in one cluster usually differ there. For short names, this loop
-    /// is faster than a call to `memcmp`.
-    #[inline]
-    fn position(&self, node: &str) -> Option<usize> {
-        let is_node = |name: &str| name.len() == node.len() && name.bytes().rev().eq(node.bytes().rev());
-        self.0.iter().position(|(name, _)| is_node(name))
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! Memory is bounded: [`MAX_MINUTES`] entries per node and metric. The history is interpreted in `diagnosis`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::observation::{NodeName, Observation, ProbeData};
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -23,7 +24,7 @@ pub(crate) fn has_memory_increased(bytes: u64, before: u64) -> bool {
 
 /// The history of every node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MemoryHistories(BTreeMap<NodeName, MemoryHistory>);
+pub(crate) struct MemoryHistories(NodeMap<MemoryHistory>);
 
 /// The history of one node.
 #[derive(Clone, Debug, Default)]
@@ -73,28 +74,23 @@ impl MemoryHistories {
         let Some((node, probe_data)) = observation.node_and_data() else { return };
         let at = observation.sent_at;
         match probe_data {
-            ProbeData::MachineMetrics(machine) if machine.memory_total_bytes > 0 => self.update(node, |history| {
+            ProbeData::MachineMetrics(machine) if machine.memory_total_bytes > 0 => {
+                let history = self.0.get_or_default(node);
                 history.observe_size(at, machine.memory_total_bytes);
                 history
                     .machine_used
                     .observe(at, machine.memory_total_bytes.saturating_sub(machine.memory_available_bytes));
-            }),
-            ProbeData::EtcdMetrics(metrics) => self.update(node, |history| {
+            }
+            ProbeData::EtcdMetrics(metrics) => {
+                let history = self.0.get_or_default(node);
                 if let Some(bytes) = metrics.resident_bytes {
                     history.etcd_resident.observe(at, bytes as u64);
                 }
                 if let Some(bytes) = metrics.db_size_bytes {
                     history.etcd_database.observe(at, bytes as u64);
                 }
-            }),
+            }
             _ => {}
-        }
-    }
-
-    fn update(&mut self, node: &NodeName, update: impl FnOnce(&mut MemoryHistory)) {
-        match self.0.get_mut(node) {
-            Some(history) => update(history),
-            None => update(self.0.entry(node.clone()).or_default()),
         }
     }
 

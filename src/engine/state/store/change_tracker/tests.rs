@@ -18,8 +18,9 @@ fn clock_at(at_s: u64) -> ClockReading {
 fn changes_after(changes: &mut ChangeTracker, at_s: u64, node: &str, data: ProbeData) -> Vec<String> {
     let observation =
         node_observation(node, ProbeKind::EtcdStatus, clock_at(at_s).monotonic, ProbeOutcome::Healthy(data));
-    let vm_id_by_node = [("cp1".to_owned(), 101)];
-    changes.observe(&observation, clock_at(at_s), &vm_id_by_node.into());
+    let mut vm_id_by_node = NodeMap::default();
+    vm_id_by_node.insert("cp1".to_owned(), 101);
+    changes.observe(&observation, clock_at(at_s), &vm_id_by_node);
     let mut records = Vec::new();
     let fault_since = clock_at(5_000).wall;
     // Appends the detected changes to `records`.
