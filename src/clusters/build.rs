@@ -8,7 +8,9 @@ fn main() -> Result<(), String> {
         println!("cargo::rerun-if-changed={proto}");
     }
     println!("cargo::rerun-if-env-changed=PROTOC");
-    tonic_prost_build::configure().build_server(false).compile_protos(&protos, &[dir.to_owned()]).map_err(|error| {
+    let generator =
+        tonic_prost_build::configure().build_server(false).codec_path("crate::client::talos::codec::SmallBufferCodec");
+    generator.compile_protos(&protos, &[dir.to_owned()]).map_err(|error| {
         format!(
             "failed to compile {dir}: {error}. Run `make build-tools`, or install protoc from the package \
              protobuf-compiler (Debian, Ubuntu) or protobuf (other systems)"

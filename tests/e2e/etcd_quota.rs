@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::grpc_connection::CachedGrpcConnection;
+use defib_clusters::client::grpc_connection::{CachedGrpcConnection, GrpcChannel};
 use defib_engine::observation::ProbeFailure;
 use defib_lab::LabNode;
 use defib_transport::ProbeError;
@@ -49,8 +49,9 @@ impl EtcdTestClient {
             Error::GRpcStatus(status) => status,
             other => Status::internal(other.to_string()),
         };
-        let call = async |channel| {
-            let client = Client::from_channel(Channel::Tonic(channel), None).await.map_err(to_status)?;
+        let call = async |channel: GrpcChannel| {
+            let channel = Channel::Custom(tower::util::BoxCloneSyncService::new(channel));
+            let client = Client::from_channel(channel, None).await.map_err(to_status)?;
             operation(client).await.map_err(to_status)
         };
         self.connection.call(config, TIMEOUT, call).await

@@ -126,7 +126,7 @@ fn min_talos_calls_per_minute(e2e: &E2eContext, node: LabNode) -> Option<usize> 
         let time: Vec<&str> = line.split(' ').skip(1).take(2).collect();
         humantime::parse_rfc3339_weak(&time.join(" ").replace('/', "-")).unwrap()
     };
-    let calls: Vec<_> = log.lines().filter(|line| line.contains("user-agent=tonic")).map(time).collect();
+    let calls: Vec<_> = log.lines().filter(|line| line.contains("user-agent=defib/")).map(time).collect();
     let calls_in_minute =
         |index: usize| calls[index..].iter().position(|later| *later >= calls[index] + Duration::from_secs(60));
     (0..calls.len())

@@ -28,11 +28,11 @@ use http_body_util::Limited;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
-use tower::service_fn;
-use tower::util::{BoxCloneSyncService, ServiceExt};
+use tower::util::BoxCloneSyncService;
+use tower::{Service, service_fn};
 
 use super::disconnect_detection::DisconnectCallback;
-use super::grpc_connection::{CachedGrpcConnection, classify_grpc_status};
+use super::grpc_connection::{CachedGrpcConnection, GrpcChannel, classify_grpc_status};
 
 /// The key that probes read. It need not exist, because any response proves that reads work.
 const READ_PROBE_KEY: &str = "defib/probe";
@@ -239,16 +239,16 @@ pub(super) fn truncate_member_urls(urls: &[String]) -> Vec<String> {
     urls.iter().take(MAX_URLS).map(|url| sanitize_server_text(url)).collect()
 }
 
-async fn build_client(channel: tonic::transport::Channel) -> Result<Arc<Client>, Status> {
+async fn build_client(channel: GrpcChannel) -> Result<Arc<Client>, Status> {
     Client::from_channel(limit_responses(channel), None).await.map(Arc::new).map_err(to_grpc_status)
 }
 
 /// Wraps the channel to limit responses to [`MAX_RESPONSE_BYTES`]. A snapshot has no limit, because it is as large as
 /// the store and arrives in large chunks.
-fn limit_responses(channel: tonic::transport::Channel) -> Channel {
+fn limit_responses(channel: GrpcChannel) -> Channel {
     Channel::Custom(BoxCloneSyncService::new(service_fn(move |request: http::Request<Body>| {
         let is_snapshot = request.uri().path().ends_with("/Snapshot");
-        let response = channel.clone().oneshot(request);
+        let response = channel.clone().call(request);
         async move {
             let response = response.await?;
             Ok(if is_snapshot {

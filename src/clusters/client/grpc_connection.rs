@@ -1,7 +1,6 @@
 //! A cached gRPC connection to one address, over TLS with defib's own certificate.
 //!
-//! tonic's channel reconnects automatically and hides that a connection ended. So tonic gets one established
-//! connection, and defib drops the channel at the first error.
+//! A [`GrpcChannel`] never reconnects, and defib drops it at the first error.
 //!
 //! - A cached connection that turns out to be closed says nothing about the server. defib redials once, within the same
 //!   deadline.
@@ -12,11 +11,12 @@
 //! - The end of a cached connection calls [`DisconnectCallback`]. It is detected on the stream itself, which HTTP/2
 //!   always reads, even while no request is in flight.
 
+mod channel;
 mod shared_dial;
 
 use std::convert::Infallible;
 use std::error::Error as _;
-use std::future::{Ready, pending, ready};
+use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,7 +29,7 @@ use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock::{StallAwareInstant, sleep_until, timeout_at};
 use defib_transport::{CONNECT_TIMEOUT, ProbeError, io_errors, tls};
 use http_body_util::LengthLimitError;
-use hyper_util::rt::TokioIo;
+use hyper::http::uri::Authority;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use shared_dial::{DIAL_TIMEOUT, DialState, SharedDial};
@@ -37,10 +37,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tonic::codegen::{Service, http};
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
+pub use self::channel::GrpcChannel;
 use super::connection_age::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::handshake_queue;
@@ -50,10 +49,10 @@ use super::handshake_queue;
 const MAX_REDIAL_LEAD_TIME: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
 /// An address and the cached connection to it, if any. Requests go through a client of type `Client`.
-pub struct CachedGrpcConnection<Client = Channel> {
+pub struct CachedGrpcConnection<Client = GrpcChannel> {
     address: SocketAddr,
     on_disconnect: DisconnectCallback,
-    make_client: fn(Channel) -> ClientFuture<Client>,
+    make_client: fn(GrpcChannel) -> ClientFuture<Client>,
     connection: Arc<Mutex<Option<OpenConnection<Client>>>>,
     shared_dial: SharedDial<(Client, DisconnectNotifier)>,
 }
@@ -94,7 +93,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     /// Sends requests through a client that is built for each connection. Does not dial yet.
     pub fn with_client_factory(
         address: SocketAddr,
-        make_client: fn(Channel) -> ClientFuture<Client>,
+        make_client: fn(GrpcChannel) -> ClientFuture<Client>,
     ) -> CachedGrpcConnection<Client> {
         CachedGrpcConnection {
             address,
@@ -226,7 +225,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         &self,
         config: &ClientConfig,
         deadline: StallAwareInstant,
-    ) -> Result<(Channel, Vec<u8>), ProbeError> {
+    ) -> Result<(GrpcChannel, Vec<u8>), ProbeError> {
         dial(self.address, config, deadline, DisconnectCallback::default().new_notifier(), |_: DialState<()>| ()).await
     }
 
@@ -282,7 +281,7 @@ async fn dial<Client>(
     deadline: StallAwareInstant,
     notifier: DisconnectNotifier,
     report_progress: impl Fn(DialState<Client>),
-) -> Result<(Channel, Vec<u8>), ProbeError> {
+) -> Result<(GrpcChannel, Vec<u8>), ProbeError> {
     let tcp = io_errors::dial(address, deadline).await?;
     report_progress(DialState::HandshakeQueued);
     let mut config = config.clone();
@@ -295,32 +294,12 @@ async fn dial<Client>(
     .await?;
     let server_cert = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let server_cert = server_cert.map(|certificate| certificate.to_vec()).unwrap_or_default();
-    let origin = http::Uri::try_from(format!("https://{address}")).map_err(ProbeError::from_local_error)?;
-    // The endpoint itself has the scheme http, because defib makes the TLS connection and not tonic.
-    let endpoint =
-        Endpoint::from_shared(format!("http://{address}")).map_err(ProbeError::from_local_error)?.origin(origin);
-    let connecting = endpoint.connect_with_connector(OneShotConnector(Some(MonitoredStream { stream, notifier })));
+    let authority = Authority::try_from(address.to_string()).map_err(ProbeError::from_local_error)?;
+    let connecting = GrpcChannel::establish(MonitoredStream { stream, notifier }, authority);
     match timeout_at(deadline, connecting).await {
         Ok(Ok(channel)) => Ok((channel, server_cert)),
         Ok(Err(error)) => Err(classify_grpc_status(&Status::from_error(Box::new(error)))),
         Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
-    }
-}
-
-/// A connector that gives its connection to the first caller, and an error to all others.
-struct OneShotConnector(Option<MonitoredStream>);
-
-impl Service<http::Uri> for OneShotConnector {
-    type Response = TokioIo<MonitoredStream>;
-    type Error = io::Error;
-    type Future = Ready<io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: http::Uri) -> Self::Future {
-        ready(self.0.take().map(TokioIo::new).ok_or_else(|| io::ErrorKind::ConnectionReset.into()))
     }
 }
 

@@ -9,6 +9,7 @@
 //! `wire` holds the protobuf messages of the Talos API. COSI is the resource API behind `talosctl get`. `timeout_clock`
 //! is a clock that stops while defib is stalled.
 
+mod codec;
 pub mod cosi_resources;
 mod endpoint;
 mod etcd_quorum;

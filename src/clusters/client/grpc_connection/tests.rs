@@ -264,8 +264,9 @@ async fn hung_cached_connection_does_not_hide_closed_port() {
     serve.abort();
 }
 
-async fn etcd_status(channel: Channel) -> Result<(), Status> {
-    let client = etcd_client::Client::from_channel(etcd_client::Channel::Tonic(channel), None);
+async fn etcd_status(channel: GrpcChannel) -> Result<(), Status> {
+    let channel = etcd_client::Channel::Custom(tower::util::BoxCloneSyncService::new(channel));
+    let client = etcd_client::Client::from_channel(channel, None);
     let status = client.await.unwrap().maintenance_client().status().await;
     match status {
         Ok(_) => Ok(()),

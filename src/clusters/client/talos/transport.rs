@@ -4,14 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use super::hung_calls::HungCallLimiter;
 use super::{TALOS_API_PORT, TalosClient};
+use crate::client::grpc_connection::GrpcChannel;
 
 /// A gRPC channel whose calls all go to one machine.
-pub(super) type TalosTransport = InterceptedService<Channel, ProxyTarget>;
+pub(super) type TalosTransport = InterceptedService<GrpcChannel, ProxyTarget>;
 
 /// The value of the `node` header. `None` addresses the connected machine, which would dial itself if given its own
 /// address.
@@ -38,7 +38,7 @@ impl TalosClient {
         }
     }
 
-    pub(super) fn transport_for_channel(&self, channel: Channel) -> TalosTransport {
+    pub(super) fn transport_for_channel(&self, channel: GrpcChannel) -> TalosTransport {
         InterceptedService::new(channel, self.proxy_target)
     }
 }
