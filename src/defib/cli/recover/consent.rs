@@ -87,7 +87,7 @@ impl OperatorConsent {
             daemon_instance_id: state.daemon_instance_id.clone(),
             pauses: state.pauses.clone(),
             findings: state.open_findings.iter().map(|finding| finding.key.clone()).collect(),
-            root_causes: state.incidents.iter().map(|incident| incident.root_cause.finding.clone()).collect(),
+            root_causes: root_causes(state).map(|root| root.finding.clone()).collect(),
         }
     }
 
@@ -122,11 +122,9 @@ impl OperatorConsent {
             return Some(ConsentRevocation::DaemonRestarted);
         }
         let is_new = |root: &&FindingKeyJson| {
-            let unexplained =
-                state.open_findings.iter().any(|finding| finding.key == **root && finding.explained_by.is_empty());
-            unexplained && !self.findings.contains(root) && !self.root_causes.contains(&root.finding)
+            is_unexplained(state, root) && !self.findings.contains(root) && !self.root_causes.contains(&root.finding)
         };
-        if let Some(cause) = state.incidents.iter().map(|incident| &incident.root_cause).find(is_new) {
+        if let Some(cause) = root_causes(state).find(is_new) {
             return Some(ConsentRevocation::NewCause(cause.clone()));
         }
         if self.printed_at.elapsed(state) > CONSENT_TTL {
@@ -134,6 +132,19 @@ impl OperatorConsent {
         }
         None
     }
+}
+
+/// Returns the root causes of all incidents. Independent faults with a common effect, such as lost quorum, form one
+/// incident, which names only one of them as its root cause.
+fn root_causes(state: &ClusterStateJson) -> impl Iterator<Item = &FindingKeyJson> {
+    state.incidents.iter().flat_map(move |incident| {
+        let others = incident.findings.iter().filter(move |key| is_unexplained(state, key));
+        std::iter::once(&incident.root_cause).chain(others)
+    })
+}
+
+fn is_unexplained(state: &ClusterStateJson, key: &FindingKeyJson) -> bool {
+    state.open_findings.iter().any(|finding| finding.key == *key && finding.explained_by.is_empty())
 }
 
 /// Returns whether both plans run the same playbook on the same node.
@@ -329,6 +340,15 @@ mod tests {
         );
         consent.mark_plan_used(&printed);
         assert!(!consent.covers_plan(&printed));
+    }
+
+    #[test]
+    fn consent_ends_on_a_second_cause_of_the_same_incident() {
+        let consent = OperatorConsent::new(Vec::new(), &state_with_roots(&[("machine-unreachable", "cp3")]));
+        let mut merged = state_with_roots(&[("machine-unreachable", "cp3"), ("etcd-member-hung", "cp2")]);
+        let second_cause = merged.incidents.remove(1).root_cause;
+        merged.incidents[0].findings.push(second_cause.clone());
+        assert_eq!(consent.revocation_reason(&merged), Some(ConsentRevocation::NewCause(second_cause)));
     }
 
     #[test]
