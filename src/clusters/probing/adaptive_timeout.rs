@@ -54,8 +54,8 @@ pub(super) fn min_conclusive_wait(own_delay: Duration) -> Duration {
 pub struct AdaptiveTimeout {
     /// The smoothed round-trip time and its mean deviation.
     rtt_estimate: Option<(Duration, Duration)>,
-    /// Timeouts since the last response within the undoubled timeout.
-    consecutive_timeout_count: u32,
+    /// How often the timeout is doubled.
+    doubling_count: u32,
     /// Consecutive responses with status 429.
     throttled_count: u32,
     backoff: Duration,
@@ -80,18 +80,21 @@ impl AdaptiveTimeout {
 
     /// Returns the timeout of a probe over SSH. It is never shortened, because requests wait for each other.
     pub(super) fn next_ssh_timeout(&self, kind: ProbeKind) -> Duration {
-        let is_first = self.rtt_estimate.is_none() && self.consecutive_timeout_count == 0;
+        let is_first = self.rtt_estimate.is_none() && self.doubling_count == 0;
         if is_first { kind.timeout() + SSH_LOGIN_TIME } else { kind.timeout() }
     }
 
     /// Returns the timeout for the first response, at most `bound`.
     fn first_response_timeout(&self, bound: Duration) -> Duration {
-        self.undoubled_timeout().saturating_mul(1 << self.consecutive_timeout_count).min(bound)
+        if self.rtt_estimate.is_none() {
+            return bound;
+        }
+        self.undoubled_timeout().saturating_mul(1 << self.doubling_count).min(bound)
     }
 
-    /// Returns the timeout that the latency estimate implies. It is unlimited before the first response.
+    /// Returns the timeout that the latency estimate implies.
     fn undoubled_timeout(&self) -> Duration {
-        let Some((round_trip, deviation)) = self.rtt_estimate else { return Duration::MAX };
+        let (round_trip, deviation) = self.rtt_estimate.unwrap_or_default();
         (round_trip + deviation).saturating_mul(4).max(MIN_TIMEOUT)
     }
 
@@ -99,21 +102,20 @@ impl AdaptiveTimeout {
     pub fn record_response_latency(&mut self, latency: Duration) {
         let limit = self.undoubled_timeout();
         if latency <= limit {
-            self.consecutive_timeout_count = 0;
+            self.doubling_count = 0;
+        } else if self.rtt_estimate.is_none() {
+            // The target may always be this slow, so it keeps the full deadline until the estimate has caught up.
+            self.doubling_count = MAX_DOUBLINGS;
         }
         let latency = latency.min(limit);
-        self.rtt_estimate = Some(match self.rtt_estimate {
-            None => (latency, latency / 2),
-            Some((round_trip, deviation)) => {
-                ((round_trip * 7 + latency) / 8, (deviation * 3 + round_trip.abs_diff(latency)) / 4)
-            }
-        });
+        let (round_trip, deviation) = self.rtt_estimate.unwrap_or_default();
+        self.rtt_estimate = Some(((round_trip * 7 + latency) / 8, (deviation * 3 + round_trip.abs_diff(latency)) / 4));
         self.throttled_count = 0;
         self.backoff = Duration::ZERO;
     }
 
     pub fn record_timeout(&mut self) {
-        self.consecutive_timeout_count = (self.consecutive_timeout_count + 1).min(MAX_DOUBLINGS);
+        self.doubling_count = (self.doubling_count + 1).min(MAX_DOUBLINGS);
     }
 
     /// Records a 429 response. `retry_after` is the delay that the target requested, if any.
@@ -176,6 +178,15 @@ mod tests {
         timeout.record_response_latency(Duration::ZERO);
         timeout.record_response_latency(ms(4_000));
         assert_eq!(timeout.first_response_timeout(ms(5_000)), ms(750));
+    }
+
+    #[test]
+    fn slow_first_response_keeps_the_full_deadline_only_until_a_fast_one() {
+        let mut timeout = AdaptiveTimeout::default();
+        timeout.record_response_latency(ms(2_000));
+        assert_eq!(timeout.first_response_timeout(ms(5_000)), ms(5_000));
+        timeout.record_response_latency(ms(2));
+        assert!(timeout.first_response_timeout(ms(5_000)) < ms(750));
     }
 
     #[test]
