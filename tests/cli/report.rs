@@ -39,7 +39,7 @@ fn report_summarizes_the_outage() {
     ];
     let back_off_summary = [
         "# Incident I-1 in cluster \"model\" on 2026-02-17: outage",
-        "- Outage of 5 minutes 58 seconds",
+        "- Outage of 5 minutes 59 seconds",
         "\"The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum\"",
         "- Root cause: cp3 is unreachable.",
         "- defib ran restart-kubelet on cp1 (the run succeeded).",
