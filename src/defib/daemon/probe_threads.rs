@@ -11,7 +11,7 @@ use tokio::runtime::EnterGuard;
 
 use super::runtime_thread::RuntimeThread;
 
-/// This many clusters use about half of a 2 GHz core. More threads would only wake more often.
+/// This many clusters use about a quarter of a 2 GHz core. More threads would only wake more often.
 const CLUSTERS_PER_THREAD: usize = 64;
 
 pub(super) struct ProbeThread {
