@@ -191,7 +191,7 @@ impl ApiFallbackProxies {
 /// Lowers the connection limits if the process has too few file descriptors. Probes and the journal must always get
 /// one, however many connections clients open.
 fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<FallbackListenerSettings>]) {
-    let Some(limit) = descriptor_limit() else { return };
+    let Some(limit) = defib_system::descriptor_limit::current() else { return };
     // One for the client, and one for each server that is tried at the same time.
     let per_connection = 1 + listeners.iter().map(|listener| listener.settings.apiservers.len()).max().unwrap_or(1);
     let per_listener = limit.saturating_sub(RESERVED_DESCRIPTORS) / per_connection / listeners.len().max(1);
@@ -211,13 +211,6 @@ fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<FallbackL
         );
         settings.max_connections = per_listener;
     }
-}
-
-/// Returns how many files this process may open, or `None` if the system does not report it.
-fn descriptor_limit() -> Option<usize> {
-    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    line.split_whitespace().next()?.parse().ok()
 }
 
 /// Runs the new tasks until their senders are dropped. First waits for the old tasks, which may still hold the same

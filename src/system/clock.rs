@@ -7,6 +7,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 
+use crate::linux;
+
 /// An instant expressed as boot ID and uptime, which clock changes do not affect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootRelativeTime {
@@ -30,11 +32,8 @@ impl BootRelativeTime {
 /// wall clock was changed. `None` if the kernel does not report them.
 pub fn boot_id_and_uptime() -> Option<BootRelativeTime> {
     static BOOT_ID: OnceLock<Option<String>> = OnceLock::new();
-    let read_id = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
-    let boot_id = BOOT_ID.get_or_init(read_id).clone()?;
-    let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
-    let seconds: f64 = uptime.split(' ').next()?.parse().ok()?;
-    Some(BootRelativeTime { boot_id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
+    let boot_id = BOOT_ID.get_or_init(linux::boot_id).clone()?;
+    Some(BootRelativeTime { boot_id, uptime: linux::uptime()? })
 }
 
 /// The clock that the probes and the engine share, so that their monotonic times are comparable.

@@ -1,7 +1,9 @@
 //! Access to the machine that defib runs on: clocks, files, secrets, users and listening sockets.
 
 pub mod clock;
+pub mod descriptor_limit;
 pub mod input_file;
+pub mod linux;
 pub mod listener;
 pub mod operator_name;
 pub mod own_delay;

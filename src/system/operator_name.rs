@@ -8,12 +8,22 @@ pub fn user_at_host(uid: u32) -> String {
         let name = fields.next()?;
         if fields.nth(1)?.parse() == Ok(uid) { Some(name.to_owned()) } else { None }
     });
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = name.unwrap_or_else(|| format!("uid {uid}"));
-    match host.trim() {
-        "" => name,
-        host => format!("{name}@{host}"),
+    match hostname() {
+        Some(host) => format!("{name}@{host}"),
+        None => name,
     }
+}
+
+/// Returns this machine's host name, or `None` if it has none.
+pub fn hostname() -> Option<String> {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    if name.is_empty() { None } else { Some(name) }
+}
+
+/// Returns the effective user ID of this process.
+pub fn current_uid() -> u32 {
+    rustix::process::geteuid().as_raw()
 }
 
 #[cfg(test)]

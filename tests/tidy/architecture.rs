@@ -92,7 +92,8 @@ const ENGINE_LAYERS: &[&str] = &[
     // Action history and settings.
     "safety::action_ledger interface::saved_state safety::maintenance_window interface::settings",
     // Observed state.
-    "state::node_map state::quantile state::sample_windows state::apiserver_etcd_access_failures state::apiserver_exits",
+    "state::node_map state::quantile state::sample_windows state::apiserver_etcd_access_failures",
+    "state::apiserver_exits",
     "state::etcd_member_liveness state::apiserver_failures state::etcd_membership state::pod_start_failures",
     "state::store state::probe_lookup state::view",
     "diagnosis incident incident::etcd_restore_plan interface::component_evidence interface::status",
@@ -287,6 +288,20 @@ pub(crate) fn file_modes_are_explicit(sources: &[SourceFile]) -> Vec<String> {
         hits.map(|(number, name)| format!("{}:{number}: {name}", source.path)).collect::<Vec<_>>()
     };
     others.flat_map(hit).collect()
+}
+
+/// Only `defib_system::linux` reads `/proc` and `/sys`, which macOS does not have.
+pub(crate) fn linux_file_systems_are_read_in_one_module(sources: &[SourceFile]) -> Vec<String> {
+    let production = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_test());
+    let mut violations = Vec::new();
+    for source in production.filter(|source| !source.is_under(&["src/system/linux"])) {
+        for (number, line) in source.code_lines() {
+            if line.contains("\"/proc/") || line.contains("\"/sys/") {
+                violations.push(format!("{}:{number}: {}", source.path, line.trim()));
+            }
+        }
+    }
+    violations
 }
 
 /// Only the command line prints, apart from tests and the build script.

@@ -81,6 +81,11 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/x.rs", "fs::create_dir_all(dir)"),
         ("src/x.rs", "private_files::create_private_dir_all(dir)"),
     ),
+    (
+        architecture::linux_file_systems_are_read_in_one_module,
+        ("src/defib/x.rs", "read(\"/proc/uptime\")"),
+        ("src/system/linux.rs", "read(\"/proc/uptime\")"),
+    ),
     (architecture::modules_have_doc_comments, ("src/x.rs", "use std::fmt;\n"), ("src/x.rs", "//! Why.\n")),
     (
         architecture::only_the_command_line_prints,

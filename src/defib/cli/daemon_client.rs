@@ -168,7 +168,7 @@ impl DaemonClient {
             _ => to_error(&error),
         })?;
         let peer_uid = stream.peer_cred().map_err(|error| to_error(&error))?.uid();
-        if !is_trusted_peer(peer_uid, current_uid(), &self.journal_dir) {
+        if !is_trusted_peer(peer_uid, defib_system::operator_name::current_uid(), &self.journal_dir) {
             return Err(DaemonClientError::UntrustedPeer {
                 socket: self.socket.clone(),
                 user: operator_name::user_at_host(peer_uid),
@@ -213,18 +213,12 @@ async fn with_slow_notice<T>(response: impl Future<Output = T>) -> T {
 
 /// Returns whether the peer is root, the current user or the owner of the journal directory. The owner is not trusted
 /// if the parent directory is world-writable.
-fn is_trusted_peer(peer_uid: u32, current_uid: Option<u32>, journal_dir: &Path) -> bool {
+fn is_trusted_peer(peer_uid: u32, current_uid: u32, journal_dir: &Path) -> bool {
     let dir = std::path::absolute(journal_dir).and_then(std::fs::canonicalize);
     let parent = dir.as_deref().ok().and_then(Path::parent).map(std::fs::metadata);
     let world_writable = parent.is_none_or(|parent| parent.is_ok_and(|parent| parent.mode() & 0o002 != 0));
     let owner = dir.and_then(std::fs::metadata).map(|dir| dir.uid());
-    peer_uid == ROOT_UID
-        || current_uid == Some(peer_uid)
-        || !world_writable && owner.is_ok_and(|owner| owner == peer_uid)
-}
-
-pub(super) fn current_uid() -> Option<u32> {
-    std::fs::metadata("/proc/self").ok().map(|metadata| metadata.uid())
+    peer_uid == ROOT_UID || current_uid == peer_uid || !world_writable && owner.is_ok_and(|owner| owner == peer_uid)
 }
 
 /// Returns one line for each configured cluster that the daemon does not monitor.

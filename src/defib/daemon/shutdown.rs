@@ -13,6 +13,7 @@ use defib_clusters::action_execution::{PendingTalosCall, PendingTalosCalls};
 use defib_engine::action::Action;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::{PlaybookStepId, StepOutcome};
+use defib_system::linux;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -50,7 +51,6 @@ pub(super) struct ShutdownStepOutcomes {
 /// [`DaemonError::InstallSignalHandlers`].
 pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
     let (signal_tx, signals) = mpsc::channel(SIGNAL_QUEUE_CAPACITY);
-    let proc_status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     // Must be read before the handlers are installed. Until then, closing the terminal kills the process.
     let had_terminal = has_terminal();
     for (kind, name) in [
@@ -60,7 +60,7 @@ pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
         (SignalKind::user_defined1(), "SIGUSR1"),
         (SignalKind::user_defined2(), "SIGUSR2"),
     ] {
-        if kind == SignalKind::hangup() && is_ignored(&proc_status, kind) {
+        if kind == SignalKind::hangup() && linux::is_signal_ignored(kind.as_raw_value()) {
             continue;
         }
         let mut stream = signal(kind).map_err(DaemonError::InstallSignalHandlers)?;
@@ -79,13 +79,6 @@ pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
 
 fn has_terminal() -> bool {
     std::io::stdin().is_terminal() || std::io::stdout().is_terminal() || std::io::stderr().is_terminal()
-}
-
-/// Returns whether the signal was set to be ignored by the parent, such as `nohup`. defib then ignores it too.
-fn is_ignored(proc_status: &str, kind: SignalKind) -> bool {
-    let mask = proc_status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    mask >> (kind.as_raw_value() - 1) & 1 == 1
 }
 
 pub(super) async fn next_signal(signals: &mut SignalReceiver) -> &'static str {

@@ -6,10 +6,9 @@
 //! and is not root.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
-use std::path::Path;
 
 use defib_engine::observation::DefibLocation;
-use defib_system::input_file;
+use defib_system::{linux, operator_name};
 
 use super::api::{ProxmoxGuest, ProxmoxGuestKind, ProxmoxVmConfig};
 use super::inventory::ProxmoxClusterInventory;
@@ -26,11 +25,10 @@ pub(super) struct DefibMachineIdentity {
 impl DefibMachineIdentity {
     /// Reads the identifiers from the kernel.
     pub(super) fn detect() -> DefibMachineIdentity {
-        let nics = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
         DefibMachineIdentity {
-            hostname: read_lowercase(Path::new("/proc/sys/kernel/hostname")),
-            uuid: read_lowercase(Path::new("/sys/class/dmi/id/product_uuid")),
-            mac_addresses: nics.filter_map(|nic| read_lowercase(&nic.path().join("address"))).collect(),
+            hostname: operator_name::hostname().map(|name| name.to_ascii_lowercase()),
+            uuid: linux::firmware_uuid(),
+            mac_addresses: linux::mac_addresses(),
         }
     }
 
@@ -51,10 +49,6 @@ impl DefibMachineIdentity {
 }
 
 /// Reads the first line of a small file, in lower case.
-fn read_lowercase(path: &Path) -> Option<String> {
-    input_file::read_first_line(path).ok().map(|line| line.to_ascii_lowercase())
-}
-
 /// Returns where defib runs on `host`, or `None` if it does not run there.
 pub(super) fn locate_defib_on_host(
     inventory: &ProxmoxClusterInventory,
