@@ -22,6 +22,9 @@ use defib_engine::observation::{ProbeFailure, ProbeOutcome, UnknownStateCause};
 /// much sooner, and a lost SYN is retransmitted after 1 s.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
+/// The `User-Agent` of every request that defib sends.
+pub const DEFIB_USER_AGENT: &str = concat!("defib/", env!("CARGO_PKG_VERSION"));
+
 /// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {

@@ -451,7 +451,7 @@ impl ApiServerConnection {
             .method(method)
             .uri(format!("{path_prefix}{path}"))
             .header(HOST, self.host.clone())
-            .header(USER_AGENT, HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION"))))
+            .header(USER_AGENT, HeaderValue::from_static(defib_transport::DEFIB_USER_AGENT))
             .header(ACCEPT, HeaderValue::from_static(accept))
             .body(Full::from(body))
             .map_err(ProbeError::from_local_error)?;

@@ -74,7 +74,7 @@ impl EtcdMetricsClient {
     ) -> Result<(), ProbeError> {
         let request = hyper::Request::get("/metrics")
             .header(HOST, self.address.to_string())
-            .header(USER_AGENT, concat!("defib/", env!("CARGO_PKG_VERSION")))
+            .header(USER_AGENT, defib_transport::DEFIB_USER_AGENT)
             .header(ACCEPT, "text/plain;version=0.0.4")
             .body(Full::<Bytes>::default())
             .map_err(ProbeError::from_local_error)?;

@@ -126,7 +126,7 @@ impl ReceiverEndpoint {
     ) -> Result<T, NotificationSendError> {
         let host = self.uri.authority().map(|authority| authority.as_str().to_owned()).unwrap_or_default();
         let mut request = hyper::Request::builder().method(method).uri(self.path_and_query(&spec)).header(HOST, host);
-        let agent = concat!("defib/", env!("CARGO_PKG_VERSION"));
+        let agent = defib_transport::DEFIB_USER_AGENT;
         for (header, value) in [(USER_AGENT, agent), (CONTENT_TYPE, "text/plain; charset=utf-8")] {
             if !spec.headers.iter().any(|(name, _)| header.as_str().eq_ignore_ascii_case(name)) {
                 request = request.header(header, value);

@@ -40,7 +40,7 @@ impl GrpcChannel {
         uri.scheme = Some(Scheme::HTTPS);
         uri.authority = Some(self.authority.clone());
         *request.uri_mut() = Uri::from_parts(uri)?;
-        let user_agent = HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION")));
+        let user_agent = HeaderValue::from_static(defib_transport::DEFIB_USER_AGENT);
         request.headers_mut().insert(USER_AGENT, user_agent);
         Ok(request)
     }

@@ -125,7 +125,7 @@ impl ProxmoxApiEndpoint {
         let mut request = Request::builder()
             .uri(format!("/api2/json/{path}"))
             .header(HOST, self.settings.to_string())
-            .header(USER_AGENT, concat!("defib/", env!("CARGO_PKG_VERSION")));
+            .header(USER_AGENT, defib_transport::DEFIB_USER_AGENT);
         if method != Method::GET {
             request = request.header(CONTENT_LENGTH, form.len());
         }
