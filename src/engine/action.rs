@@ -237,6 +237,12 @@ impl ActionRiskLevel {
         }
     }
 
+    /// Returns whether the action changes something without taking a node down. One approval can cover several such
+    /// actions.
+    pub fn is_low_risk_repair(self) -> bool {
+        matches!(self, ActionRiskLevel::AffectsOneService | ActionRiskLevel::ModifiesEtcdData)
+    }
+
     pub fn from_name(name: &str) -> Option<ActionRiskLevel> {
         ActionRiskLevel::ALL.into_iter().find(|level| level.name() == name)
     }

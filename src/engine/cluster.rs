@@ -12,6 +12,7 @@
 
 mod active_run;
 mod api_route_selection;
+mod approved_plan;
 mod blocker_log;
 mod circuit_breaker;
 mod component_reports;
@@ -43,6 +44,7 @@ use std::sync::Arc;
 
 use active_run::{ActiveRun, RunPhase};
 use api_route_selection::RouteSelector;
+use approved_plan::ApprovedPlan;
 use blocker_log::BlockerLog;
 use circuit_breaker::CircuitBreaker;
 use escalation::EscalationTracker;
@@ -126,7 +128,7 @@ struct ObservationState {
     expedited_probes: BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime>,
 }
 
-/// The current run, and the runs that are blocked or proposed.
+/// The current run, and the runs that are blocked, proposed or approved.
 #[derive(Default)]
 struct RunState {
     active_run: Option<ActiveRun>,
@@ -137,6 +139,7 @@ struct RunState {
     next_run_not_before: MonotonicTime,
     blocker_log: BlockerLog,
     proposals: ProposalState,
+    approved_plan: Option<ApprovedPlan>,
 }
 
 /// The effects of earlier runs that restrict the next one.
@@ -360,13 +363,8 @@ impl ClusterEngine {
         });
         let evaluations = self.evaluate_playbooks(&poll);
         self.record_blockers(&evaluations, &mut poll);
-        if self.run_state.active_run.is_some() {
-            self.advance_run(&evaluations, &mut poll);
-            // These evaluations were made while a run was active, so poll again before choosing the next run.
-            self.poll_schedule.has_new_event = self.run_state.active_run.is_none();
-        } else {
-            self.start_first_unblocked_run(&evaluations, &mut poll);
-        }
+        self.revoke_outdated_plan(&open_findings, &mut poll);
+        self.advance_or_start_run(&evaluations, &mut poll);
         self.handle_recovery_commands(recovery_commands, &mut poll);
         self.write_incidents(&open_findings, &evaluations, &mut poll);
         self.update_route(&mut poll);
@@ -400,6 +398,16 @@ impl ClusterEngine {
         self.update_steady_state(fleet, now.monotonic);
         self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
         Some(output)
+    }
+
+    fn advance_or_start_run(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
+        if self.run_state.active_run.is_some() {
+            self.advance_run(evaluations, poll);
+            // These evaluations were made while a run was active, so poll again before choosing the next run.
+            self.poll_schedule.has_new_event = self.run_state.active_run.is_none();
+        } else if !self.start_next_follow_up(evaluations, poll) {
+            self.start_first_unblocked_run(evaluations, poll);
+        }
     }
 
     /// Returns whether a poll is due, and if so, marks the new events as handled.

@@ -26,6 +26,7 @@ mod node_metrics;
 mod postmortem;
 mod reason;
 mod restore_plan;
+mod runs;
 mod state;
 mod status_cell;
 mod text_context;
@@ -39,9 +40,10 @@ pub use blockers::{
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
 pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
 pub use command_response::{CommandOutcome, CommandResponse, OnDemandPlanJson, recovery_preview_to_json};
+pub(crate) use headline::follow_up_note;
 pub use headline::{
-    CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_SUGGESTION_PREFIX, build_headline,
-    next_steps_for_finding,
+    CauseConfidence, ClusterHeadline, MANUAL_ALTERNATIVE_SUFFIX, OutagePeriodJson, RECOVER_SUGGESTION_PREFIX,
+    build_headline, next_steps_for_finding,
 };
 pub(crate) use headline::{
     UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay,
@@ -53,10 +55,10 @@ pub use postmortem::{IncidentKeyFacts, IncidentReport, ReportStatement};
 pub use reason::{UnblockConditionJson, UnknownReasonJson};
 pub(crate) use restore_plan::build_restore_plan;
 pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson};
+pub use runs::{ActiveRunJson, FollowUpRunJson, ProposedRunJson};
 pub use state::{
-    ActiveRunJson, ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson,
-    IncidentJson, OpenFindingJson, ProposedRunJson, RepairRegressionJson, RunLimitJson, build_cluster_state,
-    record_to_json,
+    ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson, IncidentJson,
+    OpenFindingJson, RepairRegressionJson, RunLimitJson, build_cluster_state, record_to_json,
 };
 pub(crate) use status_cell::{StatusCell, is_finding_in_layer};
 pub(crate) use text_context::ClusterWithOperatingMode;

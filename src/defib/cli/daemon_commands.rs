@@ -11,7 +11,7 @@ use defib_presentation::api::{
 use defib_system::clock::Clock;
 use defib_system::operator_name;
 
-use super::daemon_client::{DaemonClient, current_uid, report_daemon_unreachable};
+use super::daemon_client::{DaemonClient, report_daemon_unreachable};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, print_error, print_error_chain, print_json, print_line,
     require_configured_cluster,
@@ -129,20 +129,29 @@ pub(super) struct DashboardArgs {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Show the proposed run\n  \
+                  # Show the proposal\n  \
                   defib status\n\n  \
-                  # Approve it\n  \
-                  defib approve R-3\n\nAn approval applies to this run only. Before it acts, defib repeats all \
-                  safety checks, including the rate limits.\n\nExit codes:\n  \
+                  # Approve the only proposal, with all its runs\n  \
+                  defib approve\n\n  \
+                  # Approve proposal R-3, with all its runs\n  \
+                  defib approve R-3 --all\n\n  \
+                  # Approve only its first run\n  \
+                  defib approve R-3\n\nA proposal can cover further low-risk repairs, such as the same one on \
+                  other nodes. They run one at a time, and only if they are still needed. \
+                  Before each run, defib repeats all safety checks, including the rate \
+                  limits. To cancel the remaining runs, use `defib pause`.\n\nExit codes:\n  \
                   0  the run has started\n  \
                   2  usage error\n  \
-                  3  blocked, or no longer awaiting approval\n  \
+                  3  blocked, or there is no such proposal, or there are several\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct ApproveArgs {
-    /// ID of the proposed run, such as R-3
+    /// ID of the proposed run, such as R-3 (default: the only proposal, with --all)
     #[arg(value_name = "RUN")]
-    run: String,
-    /// Cluster name (required if multiple clusters are configured)
+    run: Option<String>,
+    /// Also approve the proposal's further runs
+    #[arg(long)]
+    all: bool,
+    /// Cluster name (required with RUN if multiple clusters are configured)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// Output format
@@ -211,7 +220,7 @@ fn acknowledge_journal_loss(output: OutputFormat, config: &Config) -> CliExit {
             output,
         )
     };
-    let user_name = current_uid().map_or_else(|| "unknown".to_owned(), operator_name::user_at_host);
+    let user_name = operator_name::user_at_host(operator_name::current_uid());
     match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &user_name) {
         Ok(Some(loss)) => {
             let next = "a running daemon picks this up within a few seconds";
@@ -230,10 +239,15 @@ fn acknowledge_journal_loss(output: OutputFormat, config: &Config) -> CliExit {
 }
 
 pub(super) fn run_approve(args: ApproveArgs, config: &Config) -> CliExit {
-    let ApproveArgs { run, cluster, output } = args;
+    let ApproveArgs { run, all, cluster, output } = args;
     send_command(
         "approve",
-        &OperatorCommandRequest { cluster, run: Some(run), ..OperatorCommandRequest::default() },
+        &OperatorCommandRequest {
+            cluster,
+            includes_follow_ups: all || run.is_none(),
+            run,
+            ..OperatorCommandRequest::default()
+        },
         output,
         config,
     )

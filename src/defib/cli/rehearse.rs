@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use defib_config::{NotificationReceiverConfig, playbook};
 use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ProposedRun;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::UnixMs;
 use defib_formats::yaml::did_you_mean;
@@ -294,7 +295,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
         RehearsalEvent::Finished(rehearsal_result) => {
             printer.verdict = Some(printer.finish(rehearsal, rehearsal_result, dir))
         }
-        RehearsalEvent::RepairProposed(run) => printer.pending_proposal = Some(run.to_owned()),
+        RehearsalEvent::RepairProposed(proposal) => printer.pending_proposal = Some(proposal.clone()),
         event => printer.handle_event(at, event),
     }));
     runtime.shutdown_timeout(std::time::Duration::from_millis(100));
@@ -339,7 +340,7 @@ struct RehearsalPrinter {
     timeline: Option<TimelineBuilder>,
     lines: Vec<serde_json::Value>,
     /// The run that awaits approval, until its record arrives.
-    pending_proposal: Option<String>,
+    pending_proposal: Option<ProposedRun>,
     verdict: Option<RehearsalVerdict>,
 }
 
@@ -349,13 +350,9 @@ impl RehearsalPrinter {
         if let RehearsalEvent::RecordWritten(record) = event
             && let RecordBody::RunScheduled(announcement) = &record.body
             && self.is_text
-            && self.pending_proposal.take_if(|run| *run == announcement.run_id).is_some()
+            && let Some(proposal) = self.pending_proposal.take_if(|proposal| proposal.run_id == announcement.run_id)
         {
-            return self.prompt_approval(
-                at,
-                &announcement.run_id,
-                &format!("{} on {}", announcement.playbook, announcement.node),
-            );
+            return self.prompt_approval(at, &proposal);
         }
         if self.is_text
             && let Some(timeline) = &mut self.timeline
@@ -401,16 +398,18 @@ impl RehearsalPrinter {
     }
 
     /// Prints the approval prompt immediately. The command is never wrapped.
-    fn prompt_approval(&mut self, at: UnixMs, run: &str, proposal: &str) {
+    fn prompt_approval(&mut self, at: UnixMs, proposal: &ProposedRun) {
         if let Some(timeline) = &mut self.timeline {
             for entry in timeline.drain_all() {
                 print_timeline_entry(&entry, &self.command_prefix);
             }
         }
-        let line =
-            format!("{}  defib    needs approval for {proposal}. In a second terminal, run:", format_elapsed(at));
+        let follow_ups = proposal.describe_follow_ups().map(|runs| format!(", followed by {runs}")).unwrap_or_default();
+        let plan = format!("{} on {}{follow_ups}", proposal.playbook, proposal.node);
+        let line = format!("{}  defib    needs approval for {plan}. In a second terminal, run:", format_elapsed(at));
         wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
-        print_styled_line(&format!("\n       {} approve {run}\n", self.command_prefix));
+        let command = proposal.approve_command().replacen("defib", &self.command_prefix, 1);
+        print_styled_line(&format!("\n       {command}\n"));
     }
 
     /// Prints the verdict and, with `--keep`, the commands to inspect the running rehearsal.

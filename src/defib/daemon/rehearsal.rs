@@ -26,7 +26,7 @@ use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecutionPermit};
 use defib_engine::interface::saved_state::SavedState;
-use defib_engine::interface::status::ClusterStatus;
+use defib_engine::interface::status::{ClusterStatus, ProposedRun};
 use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -97,8 +97,8 @@ pub enum RehearsalEvent<'a> {
     SimulatedClusterChanged(&'a ModelEvent),
     /// defib wrote this record.
     RecordWritten(&'a UnnumberedRecord),
-    /// The repair with this run ID needs an operator's approval. Sent before the proposal's journal record.
-    RepairProposed(&'a str),
+    /// A repair needs an operator's approval. Sent before the proposal's journal record.
+    RepairProposed(&'a ProposedRun),
     /// The scenario is over.
     Finished(&'a RehearsalResult),
 }
@@ -288,8 +288,8 @@ impl SimulationLoop<'_> {
                 .map(|wake_at| wake_at.max(MonotonicTime(now.monotonic.0 + 1)));
             if let Some(status) = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned()) {
                 self.progress.track_monitoring_gap(status, now.monotonic);
-                if let Some(run) = self.progress.detect_new_proposal(status, now.monotonic) {
-                    on_event(now.wall, RehearsalEvent::RepairProposed(&run));
+                if let Some(proposal) = self.progress.detect_new_proposal(status, now.monotonic) {
+                    on_event(now.wall, RehearsalEvent::RepairProposed(proposal));
                 }
             }
             self.wait_for_journal().await;

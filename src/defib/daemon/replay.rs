@@ -240,12 +240,7 @@ impl<'a> ReplayEngine<'a> {
     /// Returns what blocks this action. The engine's records show only blockers of playbooks that would otherwise run,
     /// and its status only those that an open finding calls for. A preview shows all of them.
     fn find_blockers(&mut self, action: &RecordedAction, at: ClockReading) -> ReplayDecision {
-        let request = RecoveryRequest {
-            cluster: self.cluster.clone(),
-            playbook: Some(action.playbook.clone()),
-            node: Some(action.node.clone()),
-            ..RecoveryRequest::default()
-        };
+        let request = RecoveryRequest::for_playbook(self.cluster, &action.playbook, &action.node);
         let event = EngineEvent::CommandReceived(OperatorCommand {
             request_id: 0,
             requested_by: "defib replay".to_owned(),

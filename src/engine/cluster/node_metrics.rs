@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::diagnosis::apiserver::oom_killed;
+use crate::diagnosis::etcd::{leader_flapping, slow_disk};
 use crate::diagnosis::host::template_values;
 use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
 use crate::diagnosis::placeholders::PlaceholderValues;
 use crate::diagnosis::{self, memory};
 use crate::finding::FindingKey;
-use crate::interface::status::NodeMetrics;
+use crate::interface::status::{MetricThresholds, NodeMetrics};
 use crate::observation::{
     ApiserverStatus, EtcdMetrics, EtcdStatus, HypervisorHost, MachineMetrics, NodeName, VirtualMachine,
 };
@@ -18,6 +19,14 @@ use crate::state::view::ClusterView;
 /// Returns the metrics of every configured node.
 pub(crate) fn collect_node_metrics(view: &ClusterView<'_>) -> BTreeMap<NodeName, NodeMetrics> {
     view.nodes().iter().map(|node| (node.clone(), node_metrics(view, node))).collect()
+}
+
+pub(crate) fn metric_thresholds(view: &ClusterView<'_>) -> MetricThresholds {
+    MetricThresholds {
+        fsync_p99: view.threshold_duration(&slow_disk::FSYNC_LATENCY_THRESHOLD),
+        commit_p99: view.threshold_duration(&slow_disk::COMMIT_LATENCY_THRESHOLD),
+        recent_election_count: view.threshold_as_integer(&leader_flapping::ELECTIONS_OPEN_THRESHOLD),
+    }
 }
 
 /// Returns the values for the placeholders in a finding's troubleshooting steps: the ID of the node's VM, the ID of its
@@ -68,6 +77,7 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
             .map(|status| status.db_size_bytes as f64)
             .or(metrics.and_then(|metrics| metrics.db_size_bytes)),
         db_quota_bytes: metrics.and_then(|metrics| metrics.quota_bytes),
+        cpu_usage_percent: machine.and_then(|_| view.observations.sample_windows.cpu_usage_percent(node)),
         cpu_steal_percent: view.cpu_steal_percent(node).ok(),
         memory_available_percent: machine
             .and_then(|machine| percent(machine.memory_available_bytes, machine.memory_total_bytes)),

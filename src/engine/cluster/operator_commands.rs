@@ -7,16 +7,18 @@
 //! a failed *escalation* (a chain of playbooks), and the *action ledger*'s limit on ineffective runs.
 
 use super::active_run::ActiveRun;
+use super::approved_plan::PlanOrigin;
 use super::circuit_breaker::CircuitBreaker;
 use super::escalation::EscalationTracker;
 use super::{ClusterEngine, PollContext, RestoredClusterState};
 use crate::action::ActionRiskLevel;
 use crate::interface::command::{
-    CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunOptions, OperatorCommand, OperatorCommandPayload, RecoveryPreview,
-    RecoveryRequest,
+    CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunOptions, OperatorCommand, OperatorCommandPayload, RecoveryPlan,
+    RecoveryPreview, RecoveryRequest,
 };
 use crate::interface::event::PollOutput;
 use crate::interface::record::{JournalRecord, RecordedCommand};
+use crate::interface::status::FollowUpRun;
 use crate::observation::NodeName;
 use crate::safety::action_ledger::TimestampedJournalRow;
 use crate::safety::blocker::UnblockCondition;
@@ -208,7 +210,8 @@ impl ClusterEngine {
                 OperatorCommandPayload::AckPlaybookFailures { playbook, node, .. } => self.ack(playbook, node, now),
                 action @ (OperatorCommandPayload::Preview(_)
                 | OperatorCommandPayload::Recover(_)
-                | OperatorCommandPayload::Approve { .. }) => {
+                | OperatorCommandPayload::Approve { .. }
+                | OperatorCommandPayload::ApproveWithFollowUps { .. }) => {
                     deferred.push(OperatorCommand { request_id, requested_by, action });
                     continue;
                 }
@@ -327,11 +330,15 @@ impl ClusterEngine {
     /// Handles the preview, recover and approve commands.
     pub(super) fn handle_recovery_commands(&mut self, commands: Vec<OperatorCommand>, poll: &mut PollContext) {
         for OperatorCommand { request_id, requested_by, action } in commands {
+            let includes_follow_ups = matches!(action, OperatorCommandPayload::ApproveWithFollowUps { .. });
             let (request, execute) = match action {
                 OperatorCommandPayload::Preview(request) => (request, false),
                 OperatorCommandPayload::Recover(request) => (request, true),
-                OperatorCommandPayload::Approve { run_id, .. } => {
-                    if let Some(reply) = self.approve_proposal(request_id, &run_id, requested_by, poll) {
+                OperatorCommandPayload::Approve { run_id, .. }
+                | OperatorCommandPayload::ApproveWithFollowUps { run_id, .. } => {
+                    if let Some(reply) =
+                        self.approve_proposal(request_id, &run_id, includes_follow_ups, requested_by, poll)
+                    {
                         self.operator_commands.replies.push((request_id, reply));
                     }
                     continue;
@@ -399,6 +406,7 @@ impl ClusterEngine {
             }
             return Some(CommandReply::NothingToDo("no open finding needs a repair".to_owned()));
         };
+        let follow_ups = self.requested_follow_ups(request, &chosen.plan, &run_options, poll);
         let requested_by = run_options.requested_by.clone();
         let run_id = self.allocate_run_id();
         let run_id = self.begin_run(run_id, &chosen.evaluation, Some(run_options), poll);
@@ -410,8 +418,34 @@ impl ClusterEngine {
             ignore_limits: request.ignore_limits,
         };
         poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: requested_by, command: recorded });
+        self.queue_follow_ups(follow_ups, PlanOrigin::RecoveryPreview, poll);
         self.reply_when_stored(poll.journal_batch.id, request_id, CommandReply::RunStarted { run_id });
         None
+    }
+
+    /// Returns the follow-ups of `first_plan` that the request approves. Must be called before the first run begins,
+    /// because a run blocks all others.
+    fn requested_follow_ups(
+        &self,
+        request: &RecoveryRequest,
+        first_plan: &RecoveryPlan,
+        run_options: &ManualRunOptions,
+        poll: &PollContext,
+    ) -> Vec<FollowUpRun> {
+        // The first run overrides a pause. Follow-ups do not, because it may have begun after the preview.
+        let is_paused = self.operator_commands.pauses_since(None).any(|(pause, _)| pause.blocks_low_risk_repairs());
+        if request.follow_up_fingerprints.is_empty() || request.ignore_limits || is_paused {
+            return Vec::new();
+        }
+        let every_plan = RecoveryRequest { cluster: self.id.clone(), ..RecoveryRequest::default() };
+        let plans =
+            self.recovery_candidates(&every_plan, run_options, poll).into_iter().map(|candidate| candidate.plan);
+        plans
+            .filter(|plan| {
+                first_plan.can_be_followed_by(plan) && request.follow_up_fingerprints.contains(&plan.fingerprint)
+            })
+            .map(|plan| FollowUpRun { playbook: plan.playbook, node: plan.node })
+            .collect()
     }
 
     /// Returns a refusal if the request names a node or a playbook that this cluster does not have.

@@ -460,6 +460,7 @@ impl ClusterEngine {
             });
         }
         self.withdraw_superseded_proposal(&run, poll);
+        self.on_run_began_beside_plan(&run, poll);
         let id = run.id.clone();
         self.run_state.active_run = Some(run);
         id

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::api_route_selection::RouteSelector;
+use super::approved_plan::FollowUpCancellation;
 use super::circuit_breaker::CircuitBreaker;
 use super::finding_table::FindingTable;
 use super::tracked_finding::{TrackedFinding, finding_changed_record};
@@ -120,6 +121,8 @@ impl ClusterEngine {
         self.action_policy.mode = mode;
         self.action_policy.playbooks = playbooks;
         self.withdraw_proposed_run_if_disallowed();
+        let canceled_runs = self.cancel_approved_plan(&FollowUpCancellation::Reloaded);
+        self.journal_outbox.pending_records.extend(canceled_runs);
         // Limit usage depends on the playbooks.
         self.status.rate_limit_usage = Arc::default();
         // Evaluate the cluster again, without waiting for the next regular poll.

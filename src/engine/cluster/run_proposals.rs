@@ -5,7 +5,9 @@
 //! and does not block other repairs. If the same repair is started in another way, the proposal ends. An
 //! approval is valid once, for the run that it names, while that is pending. Every safety check and rate limit is then
 //! evaluated again on fresh probes, as for any run. A pause that began after the proposal blocks it. Operators learn of
-//! a proposal through the journal and the status.
+//! a proposal through the journal and the status. It also lists the follow-up runs that the same approval can cover
+//! (see `approved_plan`). The same fault often reaches the other nodes seconds later, so the list can gain the proposed
+//! playbook on other nodes, and the proposal says so. It never gains another playbook.
 //!
 //! A *run* is one execution of a playbook on a node. `PollContext` holds the time and the output of one engine
 //! iteration. The *trigger wait* is how long a finding must be open before its playbook runs.
@@ -14,14 +16,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::active_run::ActiveRun;
+use super::approved_plan::{PlanOrigin, clears_within_plan_ttl};
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
 use crate::interface::command::{CommandReply, ManualRunOptions, RecoveryPreview, RecoveryRequest};
 use crate::interface::record::{JournalRecord, RecordedCommand};
 use crate::interface::settings::OperatingMode;
-use crate::interface::status;
+use crate::interface::status::{FollowUpRun, ProposedRun};
 use crate::observation::NodeName;
-use crate::safety::blocker::UnblockCondition;
+use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// How long a proposal waits for approval.
@@ -44,6 +47,62 @@ struct PendingProposal {
     node: NodeName,
     proposed_at: MonotonicTime,
     expires_at: MonotonicTime,
+    follow_ups: Vec<FollowUpRun>,
+    can_gain_nodes: bool,
+}
+
+impl PendingProposal {
+    fn to_status(&self, now: ClockReading) -> ProposedRun {
+        ProposedRun {
+            run_id: self.run_id.clone(),
+            playbook: self.playbook.clone(),
+            node: self.node.clone(),
+            expires_at: now.wall.later_by(self.expires_at.duration_since(now.monotonic)),
+            follow_ups: self.follow_ups.clone(),
+            can_gain_nodes: self.can_gain_nodes,
+        }
+    }
+
+    /// Adds the other nodes on which the proposed playbook could follow now.
+    fn add_affected_nodes(
+        &mut self,
+        proposed: &PlaybookEvaluation,
+        evaluations: &[PlaybookEvaluation],
+        now: MonotonicTime,
+    ) {
+        for follow_up in proposed_follow_ups(proposed, evaluations, now) {
+            if self.can_gain_nodes && follow_up.playbook == self.playbook && !self.follow_ups.contains(&follow_up) {
+                self.follow_ups.push(follow_up);
+            }
+        }
+    }
+}
+
+/// Returns the other low-risk repairs that lack only an approval and a short wait, if `first` is a low-risk repair.
+/// Omits another playbook that was tested only in simulation, because the proposal does not warn about it.
+fn proposed_follow_ups(
+    first: &PlaybookEvaluation,
+    evaluations: &[PlaybookEvaluation],
+    now: MonotonicTime,
+) -> Vec<FollowUpRun> {
+    if !first.playbook.risk_level().is_low_risk_repair() {
+        return Vec::new();
+    }
+    let is_approval = |blocker: &Blocker| blocker.unblock_condition == UnblockCondition::OperatorApproval;
+    let can_follow = |evaluation: &&PlaybookEvaluation| {
+        let blockers = &evaluation.check_results.blockers;
+        !std::ptr::eq(*evaluation, first)
+            && evaluation.playbook.risk_level().is_low_risk_repair()
+            && (evaluation.playbook.name == first.playbook.name
+                || evaluation.playbook.test_evidence.is_lab_tested_or_read_only())
+            && blockers.iter().any(is_approval)
+            && blockers.iter().all(|blocker| is_approval(blocker) || clears_within_plan_ttl(blocker, now))
+    };
+    let to_follow_up = |evaluation: &PlaybookEvaluation| FollowUpRun {
+        playbook: evaluation.playbook.name.clone(),
+        node: evaluation.node.clone(),
+    };
+    evaluations.iter().filter(can_follow).map(to_follow_up).collect()
 }
 
 impl ClusterEngine {
@@ -65,6 +124,11 @@ impl ClusterEngine {
             } else if best_rank.is_some() && best_rank < proposed_rank {
                 "a more urgent repair was proposed instead".to_owned()
             } else {
+                if let Some(proposed) = evaluations.iter().find(|evaluation| is_proposed(evaluation))
+                    && let Some(proposal) = &mut self.run_state.proposals.current
+                {
+                    proposal.add_affected_nodes(proposed, evaluations, now.monotonic);
+                }
                 return;
             };
             let key = (proposal.playbook.clone(), proposal.node.clone());
@@ -76,29 +140,46 @@ impl ClusterEngine {
             self.run_state.proposals.current = None;
         }
         self.run_state.proposals.cooldowns.retain(|_, until| *until > now.monotonic);
-        let Some(chosen) = evaluations.iter().find(|evaluation| self.may_be_proposed(evaluation, now)) else { return };
-        let playbook = chosen.playbook.name.clone();
-        let node = chosen.node.clone();
-        let run_id = self.allocate_run_id();
-        let ttl = HumanDuration(PROPOSAL_TTL);
-        let warning = chosen.playbook.test_evidence.untested_playbook_warning();
-        // Operators read the rows of all clusters together, so the command names its cluster.
-        let command = format!("defib approve {run_id} --cluster {}", self.id);
-        let text = format!("waiting up to {ttl} for approval{warning}. To approve, run `{command}`");
-        let proposal_record = JournalRecord::RunScheduled {
-            run_id: run_id.clone(),
-            playbook: playbook.clone(),
-            node: node.clone(),
-            text,
-        };
-        poll.journal_batch.records.push(proposal_record);
-        let proposed_at = now.monotonic;
-        let expires_at = now.monotonic + PROPOSAL_TTL;
-        self.run_state.proposals.current = Some(PendingProposal { run_id, playbook, node, proposed_at, expires_at });
+        if let Some(chosen) = evaluations.iter().find(|evaluation| self.may_be_proposed(evaluation, now)) {
+            self.propose(chosen, proposed_follow_ups(chosen, evaluations, now.monotonic), poll);
+        }
     }
 
-    /// Withdraws a proposal that the settings no longer allow, because it cannot be approved.
+    fn propose(&mut self, chosen: &PlaybookEvaluation, follow_ups: Vec<FollowUpRun>, poll: &mut PollContext) {
+        let proposal = PendingProposal {
+            run_id: self.allocate_run_id(),
+            playbook: chosen.playbook.name.clone(),
+            node: chosen.node.clone(),
+            proposed_at: poll.now.monotonic,
+            expires_at: poll.now.monotonic + PROPOSAL_TTL,
+            follow_ups,
+            can_gain_nodes: chosen.playbook.risk_level().is_low_risk_repair()
+                && chosen.trigger_finding_key().subject.node().is_some()
+                && self.settings.nodes.len() > 1,
+        };
+        let warning = chosen.playbook.test_evidence.untested_playbook_warning();
+        let mut text = format!("waiting up to {} for approval{warning}.", HumanDuration(PROPOSAL_TTL));
+        let status = proposal.to_status(poll.now);
+        if let Some(follow_ups) = status.describe_follow_ups() {
+            text.push_str(&format!(" The plan continues with {follow_ups}."));
+        }
+        // Operators read the rows of all clusters together, so the command names its cluster.
+        text.push_str(&format!(" To approve, run `{} --cluster {}`", status.approve_command(), self.id));
+        poll.journal_batch.records.push(JournalRecord::RunScheduled {
+            run_id: proposal.run_id.clone(),
+            playbook: proposal.playbook.clone(),
+            node: proposal.node.clone(),
+            text,
+        });
+        self.run_state.proposals.current = Some(proposal);
+    }
+
+    /// Withdraws a proposal that the settings no longer allow, because it cannot be approved. Any other proposal loses
+    /// its follow-ups, whose playbooks may have changed.
     pub(super) fn withdraw_proposed_run_if_disallowed(&mut self) {
+        if let Some(proposal) = &mut self.run_state.proposals.current {
+            proposal.follow_ups.clear();
+        }
         let allowed = |proposal: &PendingProposal| {
             self.action_policy.mode == OperatingMode::Ask
                 && self.settings.allowed_playbooks.contains(&proposal.playbook)
@@ -132,17 +213,12 @@ impl ClusterEngine {
     }
 
     /// Returns the proposal that is waiting for approval.
-    pub(super) fn proposal_status(&self, now: ClockReading) -> Option<status::ProposedRun> {
+    pub(super) fn proposal_status(&self, now: ClockReading) -> Option<ProposedRun> {
         let proposal = self.run_state.proposals.current.as_ref()?;
         if now.monotonic >= proposal.expires_at {
             return None;
         }
-        Some(status::ProposedRun {
-            run_id: proposal.run_id.clone(),
-            playbook: proposal.playbook.clone(),
-            node: proposal.node.clone(),
-            expires_at: now.wall.later_by(proposal.expires_at.duration_since(now.monotonic)),
-        })
+        Some(proposal.to_status(now))
     }
 
     /// Approves a proposal. Returns `None` if the reply is deferred until the journal has stored the approval.
@@ -150,6 +226,7 @@ impl ClusterEngine {
         &mut self,
         request_id: u64,
         run_id: &str,
+        includes_follow_ups: bool,
         approved_by: String,
         poll: &mut PollContext,
     ) -> Option<CommandReply> {
@@ -170,12 +247,7 @@ impl ClusterEngine {
             ignore_limits: false,
             allows_manual_only_playbook: false,
         };
-        let request = RecoveryRequest {
-            cluster: self.id.clone(),
-            playbook: Some(proposal.playbook.clone()),
-            node: Some(proposal.node.clone()),
-            ..RecoveryRequest::default()
-        };
+        let request = RecoveryRequest::for_playbook(&self.id, &proposal.playbook, &proposal.node);
         let candidates = self.recovery_candidates(&request, &run_options, poll);
         let Some(chosen) = candidates.first().filter(|candidate| candidate.plan.has_no_blockers()) else {
             let plans = candidates.into_iter().map(|candidate| candidate.plan).collect();
@@ -191,6 +263,9 @@ impl ClusterEngine {
             ignore_limits: false,
         };
         poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: approved_by, command });
+        if includes_follow_ups {
+            self.queue_follow_ups(proposal.follow_ups, PlanOrigin::Proposal, poll);
+        }
         self.reply_when_stored(poll.journal_batch.id, request_id, CommandReply::RunStarted { run_id });
         None
     }

@@ -114,6 +114,7 @@ impl ClusterEngine {
                 "the API server on {} is ready, but the VIP is on {holder}, where the API server is not ready",
                 run.target_node
             );
+            self.on_run_helped(&run.id, now.monotonic);
             poll.journal_batch.records.push(JournalRecord::run_ended(run.id, RunOutcome::PartiallyRecovered, text));
             return None;
         }
@@ -139,6 +140,7 @@ impl ClusterEngine {
         }
         let text = self.describe_recovery(&run, since.duration_since(step_ended_at));
         self.past_runs.recent_repairs.record_successful_run(&run.id, &run.playbook, &run.target_node, now.monotonic);
+        self.on_run_helped(&run.id, now.monotonic);
         poll.journal_batch.records.push(JournalRecord::run_ended(run.id.clone(), RunOutcome::Recovered, text));
         None
     }

@@ -58,6 +58,7 @@ impl ClusterEngine {
             rate_limit_usage: self.limit_usage(now),
             active_run: self.active_run_status(),
             proposed_run: self.proposal_status(now),
+            approved_follow_ups: self.approved_follow_ups(),
             etcd_restore_plan: if quorum_lost {
                 etcd_restore_plan::build_restore_plan(&self.cluster_view(poll))
             } else {
@@ -69,6 +70,7 @@ impl ClusterEngine {
             load_balancer_port: self.cluster_view(poll).load_balancer_port(),
             api_route: self.route_selector.current_route().clone(),
             node_metrics: node_metrics::collect_node_metrics(&self.cluster_view(poll)),
+            metric_thresholds: node_metrics::metric_thresholds(&self.cluster_view(poll)),
             workers: self.cluster_view(poll).workers().ok().cloned(),
             unreadable_credentials: self
                 .cluster_view(poll)

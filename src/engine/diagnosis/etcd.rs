@@ -6,7 +6,7 @@ pub(crate) mod corrupt;
 pub(super) mod cpu_or_disk_starved;
 pub(super) mod even_voter_count;
 pub(super) mod fragmented;
-pub(super) mod leader_flapping;
+pub(crate) mod leader_flapping;
 pub(super) mod learner_stuck;
 pub(crate) mod member_down;
 pub(super) mod member_hung;
@@ -23,7 +23,7 @@ pub(super) mod oom_killed;
 pub(super) mod peer_urls_outdated;
 pub(crate) mod quorum_lost;
 pub(super) mod single_voter_left;
-pub(super) mod slow_disk;
+pub(crate) mod slow_disk;
 pub(super) mod voter_never_started;
 pub(crate) mod voter_state;
 

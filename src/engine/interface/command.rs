@@ -52,6 +52,8 @@ pub enum OperatorCommandPayload {
     Recover(RecoveryRequest),
     /// Starts the proposed run, in mode `ask`.
     Approve { cluster: ClusterId, run_id: String },
+    /// Starts the proposed run, and approves the follow-up runs that its proposal lists.
+    ApproveWithFollowUps { cluster: ClusterId, run_id: String },
 }
 
 impl OperatorCommandPayload {
@@ -62,7 +64,8 @@ impl OperatorCommandPayload {
                 cluster.as_ref()
             }
             OperatorCommandPayload::AckPlaybookFailures { cluster, .. }
-            | OperatorCommandPayload::Approve { cluster, .. } => Some(cluster),
+            | OperatorCommandPayload::Approve { cluster, .. }
+            | OperatorCommandPayload::ApproveWithFollowUps { cluster, .. } => Some(cluster),
             OperatorCommandPayload::Preview(request) | OperatorCommandPayload::Recover(request) => {
                 Some(&request.cluster)
             }
@@ -84,6 +87,21 @@ pub struct RecoveryRequest {
     pub skip_trigger_wait: bool,
     /// Ignore the limits and cooldowns. An unresponsive journal and a playbook that awaits `defib ack` still block.
     pub ignore_limits: bool,
+    /// The fingerprints of further plans that the operator saw and approved. Those that are unchanged and that
+    /// [`RecoveryPlan::can_be_followed_by`] accepts run afterward. Ignored with `ignore_limits` or during a pause.
+    pub follow_up_fingerprints: Vec<String>,
+}
+
+impl RecoveryRequest {
+    /// Builds a request for one playbook on one node, without options.
+    pub fn for_playbook(cluster: &str, playbook: &str, node: &str) -> RecoveryRequest {
+        RecoveryRequest {
+            cluster: cluster.to_owned(),
+            playbook: Some(playbook.to_owned()),
+            node: Some(node.to_owned()),
+            ..RecoveryRequest::default()
+        }
+    }
 }
 
 /// The operator who started a run, and what the run may skip.
@@ -153,5 +171,13 @@ impl RecoveryPlan {
     /// Whether the plan would run: no check blocks it.
     pub fn has_no_blockers(&self) -> bool {
         self.check_results.blockers.is_empty()
+    }
+
+    /// Returns whether one approval can cover this plan and then `other`.
+    pub fn can_be_followed_by(&self, other: &RecoveryPlan) -> bool {
+        self.risk_level.is_low_risk_repair()
+            && other.risk_level.is_low_risk_repair()
+            && other.has_no_blockers()
+            && (&self.playbook, &self.node) != (&other.playbook, &other.node)
     }
 }

@@ -61,6 +61,8 @@ pub struct ClusterStatus {
     pub active_run: Option<RunStatus>,
     /// The run that waits for an operator's approval.
     pub proposed_run: Option<ProposedRun>,
+    /// The runs that an operator has approved and that have not begun, in order.
+    pub approved_follow_ups: Vec<FollowUpRun>,
     /// Which copy of the etcd data an operator should restore; `None` if quorum is not lost or enough voters respond.
     pub etcd_restore_plan: Option<EtcdRestorePlan>,
     /// A regression after a step. defib takes no further action until an operator acknowledges it.
@@ -76,6 +78,7 @@ pub struct ClusterStatus {
     pub api_route: ApiRoute,
     /// Each node's metrics. All are `None` for a node that was never probed.
     pub node_metrics: BTreeMap<NodeName, NodeMetrics>,
+    pub metric_thresholds: MetricThresholds,
     /// The worker nodes; `None` if unknown.
     pub workers: Option<WorkerPool>,
     /// Forces observe mode for this cluster; `None` if every configured credential is readable.
@@ -124,6 +127,7 @@ pub struct NodeMetrics {
     pub db_size_bytes: Option<f64>,
     /// The largest size that etcd allows for that file.
     pub db_quota_bytes: Option<f64>,
+    pub cpu_usage_percent: Option<f64>,
     /// CPU steal time: the share that the hypervisor gave to other guests.
     pub cpu_steal_percent: Option<f64>,
     pub memory_available_percent: Option<f64>,
@@ -148,6 +152,14 @@ pub struct NodeMetrics {
     pub next_step_placeholder_values: BTreeMap<String, String>,
     /// The facts that decide which troubleshooting steps can work.
     pub observed_facts: Vec<crate::diagnosis::ObservedFact>,
+}
+
+/// The values at which the [`NodeMetrics`] of the same names open a finding, with the configuration's overrides.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MetricThresholds {
+    pub fsync_p99: Duration,
+    pub commit_p99: Duration,
+    pub recent_election_count: u64,
 }
 
 /// An open finding.
@@ -247,6 +259,51 @@ pub struct ProposedRun {
     pub playbook: String,
     pub node: NodeName,
     pub expires_at: UnixMs,
+    /// The further runs that the same approval can cover.
+    pub follow_ups: Vec<FollowUpRun>,
+    /// Until the approval, `follow_ups` gains this playbook on every other node that needs it.
+    pub can_gain_nodes: bool,
+}
+
+impl ProposedRun {
+    /// Returns the command that approves this run and its follow-ups.
+    pub fn approve_command(&self) -> String {
+        let flag = if self.follow_ups.is_empty() && !self.can_gain_nodes { "" } else { " --all" };
+        format!("defib approve {}{flag}", self.run_id)
+    }
+
+    /// Describes everything that [`Self::approve_command`] covers besides this run; `None` if nothing.
+    pub fn describe_follow_ups(&self) -> Option<String> {
+        let mut parts = Vec::new();
+        let mut other_playbooks = self.follow_ups.clone();
+        if self.can_gain_nodes {
+            other_playbooks.retain(|run| run.playbook != self.playbook);
+            parts.push("the same repair on any other node that needs it".to_owned());
+        }
+        if !other_playbooks.is_empty() {
+            parts.push(describe_follow_ups(&other_playbooks));
+        }
+        if parts.is_empty() { None } else { Some(parts.join(", and ")) }
+    }
+}
+
+/// A low-risk repair that runs after another one if it is still needed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FollowUpRun {
+    pub playbook: String,
+    pub node: NodeName,
+}
+
+/// Formats runs in order: `restart-kubelet on cp2 and cp3, then revive-vip on cp1`.
+pub fn describe_follow_ups(runs: &[FollowUpRun]) -> String {
+    let mut groups = Vec::new();
+    for group in runs.chunk_by(|left, right| left.playbook == right.playbook) {
+        let Some((last, others)) = group.split_last() else { continue };
+        let other_nodes: Vec<&str> = others.iter().map(|run| run.node.as_str()).collect();
+        let conjunction = if others.is_empty() { "" } else { " and " };
+        groups.push(format!("{} on {}{conjunction}{}", last.playbook, other_nodes.join(", "), last.node));
+    }
+    groups.join(", then ")
 }
 
 impl ClusterStatus {

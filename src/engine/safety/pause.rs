@@ -25,6 +25,13 @@ pub struct ClusterPause {
     pub min_blocked_risk_level: ActionRiskLevel,
 }
 
+impl ClusterPause {
+    /// A maintenance window may block only disruptive actions.
+    pub fn blocks_low_risk_repairs(&self) -> bool {
+        self.min_blocked_risk_level < ActionRiskLevel::InterruptsMachine
+    }
+}
+
 /// The source of a pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseKind {

@@ -355,6 +355,12 @@ impl SampleWindows {
         cpu_percent(earlier, later, |cpu| cpu.steal_s)
     }
 
+    /// Returns the percentage of recent CPU time in which a machine was running code. CPU steal does not count.
+    pub(crate) fn cpu_usage_percent(&self, node: &NodeName) -> Option<f64> {
+        let (earlier, later, _) = self.machines.get(node)?.oldest_and_newest_within(CPU_STEAL_WINDOW)?;
+        cpu_percent(earlier, later, |cpu| cpu.user_s + cpu.nice_s + cpu.system_s + cpu.irq_s + cpu.softirq_s)
+    }
+
     /// Returns a machine's recent I/O wait time in percent.
     pub(crate) fn iowait_percent(&self, node: &NodeName) -> Option<f64> {
         let (earlier, later, _) = self.machines.get(node)?.oldest_and_newest_within(CPU_STEAL_WINDOW)?;

@@ -289,6 +289,7 @@ variants! {
         Preview(request: "recover"): "Preview",
         Recover(request: "recover"): "Recover",
         Approve { cluster: "cluster", run_id: "run" }: "Approve",
+        ApproveWithFollowUps { cluster: "cluster", run_id: "run" }: "ApproveAll",
     }
     OperatingMode { Observe: "Observe", Ask: "Ask", Act: "Act" }
     Platform { Talos: "talos", Kubeadm: "kubeadm", K3s: "k3s", Rke2: "rke2", K0s: "k0s", Other: "other" }

@@ -372,6 +372,7 @@ fields! {
         plan_fingerprint: "plan",
         skip_trigger_wait: "waive_for",
         ignore_limits: "pass_limits",
+        follow_up_fingerprints: "follow_ups",
     }
     ClusterSettings {
         nodes: "nodes",

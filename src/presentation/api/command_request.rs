@@ -22,8 +22,11 @@ pub fn control_socket_path(journal_dir: &Path) -> PathBuf {
 pub struct OperatorCommandRequest {
     /// The cluster. `None` means all clusters (pause, resume), or the only configured one.
     pub cluster: Option<String>,
-    /// The ID of the playbook run (approve).
+    /// The ID of the playbook run (approve). With `includes_follow_ups`, `None` means the only proposal.
     pub run: Option<String>,
+    /// Also approve the follow-up runs that the proposal lists (approve).
+    #[serde(rename = "all", skip_serializing_if = "std::ops::Not::not")]
+    pub includes_follow_ups: bool,
     /// The reason (pause).
     pub reason: Option<String>,
     /// The duration in milliseconds (pause).

@@ -11,6 +11,7 @@ mod next_steps;
 mod state_sentence;
 
 use activity::describe_defib_activity;
+pub(crate) use activity::follow_up_note;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
 pub(crate) use cause::{cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay};
@@ -25,7 +26,7 @@ use defib_journal::{CauseTextParts, HeadlineTextParts};
 pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
 use next_steps::build_next_steps;
-pub use next_steps::{RECOVER_SUGGESTION_PREFIX, next_steps_for_finding};
+pub use next_steps::{MANUAL_ALTERNATIVE_SUFFIX, RECOVER_SUGGESTION_PREFIX, next_steps_for_finding};
 pub(super) use next_steps::{next_steps_unless_risk_has_cleared, outstanding_next_steps};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -13,6 +13,7 @@ use defib_journal::{HeadlineTextParts, NotificationAck, RECORD_VERSION, RecordBo
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::runs::{ActiveRunJson, FollowUpRunJson, ProposedRunJson, proposal_to_json, run_to_json};
 use super::{
     API_VERSION, ClusterHeadline, ClusterTopologyJson, ClusterWithOperatingMode, FindingKeyJson, HealthLevel,
     MonitoredClusterInfo, NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson, UnevaluatedFindingJson,
@@ -101,6 +102,9 @@ pub struct ClusterStateJson {
     #[serde(default)]
     #[serde(rename = "proposal")]
     pub proposed_run: Option<ProposedRunJson>,
+    /// The runs that an operator has approved and that have not begun, in order. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub approved_follow_ups: Vec<FollowUpRunJson>,
     /// The manual etcd restore procedure, or null if etcd has quorum or enough voting members respond.
     #[serde(default)]
     #[serde(rename = "restoration")]
@@ -274,43 +278,6 @@ impl OpenFindingJson {
     }
 }
 
-/// The current run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename = "Run")]
-pub struct ActiveRunJson {
-    /// Its ID.
-    pub run: String,
-    /// The playbook.
-    pub playbook: String,
-    /// The node.
-    pub node: String,
-    /// The run's phase, as a phrase that follows its name.
-    pub phase: String,
-    /// The run modifies the node, so operators should leave the node alone.
-    #[serde(default)]
-    #[serde(rename = "repairs")]
-    pub modifies_node: bool,
-}
-
-/// A run that starts when an operator approves it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename = "Proposed")]
-pub struct ProposedRunJson {
-    /// The run's ID.
-    pub run: String,
-    /// The playbook.
-    pub playbook: String,
-    /// The node.
-    pub node: String,
-    /// When the proposal expires; Unix milliseconds.
-    #[serde(rename = "until_ms")]
-    pub expires_at_ms: i64,
-    /// The command that approves it.
-    #[serde(default)]
-    #[serde(rename = "approved_by")]
-    pub approve_command: String,
-}
-
 /// The route to a working API server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Route")]
@@ -474,6 +441,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         playbook_evaluations: super::blockers::playbooks_closest_to_running_first(status, state_context.now),
         active_run: run_to_json(status),
         proposed_run,
+        approved_follow_ups: status.approved_follow_ups.iter().map(FollowUpRunJson::from).collect(),
         etcd_restore_plan,
         repair_regression,
         outage_ack: None,
@@ -524,17 +492,6 @@ fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
     }
 }
 
-fn proposal_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Option<ProposedRunJson> {
-    let proposal = status.proposed_run.as_ref()?;
-    Some(ProposedRunJson {
-        run: proposal.run_id.clone(),
-        playbook: proposal.playbook.clone(),
-        node: proposal.node.clone(),
-        expires_at_ms: proposal.expires_at.0,
-        approve_command: context.add_cluster_flag_if_needed(&format!("defib approve {}", proposal.run_id)),
-    })
-}
-
 fn repair_regression_to_json(cluster: &str, status: &ClusterStatus) -> Option<RepairRegressionJson> {
     let regression = status.unacknowledged_repair_regression.as_ref()?;
     Some(RepairRegressionJson {
@@ -543,17 +500,6 @@ fn repair_regression_to_json(cluster: &str, status: &ClusterStatus) -> Option<Re
         node: regression.node.clone(),
         text: regression.kind.to_string(),
         ack_command: regression.ack_command(cluster),
-    })
-}
-
-fn run_to_json(status: &ClusterStatus) -> Option<ActiveRunJson> {
-    let run = status.active_run.as_ref()?;
-    Some(ActiveRunJson {
-        run: run.id.clone(),
-        playbook: run.playbook.clone(),
-        node: run.node.clone(),
-        phase: super::headline::describe_run_phase(run),
-        modifies_node: run.modifies_node,
     })
 }
 

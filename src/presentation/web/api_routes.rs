@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use defib_engine::interface::command::{OperatorCommandPayload, RecoveryRequest};
+use defib_engine::interface::command::{CommandReply, OperatorCommandPayload, RecoveryRequest};
 use defib_formats::sanitize::escape_invisible_chars;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
@@ -156,9 +156,13 @@ fn parse_command(
             playbook: required("a playbook", request.playbook)?,
             node: required("a node", request.node)?,
         },
-        "approve" => OperatorCommandPayload::Approve {
-            cluster: resolve_cluster(request.cluster)?,
-            run_id: required("a run ID", request.run)?,
+        "approve" => match request.run {
+            None if request.includes_follow_ups => approve_only_proposal(hub, request.cluster.as_deref())?,
+            None => return Err("a run ID is required".to_owned()),
+            Some(run_id) if request.includes_follow_ups => {
+                OperatorCommandPayload::ApproveWithFollowUps { cluster: resolve_cluster(request.cluster)?, run_id }
+            }
+            Some(run_id) => OperatorCommandPayload::Approve { cluster: resolve_cluster(request.cluster)?, run_id },
         },
         "recover" => {
             let recover = RecoveryRequest {
@@ -168,6 +172,7 @@ fn parse_command(
                 plan_fingerprint: request.plan_fingerprint,
                 skip_trigger_wait: request.skip_trigger_wait,
                 ignore_limits: request.ignore_limits,
+                follow_up_fingerprints: Vec::new(),
             };
             if request.is_preview {
                 OperatorCommandPayload::Preview(recover)
@@ -179,27 +184,61 @@ fn parse_command(
     }))
 }
 
+/// Builds the approval of the only proposal in `cluster`, or in all clusters if that is `None`.
+fn approve_only_proposal(hub: &StatusHub, cluster: Option<&str>) -> Result<OperatorCommandPayload, String> {
+    let mut proposals = Vec::new();
+    for monitored in hub.settings().clusters.iter().filter(|known| cluster.is_none_or(|name| name == known.name)) {
+        let (_, status) = hub.latest_status(&monitored.name);
+        if let Some(proposal) = status.as_ref().and_then(|status| status.proposed_run.as_ref()) {
+            proposals.push((monitored.name.clone(), proposal.run_id.clone()));
+        }
+    }
+    match <[_; 1]>::try_from(proposals) {
+        Ok([(cluster, run_id)]) => Ok(OperatorCommandPayload::ApproveWithFollowUps { cluster, run_id }),
+        Err(none) if none.is_empty() => Err("no repair is waiting for approval".to_owned()),
+        Err(several) => {
+            let names: Vec<_> = several.iter().map(|(cluster, _)| cluster.as_str()).collect();
+            Err(format!("several clusters have a proposal; choose one with --cluster (one of {})", names.join(", ")))
+        }
+    }
+}
+
 async fn submit_command(hub: &Arc<StatusHub>, user: String, command: OperatorCommandPayload) -> ApiResponse {
-    command_response(hub, hub.send_command(user, command).await)
+    let approved_cluster = match &command {
+        OperatorCommandPayload::ApproveWithFollowUps { cluster, .. } => Some(cluster.clone()),
+        _ => None,
+    };
+    let reply = hub.send_command(user, command).await;
+    let plan_text = approved_cluster.and_then(|cluster| describe_approved_plan(hub, &cluster, reply.as_ref().ok()?));
+    command_response(hub, reply, plan_text)
+}
+
+/// Says what an approval has started, because the operator may not have named the run.
+fn describe_approved_plan(hub: &StatusHub, cluster: &str, reply: &CommandReply) -> Option<String> {
+    let CommandReply::RunStarted { run_id } = reply else { return None };
+    let status = hub.latest_status(cluster).1?;
+    let run = status.active_run.as_ref().filter(|run| run.id == *run_id)?;
+    let note = api::follow_up_note(&status).map(|note| format!(". {note}")).unwrap_or_default();
+    Some(format!("run {run_id} is in progress ({} on {} in cluster \"{cluster}\"){note}", run.playbook, run.node))
 }
 
 /// Loads the configuration again.
 pub(super) async fn handle_reload(hub: &Arc<StatusHub>, user: String) -> ApiResponse {
-    command_response(hub, hub.request_reload(user).await)
+    command_response(hub, hub.request_reload(user).await, None)
 }
 
+/// `text` replaces the reply's own text.
 fn command_response(
     hub: &StatusHub,
-    reply: Result<defib_engine::interface::command::CommandReply, CommandReplyError>,
+    reply: Result<CommandReply, CommandReplyError>,
+    text: Option<String>,
 ) -> ApiResponse {
     match reply {
-        Ok(reply) => json_response(
-            hub,
-            &CommandResponse {
-                simulated: hub.settings().simulated,
-                ..CommandResponse::from_reply(&reply, hub.clock().monotonic_now())
-            },
-        ),
+        Ok(reply) => {
+            let response = CommandResponse::from_reply(&reply, hub.clock().monotonic_now());
+            let text = text.unwrap_or(response.text);
+            json_response(hub, &CommandResponse { simulated: hub.settings().simulated, text, ..response })
+        }
         Err(error @ (CommandReplyError::Timeout | CommandReplyError::MainLoopStopped)) => {
             message_response(hub, StatusCode::GATEWAY_TIMEOUT, CommandOutcome::Unknown, error.to_string())
         }
@@ -364,6 +403,8 @@ mod tests {
                 ("pause", r#"{"reason": "racks", "reason": "more"}"#, "duplicate field"),
                 ("pause", r#"{"reason": "racks"}"#, "a duration is required"),
                 ("erase", "{}", "unknown resource"),
+                ("approve", "{}", "a run ID is required"),
+                ("approve", r#"{"all": true}"#, "no repair is waiting for approval"),
                 ("pause", pause, "the daemon is shutting down"),
             ];
             for (name, body, expected) in cases {

@@ -24,6 +24,7 @@ const SYNONYMS: &[(&[&str], &[Synonym])] = &[
             ("defib's host reboots", "defib's machine reboots"),
             ("pause file removed", "pause file: gone"),
             ("operator recover as previewed", "ask recover as seen"),
+            ("operator recover all as previewed", "ask recover all as seen"),
             ("operator {text}", "ask {text}"),
             ("on the next reservation: {input}", "at the next reservation: {input}"),
         ],

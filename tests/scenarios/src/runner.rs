@@ -78,8 +78,8 @@ pub struct ScenarioRunner {
     reserved_at: Vec<MonotonicTime>,
     started_mutating_steps: Vec<StepIntent>,
     verified_run_count: usize,
-    /// Identifies the first plan of the last repair preview.
-    previewed_plan_fingerprint: Option<String>,
+    /// Identifies the plans of the last repair preview.
+    previewed_plan_fingerprints: Vec<String>,
     next_step_result: Option<ScriptedStepResult>,
     /// A scenario line to execute after the next reservation is made, before it is durable.
     input_at_next_reservation: Option<String>,
@@ -157,7 +157,7 @@ impl ScenarioRunner {
             reserved_at: Vec::new(),
             started_mutating_steps: Vec::new(),
             verified_run_count: 0,
-            previewed_plan_fingerprint: None,
+            previewed_plan_fingerprints: Vec::new(),
             next_step_result: None,
             input_at_next_reservation: None,
             has_new_reservation: false,
@@ -404,7 +404,7 @@ impl ScenarioRunner {
         }
         for (_, reply) in output.command_replies {
             if let CommandReply::Preview(preview) = &reply {
-                self.previewed_plan_fingerprint = preview.plans.first().map(|plan| plan.fingerprint.clone());
+                self.previewed_plan_fingerprints = preview.plans.iter().map(|plan| plan.fingerprint.clone()).collect();
             }
             self.output_lines.extend(render::reply_lines(&reply, self.now, &self.full_text_selection));
         }

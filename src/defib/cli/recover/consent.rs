@@ -158,8 +158,9 @@ pub(super) fn is_read_only(plan: &OnDemandPlanJson) -> bool {
 
 /// Returns whether the operator must type the node name. Unknown risk levels require it too.
 fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
-    let low_risk = [ActionRiskLevel::ReadOnly, ActionRiskLevel::AffectsOneService, ActionRiskLevel::ModifiesEtcdData];
-    args.ignore_limits || low_risk.iter().all(|level| level.name() != plan.risk_level)
+    let is_low_risk_repair =
+        ActionRiskLevel::from_name(&plan.risk_level).is_some_and(ActionRiskLevel::is_low_risk_repair);
+    args.ignore_limits || !(is_low_risk_repair || is_read_only(plan))
 }
 
 /// Returns the other plans that consent to `first_plan` covers. Typing a node name confirms only one action.

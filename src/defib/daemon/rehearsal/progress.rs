@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::finding::FindingKey;
-use defib_engine::interface::status::ClusterStatus;
+use defib_engine::interface::status::{ClusterStatus, ProposedRun};
 use defib_engine::reason::UnknownVerdictReason;
 use defib_engine::time::MonotonicTime;
 use defib_journal::UnnumberedRecord;
@@ -120,15 +120,19 @@ impl RehearsalProgress {
         }
     }
 
-    /// Returns the ID of a run that has just started to wait for an operator's approval.
-    pub(super) fn detect_new_proposal(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
+    /// Returns a run that has just started to wait for an operator's approval.
+    pub(super) fn detect_new_proposal<'a>(
+        &mut self,
+        status: &'a ClusterStatus,
+        now: MonotonicTime,
+    ) -> Option<&'a ProposedRun> {
         let proposed = status.proposed_run.as_ref().map(|proposal| &proposal.run_id);
         if proposed == self.proposed_run_id.as_ref() {
             return None;
         }
         self.proposed_run_id = proposed.cloned();
         self.time_anchor = (Instant::now(), now.max(self.first_event_at));
-        self.proposed_run_id.clone()
+        status.proposed_run.as_ref()
     }
 
     /// Returns the real instant for a virtual time. `None` means immediately.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{ClusterStatus, RunStatus};
+use defib_engine::interface::status::{ClusterStatus, RunStatus, describe_follow_ups};
 use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
@@ -52,7 +52,7 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
     if let Some(run) = &status.active_run {
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
-            return (format!("{phase} ({} on {}, run ID {}).", run.playbook, run.node, run.id), None);
+            return (format!("{phase} ({} on {}, run ID {}).", run.playbook, run.node, run.id), follow_up_note(status));
         }
         let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
         return (format!("has scheduled {label}, which {phase}."), run.effect_description.map(str::to_owned));
@@ -71,12 +71,21 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
         let warning = "The cluster may be healthy, so do not restart any node yet.";
         return ("cannot act without network connectivity.".to_owned(), Some(warning.to_owned()));
     }
+    if !status.approved_follow_ups.is_empty() {
+        return ("is waiting until the next approved repair can run.".to_owned(), follow_up_note(status));
+    }
     if status.playbook_decisions.is_empty() {
         let has_only_advice = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
         let text = if has_only_advice { "is monitoring the cluster." } else { NO_REPAIR };
         return (text.to_owned(), None);
     }
     describe_plans(context.mode, status)
+}
+
+/// Names the approved runs that have not begun.
+pub(crate) fn follow_up_note(status: &ClusterStatus) -> Option<String> {
+    let runs = &status.approved_follow_ups;
+    (!runs.is_empty()).then(|| format!("Next, if still needed: {}.", describe_follow_ups(runs)))
 }
 
 /// Describes a run's phase, to follow its name. Gives the start time rather than a countdown, which would change the
@@ -124,7 +133,7 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNot
 
 /// Returns the lab-tested playbook that only needs `defib recover` to repair a failure now. `None` during a pause.
 pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
-    let busy = status.active_run.is_some() || status.proposed_run.is_some();
+    let busy = status.active_run.is_some() || status.proposed_run.is_some() || !status.approved_follow_ups.is_empty();
     if busy
         || status.unacknowledged_repair_regression.is_some()
         || !status.active_pauses.is_empty()
@@ -168,7 +177,8 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
         Some(plan) => format_plan(plan),
         None => format!("{} on {}", proposal.playbook, proposal.node),
     };
-    format!("is waiting for approval to run {label}: `defib approve {}`.", proposal.run_id)
+    let follow_ups = proposal.describe_follow_ups().map(|runs| format!(", followed by {runs}")).unwrap_or_default();
+    format!("is waiting for approval to run {label}{follow_ups}: `{}`.", proposal.approve_command())
 }
 
 /// Says whether defib has no repair at all, or has one that the configuration does not allow.

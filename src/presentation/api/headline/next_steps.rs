@@ -27,6 +27,8 @@ const MAX_FAILOVER_TIME: Duration = Duration::from_secs(75);
 const MAX_VIP_RELEASE_TIME: Duration = Duration::from_secs(45);
 /// The prefix of the first step if a repair only needs an operator's command or approval.
 pub const RECOVER_SUGGESTION_PREFIX: &str = "Let defib repair this.";
+/// The end of that step.
+pub const MANUAL_ALTERNATIVE_SUFFIX: &str = " Or repair it manually.";
 /// The command suggested if defib cannot tell whether the API works.
 const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 
@@ -225,13 +227,15 @@ fn approval_step(status: &ClusterStatus) -> Option<String> {
     if !is_lab_tested {
         return None;
     }
-    Some(repair_step(&proposal.playbook, &format!("Approve the repair: `defib approve {}`", proposal.run_id)))
+    let scope = proposal.describe_follow_ups().map(|runs| format!(" on {}, followed by {runs}", proposal.node));
+    let scope = scope.unwrap_or_default();
+    Some(repair_step(&proposal.playbook, &format!("Approve the repair{scope}: `{}`", proposal.approve_command())))
 }
 
 /// Describes what a built-in playbook does and how to start it.
 fn repair_step(playbook: &str, instruction: &str) -> String {
     let purpose = defib_config::playbook::builtin_playbook_summary(playbook).map(|purpose| format!(" Plan: {purpose}"));
-    format!("{RECOVER_SUGGESTION_PREFIX}{} {instruction}. Or repair it manually.", purpose.unwrap_or_default())
+    format!("{RECOVER_SUGGESTION_PREFIX}{} {instruction}.{MANUAL_ALTERNATIVE_SUFFIX}", purpose.unwrap_or_default())
 }
 
 /// Returns the steps for an open finding, or none for a risk that is currently absent.

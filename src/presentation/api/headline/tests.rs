@@ -49,8 +49,14 @@ fn commands_name_the_cluster_if_several_are_configured() {
     assert!(failed.ends_with(expected), "{failed}");
     let run_id = "R-3".to_owned();
     let expires_at = UnixMs(0);
-    let proposed_run =
-        ProposedRun { run_id, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), expires_at };
+    let proposed_run = ProposedRun {
+        run_id,
+        playbook: "restart-kubelet".to_owned(),
+        node: "cp1".to_owned(),
+        expires_at,
+        follow_ups: Vec::new(),
+        can_gain_nodes: false,
+    };
     let awaiting =
         activity_with(OPERATOR_PERMISSION_CHECK_NAME, UnblockCondition::OperatorApproval, Some(proposed_run));
     assert!(awaiting.ends_with("restart-kubelet on cp1: `defib approve R-3 --cluster prod`."), "{awaiting}");
@@ -319,7 +325,14 @@ fn approving_a_lab_tested_playbook_is_the_first_step() {
     let playbook = "revive-vip".to_owned();
     let node = "cp1".to_owned();
     let playbook_decisions = vec![lab_tested_decision(&playbook, finding_key("vip-lost"))];
-    let proposed_run = Some(ProposedRun { run_id: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
+    let proposed_run = Some(ProposedRun {
+        run_id: "R-3".to_owned(),
+        playbook,
+        node,
+        expires_at: UnixMs(0),
+        follow_ups: Vec::new(),
+        can_gain_nodes: false,
+    });
     let mut status = ClusterStatus { proposed_run, playbook_decisions, ..incident_status(&["vip-lost"]) };
     let next_steps = headline_of(&status).next_steps;
     assert!(

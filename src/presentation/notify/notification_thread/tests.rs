@@ -315,6 +315,7 @@ fn proposal_is_reported_once_with_its_run() {
         node: "cp1".to_owned(),
         expires_at_ms: 0,
         approve_command: "defib approve R-3".to_owned(),
+        follow_ups: Vec::new(),
     });
     fixture.state.headline.health_level = HealthLevel::Degraded;
     let notification = fixture.poll().unwrap();

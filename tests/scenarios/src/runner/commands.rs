@@ -28,7 +28,10 @@ impl ScenarioRunner {
                     node: node.to_owned(),
                 }
             }
-            "approve" => OperatorCommandPayload::Approve { cluster, run_id: rest.to_owned() },
+            "approve" => match rest.strip_suffix(" all") {
+                Some(run_id) => OperatorCommandPayload::ApproveWithFollowUps { cluster, run_id: run_id.to_owned() },
+                None => OperatorCommandPayload::Approve { cluster, run_id: rest.to_owned() },
+            },
             "preview" => OperatorCommandPayload::Preview(self.parse_recover(rest)?),
             "recover" => OperatorCommandPayload::Recover(self.parse_recover(rest)?),
             _ => return Err(format!("unknown operator command `{verb}`")),
@@ -40,8 +43,8 @@ impl ScenarioRunner {
     }
 
     /// Parses `playbook NAME`, `node NAME`, `as seen` (only if the first plan of the last preview still applies),
-    /// `waive-for` (do not wait until the problem has lasted for the playbook's `for`) and `pass-limits` (ignore the
-    /// rate limits).
+    /// `all` (its other plans are follow-ups), `waive-for` (do not wait until the problem has lasted for the playbook's
+    /// `for`) and `pass-limits` (ignore the rate limits).
     fn parse_recover(&self, text: &str) -> Result<RecoveryRequest, String> {
         let mut recover = RecoveryRequest { cluster: self.cluster.clone(), ..RecoveryRequest::default() };
         let mut tokens = text.split(' ').filter(|token| !token.is_empty());
@@ -50,8 +53,9 @@ impl ScenarioRunner {
                 "playbook" => recover.playbook = tokens.next().map(str::to_owned),
                 "node" => recover.node = tokens.next().map(str::to_owned),
                 "as" if tokens.next() == Some("seen") => {
-                    recover.plan_fingerprint.clone_from(&self.previewed_plan_fingerprint)
+                    recover.plan_fingerprint = self.previewed_plan_fingerprints.first().cloned()
                 }
+                "all" => recover.follow_up_fingerprints.clone_from(&self.previewed_plan_fingerprints),
                 "waive-for" => recover.skip_trigger_wait = true,
                 "pass-limits" => recover.ignore_limits = true,
                 _ => return Err(format!("unknown recover option `{token}`")),

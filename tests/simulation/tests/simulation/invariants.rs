@@ -52,6 +52,8 @@ pub(crate) struct InvariantChecker {
     /// Runs that an operator requested or approved, and those of them that bypass the limits.
     operator_runs: BTreeSet<String>,
     runs_ignoring_limits: BTreeSet<String>,
+    /// The run that an operator last started in this process, and when. Other operator runs are its follow-ups.
+    last_commanded_run: Option<(String, MonotonicTime)>,
     /// The end of the pause that was confirmed to an operator.
     paused_until: Option<MonotonicTime>,
     etcd_quota_last_reached_at: Option<MonotonicTime>,
@@ -203,10 +205,11 @@ impl InvariantChecker {
                             self.operator_runs.insert(run_id.clone());
                         }
                         JournalRecord::OperatorCommand {
-                            command: RecordedCommand::Recover { run_id, ignore_limits: true, .. },
+                            command: RecordedCommand::Recover { run_id, ignore_limits, .. },
                             ..
                         } => {
-                            self.runs_ignoring_limits.insert(run_id.clone());
+                            self.last_commanded_run = Some((run_id.clone(), now));
+                            self.runs_ignoring_limits.extend(ignore_limits.then(|| run_id.clone()));
                         }
                         _ => {}
                     }
@@ -222,6 +225,7 @@ impl InvariantChecker {
             }
             TraceEntry::ProcessKilled => {
                 self.orphaned_run = self.open_run.take().or(self.orphaned_run.take());
+                self.last_commanded_run = None;
                 // The next process does not know what this one had not detected yet.
                 self.pre_step_baseline = None;
                 self.has_unacknowledged_regression = false;
@@ -419,6 +423,15 @@ impl InvariantChecker {
         let is_playbook_allowed =
             settings.clusters.values().any(|cluster| cluster.allowed_playbooks.contains(playbook));
         let by_operator = self.operator_runs.contains(run_id);
+        // 30 minutes, and one for the preflight.
+        let is_covered = |(commanded_run, at): &(String, MonotonicTime)| {
+            commanded_run == run_id
+                || step.action.risk_level() < ActionRiskLevel::InterruptsMachine
+                    && now.duration_since(*at).as_secs() < 31 * 60
+        };
+        if by_operator && !self.last_commanded_run.as_ref().is_some_and(is_covered) {
+            violations.push(("authority", format!("{} is not covered by an operator's approval", step.id)));
+        }
         let finishes_interrupted_run = playbook.starts_with("repair of ");
         if finishes_interrupted_run && settings.mode == OperatingMode::Observe {
             violations.push(("authority", format!("{} in mode observe", step.id)));

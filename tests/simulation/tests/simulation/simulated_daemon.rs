@@ -221,14 +221,17 @@ impl SimulatedDaemon {
         self.world.schedule_event(Duration::from_millis(1), EngineEvent::CommandReceived(command));
     }
 
-    /// Approves the repair that waits for an operator's approval, if there is one.
+    /// Approves the repair that waits for an operator's approval, if there is one, with its follow-up runs.
     pub(crate) fn approve_proposal(&mut self) {
         let Some(run_id) =
             self.status().and_then(|status| status.proposed_run.as_ref()).map(|proposal| proposal.run_id.clone())
         else {
             return;
         };
-        self.submit_operator_action(OperatorCommandPayload::Approve { cluster: self.cluster.clone(), run_id });
+        self.submit_operator_action(OperatorCommandPayload::ApproveWithFollowUps {
+            cluster: self.cluster.clone(),
+            run_id,
+        });
     }
 
     /// Starts defib from the stored batches. Does nothing if it is already running.

@@ -1,0 +1,277 @@
+//! The follow-up runs that an operator approved together with a first run.
+//!
+//! The terms are those of `defib recover`. A plan has only low-risk repairs. Each runs at most once, after the previous
+//! run has helped, and passes every safety check and rate limit like any other run. The plan ends on a failed run, a
+//! regression, a pause, a new root cause, a reload, or after [`PLAN_TTL`]. It is not restored after a restart.
+//!
+//! The operator may not have seen every node of a proposal's follow-ups. They therefore get none of the exceptions of a
+//! manual run: in mode `act`, each would start automatically.
+//!
+//! Each follow-up gets its run ID at the approval, so the journal shows what was approved and why it did not run.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use super::active_run::ActiveRun;
+use super::playbook_selection::PlaybookEvaluation;
+use super::{ClusterEngine, PollContext};
+use crate::diagnosis;
+use crate::finding::FindingKey;
+use crate::incident::FindingGraph;
+use crate::interface::command::{ManualRunOptions, RecoveryRequest};
+use crate::interface::record::JournalRecord;
+use crate::interface::status::FollowUpRun;
+use crate::safety::blocker::{Blocker, UnblockCondition};
+use crate::time::{HumanDuration, MonotonicTime};
+
+/// How long an approval covers its follow-up runs.
+const PLAN_TTL: Duration = Duration::from_secs(30 * 60);
+/// How long after a run the follow-ups may be blocked by more than a waiting period.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How the operator approved a plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PlanOrigin {
+    Proposal,
+    RecoveryPreview,
+}
+
+pub(super) struct ApprovedPlan {
+    origin: PlanOrigin,
+    run_options: ManualRunOptions,
+    approved_at: MonotonicTime,
+    /// The runs that have not begun, each with its run ID.
+    queued_runs: Vec<(String, FollowUpRun)>,
+    /// The run that must help before the next one begins.
+    awaited_run_id: Option<String>,
+    /// When a run was last in progress, or a follow-up last waited only for time to pass.
+    last_progress_at: MonotonicTime,
+    /// The findings that were open at the approval.
+    known_findings: BTreeSet<FindingKey>,
+    /// The rules of those findings that had no cause. The same fault on another node is not a new root cause.
+    known_root_cause_rules: BTreeSet<&'static str>,
+}
+
+/// Why a follow-up does not run.
+pub(super) enum FollowUpCancellation {
+    NoLongerNeeded,
+    PerformedByRun(String),
+    RunDidNotHelp(String),
+    Regression,
+    PausedBy(String),
+    NewRootCause(FindingKey),
+    Blocked(Blocker),
+    Expired,
+    Reloaded,
+    Replaced,
+}
+
+impl fmt::Display for FollowUpCancellation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FollowUpCancellation::NoLongerNeeded => f.write_str("the finding that triggered it is resolved"),
+            FollowUpCancellation::PerformedByRun(run_id) => write!(f, "{run_id} performs the same repair"),
+            FollowUpCancellation::RunDidNotHelp(run_id) => write!(f, "{run_id} did not succeed"),
+            FollowUpCancellation::Regression => f.write_str("the cluster got worse after an action"),
+            FollowUpCancellation::PausedBy(operator) => write!(f, "repairs were paused by {operator}"),
+            FollowUpCancellation::NewRootCause(key) => write!(f, "a new root cause was detected ({key})"),
+            FollowUpCancellation::Blocked(blocker) => write!(f, "{}", blocker.reason),
+            FollowUpCancellation::Expired => write!(f, "the approval expired after {}", HumanDuration(PLAN_TTL)),
+            FollowUpCancellation::Reloaded => f.write_str("the configuration was reloaded"),
+            FollowUpCancellation::Replaced => f.write_str("an operator approved another plan"),
+        }
+    }
+}
+
+impl FollowUpCancellation {
+    fn to_record(&self, run_id: String) -> JournalRecord {
+        JournalRecord::run_cancelled(run_id, format!("not started because {self}"))
+    }
+}
+
+/// Returns whether the blocker is a waiting period that ends while an approval given at `approved_at` is valid.
+pub(super) fn clears_within_plan_ttl(blocker: &Blocker, approved_at: MonotonicTime) -> bool {
+    matches!(blocker.unblock_condition, UnblockCondition::AtTime(at) if at < approved_at + PLAN_TTL)
+}
+
+impl ApprovedPlan {
+    /// Returns a finding that has no cause, is or explains a failure, and was unknown at the approval.
+    fn find_new_root_cause<'a>(&self, open_findings: &'a FindingGraph) -> Option<&'a FindingKey> {
+        let is_failure = |key: &FindingKey| {
+            diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
+        };
+        open_findings.keys().find(|key| {
+            !self.known_findings.contains(key)
+                && !self.known_root_cause_rules.contains(key.rule_name)
+                && open_findings.causes(key).is_empty()
+                && open_findings.with_all_effects(key).into_iter().any(is_failure)
+        })
+    }
+}
+
+impl ClusterEngine {
+    /// Queues `follow_ups` behind the run that an operator has just started.
+    pub(super) fn queue_follow_ups(
+        &mut self,
+        follow_ups: Vec<FollowUpRun>,
+        origin: PlanOrigin,
+        poll: &mut PollContext,
+    ) {
+        let Some(ActiveRun { id: first_run_id, operator_request: Some(run_options), .. }) =
+            self.run_state.active_run.clone()
+        else {
+            return;
+        };
+        if follow_ups.is_empty() {
+            return;
+        }
+        poll.journal_batch.records.extend(self.cancel_approved_plan(&FollowUpCancellation::Replaced));
+        let mut queued_runs = Vec::new();
+        for follow_up in follow_ups {
+            let run_id = self.allocate_run_id();
+            let operator = &run_options.requested_by;
+            poll.journal_batch.records.push(JournalRecord::RunScheduled {
+                run_id: run_id.clone(),
+                playbook: follow_up.playbook.clone(),
+                node: follow_up.node.clone(),
+                text: format!("approved by {operator}. It runs after {first_run_id} if it is still needed"),
+            });
+            queued_runs.push((run_id, follow_up));
+        }
+        let findings = &self.status.findings;
+        let root_causes = findings.iter().filter(|finding| finding.explained_by.is_empty());
+        self.run_state.approved_plan = Some(ApprovedPlan {
+            origin,
+            run_options: ManualRunOptions { allows_manual_only_playbook: false, ..run_options },
+            approved_at: poll.now.monotonic,
+            queued_runs,
+            awaited_run_id: Some(first_run_id),
+            last_progress_at: poll.now.monotonic,
+            known_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
+            known_root_cause_rules: root_causes.map(|finding| finding.key.rule_name).collect(),
+        });
+    }
+
+    /// Ends the plan, and returns the record of each run that had not begun.
+    pub(super) fn cancel_approved_plan(&mut self, reason: &FollowUpCancellation) -> Vec<JournalRecord> {
+        let queued_runs = self.run_state.approved_plan.take().map(|plan| plan.queued_runs).unwrap_or_default();
+        queued_runs.into_iter().map(|(run_id, _)| reason.to_record(run_id)).collect()
+    }
+
+    /// Makes the plan wait for a run that was started in another way, and drops a follow-up that it duplicates.
+    pub(super) fn on_run_began_beside_plan(&mut self, run: &ActiveRun, poll: &mut PollContext) {
+        let Some(plan) = &mut self.run_state.approved_plan else { return };
+        if run.playbook.is_read_only() {
+            return;
+        }
+        // An earlier run that did not help stays awaited, and so ends the plan.
+        plan.awaited_run_id.get_or_insert_with(|| run.id.clone());
+        let duplicates = plan
+            .queued_runs
+            .extract_if(.., |(_, follow_up)| run.matches_playbook_and_node(&follow_up.playbook, &follow_up.node));
+        let reason = FollowUpCancellation::PerformedByRun(run.id.clone());
+        poll.journal_batch.records.extend(duplicates.map(|(run_id, _)| reason.to_record(run_id)));
+    }
+
+    /// Lets the plan continue after a run that repaired its finding, fully or on its own node.
+    pub(super) fn on_run_helped(&mut self, run_id: &str, now: MonotonicTime) {
+        if let Some(plan) = &mut self.run_state.approved_plan
+            && plan.awaited_run_id.take_if(|awaited| awaited == run_id).is_some()
+        {
+            plan.last_progress_at = now;
+        }
+    }
+
+    /// Ends the plan if its approval no longer applies. Must run before a run is selected.
+    pub(super) fn revoke_outdated_plan(&mut self, open_findings: &FindingGraph, poll: &mut PollContext) {
+        if let Some(reason) = self.plan_revocation(open_findings, poll.now.monotonic) {
+            poll.journal_batch.records.extend(self.cancel_approved_plan(&reason));
+        }
+    }
+
+    fn plan_revocation(&self, open_findings: &FindingGraph, now: MonotonicTime) -> Option<FollowUpCancellation> {
+        let plan = self.run_state.approved_plan.as_ref()?;
+        if self.past_runs.circuit_breaker.unacknowledged_regression().is_some() {
+            return Some(FollowUpCancellation::Regression);
+        }
+        if let Some((pause, _)) = self.operator_commands.pauses_since(Some(plan.run_options.requested_at)).next() {
+            return Some(FollowUpCancellation::PausedBy(pause.paused_by.clone()));
+        }
+        if let Some(run_id) = &plan.awaited_run_id
+            && self.run_state.active_run.as_ref().is_none_or(|run| run.id != *run_id)
+        {
+            return Some(FollowUpCancellation::RunDidNotHelp(run_id.clone()));
+        }
+        if let Some(key) = plan.find_new_root_cause(open_findings) {
+            return Some(FollowUpCancellation::NewRootCause(key.clone()));
+        }
+        (now >= plan.approved_at + PLAN_TTL).then_some(FollowUpCancellation::Expired)
+    }
+
+    /// Begins the first follow-up that passes every check, and returns whether there was one. No run may be active.
+    pub(super) fn start_next_follow_up(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) -> bool {
+        let Some(mut plan) = self.run_state.approved_plan.take() else { return false };
+        let now = poll.now.monotonic;
+        let mut blocked_runs = Vec::new();
+        for (run_id, follow_up) in std::mem::take(&mut plan.queued_runs) {
+            if self.run_state.active_run.is_some() {
+                plan.queued_runs.push((run_id, follow_up));
+                continue;
+            }
+            let Some(evaluation) = self.evaluate_follow_up(&plan, &follow_up, evaluations, poll) else {
+                poll.journal_batch.records.push(FollowUpCancellation::NoLongerNeeded.to_record(run_id));
+                continue;
+            };
+            if evaluation.check_results.blockers.is_empty() {
+                plan.awaited_run_id = Some(self.begin_run(run_id, &evaluation, Some(plan.run_options.clone()), poll));
+                plan.last_progress_at = now;
+                continue;
+            }
+            let mut blockers = evaluation.check_results.blockers.into_iter();
+            match blockers.find(|blocker| !clears_within_plan_ttl(blocker, plan.approved_at)) {
+                Some(blocker) => blocked_runs.push((run_id.clone(), blocker)),
+                None => plan.last_progress_at = now,
+            }
+            plan.queued_runs.push((run_id, follow_up));
+        }
+        if now.duration_since(plan.last_progress_at) >= BLOCKED_TIMEOUT {
+            let to_record = |(run_id, blocker)| FollowUpCancellation::Blocked(blocker).to_record(run_id);
+            poll.journal_batch.records.extend(blocked_runs.into_iter().map(to_record));
+        } else if !plan.queued_runs.is_empty() {
+            self.run_state.approved_plan = Some(plan);
+        }
+        self.run_state.active_run.is_some()
+    }
+
+    /// Evaluates a follow-up as the operator's run. `evaluations` are those for automatic runs. Returns `None` if no
+    /// finding triggers the follow-up any more.
+    fn evaluate_follow_up(
+        &self,
+        plan: &ApprovedPlan,
+        follow_up: &FollowUpRun,
+        evaluations: &[PlaybookEvaluation],
+        poll: &PollContext,
+    ) -> Option<PlaybookEvaluation> {
+        let request = RecoveryRequest::for_playbook(&self.id, &follow_up.playbook, &follow_up.node);
+        let candidate = self.recovery_candidates(&request, &plan.run_options, poll).pop()?;
+        candidate.plan.trigger_finding?;
+        let mut evaluation = candidate.evaluation;
+        if plan.origin == PlanOrigin::Proposal {
+            let automatic = evaluations
+                .iter()
+                .find(|other| other.playbook.name == follow_up.playbook && other.node == follow_up.node)?;
+            let blockers = automatic.check_results.blockers.iter();
+            let besides_approval =
+                blockers.filter(|blocker| blocker.unblock_condition != UnblockCondition::OperatorApproval);
+            evaluation.check_results.blockers.extend(besides_approval.cloned());
+        }
+        Some(evaluation)
+    }
+
+    /// Returns the approved runs that have not begun, in order.
+    pub(super) fn approved_follow_ups(&self) -> Vec<FollowUpRun> {
+        let queued_runs = self.run_state.approved_plan.iter().flat_map(|plan| &plan.queued_runs);
+        queued_runs.map(|(_, follow_up)| follow_up.clone()).collect()
+    }
+}
