@@ -21,6 +21,7 @@ mod engine_io;
 mod hub_settings;
 mod in_process_monitor;
 mod log_receiver;
+mod metric_sampler;
 mod probe_threads;
 mod real_backend;
 pub mod rehearsal;
@@ -401,6 +402,9 @@ fn run_loop_iteration<B: ClusterBackend>(
     driver.io.write_changed_cluster_states(now);
     driver.io.write_changed_stack_layer_health(now);
     driver.io.flush_cluster_uptime_if_due(now);
+    if let Some(sampler) = &mut driver.io.metric_sampler {
+        sampler.sample_if_due(&driver.io.status_hub, now.wall);
+    }
     metrics::record_loop_heartbeat(now.wall.0);
     wake_at
 }

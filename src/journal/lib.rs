@@ -26,6 +26,7 @@ mod headline_parts;
 pub mod heartbeat;
 mod high_water_mark;
 mod lock;
+pub mod metric_history;
 mod notification;
 mod open_file_identity_check;
 mod permissions;

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 
 use super::constraints::PauseAndLimitStore;
 use super::engine_io::DaemonEngineIo;
+use super::metric_sampler::MetricSampler;
 use super::servers::{ServerThreads, start_servers};
 use super::{ClusterBackend, DaemonError, JOURNAL_ACK_QUEUE_CAPACITY};
 use crate::engine_driver::EngineDriver;
@@ -72,7 +73,11 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
         let simulated = hub_settings.simulated;
         let (status_hub, operator_command_rx) = StatusHub::new(clock, hub_settings);
         let status_hub = Arc::new(status_hub);
-        let servers = match start_servers(&status_hub, journal_dir, dashboard_listener, journal.is_ok()) {
+        let shows_graphs = dashboard_listener.is_some() && journal.is_ok();
+        let metric_sampler = if shows_graphs { MetricSampler::start(journal_dir) } else { None };
+        let metric_history = metric_sampler.as_ref().map(|sampler| Arc::clone(&sampler.history));
+        let servers = match start_servers(&status_hub, journal_dir, dashboard_listener, metric_history, journal.is_ok())
+        {
             Err(error) if simulated => {
                 tracing::warn!(
                     error = format_error_chain(&error),
@@ -91,7 +96,7 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
             None
         };
         let (ack_tx, journal_ack_rx) = mpsc::channel(JOURNAL_ACK_QUEUE_CAPACITY);
-        let engine_io = DaemonEngineIo::new(
+        let mut engine_io = DaemonEngineIo::new(
             journal,
             ack_tx,
             backend,
@@ -100,6 +105,7 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
             recorder,
             pauses_and_limits,
         );
+        engine_io.metric_sampler = metric_sampler;
         engine_io.write_daemon_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
         let engine_driver = EngineDriver::new(settings, saved, started_at, engine_io);
         Ok(AssembledDaemon { status_hub, operator_command_rx, journal_ack_rx, engine_driver, _servers: servers })

@@ -30,6 +30,7 @@ use defib_system::clock::Clock;
 use tokio::sync::{Notify, mpsc};
 
 use super::constraints::PauseAndLimitStore;
+use super::metric_sampler::MetricSampler;
 use super::shutdown::ShutdownStepOutcomes;
 use super::systemd::SystemdNotifier;
 use super::uptime::UptimeCounter;
@@ -68,6 +69,8 @@ pub(super) struct DaemonEngineIo<Backend> {
     pub(super) flight_recorder: Option<FlightRecorder>,
     pub(super) pauses_and_limits: PauseAndLimitStore,
     pub(super) systemd_notifier: SystemdNotifier,
+    /// `None` without a journal or a dashboard. Must stay below `journal`, so that the journal is closed first.
+    pub(super) metric_sampler: Option<MetricSampler>,
 }
 
 /// A step whose start is in the journal, but whose outcome is not.
@@ -106,6 +109,7 @@ impl<Backend> DaemonEngineIo<Backend> {
             flight_recorder,
             pauses_and_limits,
             systemd_notifier: SystemdNotifier::default(),
+            metric_sampler: None,
         }
     }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use defib_journal::metric_history::MetricHistory;
 use defib_presentation::status_hub::StatusHub;
 use defib_presentation::web::control_socket::ControlSocket;
 use defib_presentation::web::{DashboardSite, MonitoringEndpoints, WebServerSetup};
@@ -27,6 +28,7 @@ pub(super) fn start_servers(
     hub: &Arc<StatusHub>,
     journal: &Path,
     web_setup: Option<WebServerSetup>,
+    metric_history: Option<Arc<MetricHistory>>,
     has_journal: bool,
 ) -> Result<ServerThreads, DaemonError> {
     let mut threads = Vec::new();
@@ -62,7 +64,13 @@ pub(super) fn start_servers(
             threads.push(spawn_server("metrics", web::serve_metrics(listen, Arc::clone(&monitoring)))?);
         }
         // `request_guard` decides which HTTP requests are accepted.
-        let site = DashboardSite::new(Arc::clone(hub), monitoring, (request_guard, login_tokens), journal.to_owned());
+        let site = DashboardSite::new(
+            Arc::clone(hub),
+            monitoring,
+            (request_guard, login_tokens),
+            journal.to_owned(),
+            metric_history,
+        );
         threads.push(spawn_server("listener", web::serve_dashboard(listener, Arc::new(site)))?);
     }
     Ok(threads)
