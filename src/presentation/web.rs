@@ -17,6 +17,7 @@ mod forms;
 mod layer_health_history;
 mod login;
 mod long_term_history;
+mod metric_trend;
 mod metrics_listener;
 mod monitoring;
 mod openapi;

@@ -17,6 +17,7 @@ use defib_journal::{Journal, WriteBatch};
 use serde_json::Value;
 
 mod api;
+mod approve;
 mod backward_compatibility;
 mod broken_subsystem_reporting;
 mod certificates;

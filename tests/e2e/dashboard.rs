@@ -14,6 +14,8 @@ const DESKTOP_VIEWPORT: (u32, u32) = (1280, 800);
 const PHONE_VIEWPORT: (u32, u32) = (390, 844);
 const NARROWEST_PHONE_WIDTH: u32 = 320;
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Whether the eight graphs show the real metrics of every node: seven with three lines, and one for the elections.
+const HAS_ALL_GRAPHS_JS: &str = "document.querySelectorAll('#graphs .plot path[class^=line]').length === 7 * 3 + 1";
 
 fn page_contains_js(needle: &str) -> String {
     format!("(document.body?.innerText ?? '').includes({})", json!(needle))
@@ -50,8 +52,9 @@ pub(crate) fn works_in_browser(e2e: &E2eContext) {
     let card =
         format!("{} && {}", page_contains_js("API server certificate"), page_contains_js("earliest expiry date"));
     browser.wait_until("the next certificate is named", TIMEOUT, &card);
-    let days = "[...document.querySelectorAll('#days .days i')].slice(0, -2).map((day) => day.className)";
-    assert_eq!(browser.evaluate_js(days), json!(vec!["gap"; 28]), "days that defib did not monitor");
+    let empty_days = "document.querySelectorAll('#days .days i.gap').length";
+    assert_eq!(browser.evaluate_js(empty_days), json!(0), "days before defib was started");
+    browser.wait_until("the open page has all graphs", TIMEOUT, HAS_ALL_GRAPHS_JS);
     browser.assert_accessible("healthy");
     browser.screenshot("healthy");
 
@@ -62,7 +65,11 @@ pub(crate) fn works_in_browser(e2e: &E2eContext) {
     browser.wait_until(
         "the open page shows the outage",
         TIMEOUT,
-        &format!("{} && {}", "/Outage|Degraded/.test(document.body.innerText)", page_contains_js("etcd-member-hung")),
+        &format!(
+            "{} && {}",
+            "/Outage|Degraded/.test(document.body.innerText)",
+            "document.querySelector('#why').textContent.includes('etcd-member-hung')"
+        ),
     );
     browser.screenshot("outage");
     // What matters most is seen without scrolling.
@@ -113,6 +120,9 @@ fn check_vip_loss(e2e: &E2eContext, browser: &mut HeadlessBrowser) {
 /// On a phone the first step is in the first screen, and its command is one line that a button copies.
 fn check_next_steps_on_phone(browser: &mut HeadlessBrowser) {
     browser.assert_fits_width(PHONE_VIEWPORT.0);
+    let cut_off_tables = "{ document.querySelector('#figures-fold').open = true; \
+        [...document.querySelectorAll('.scroll')].filter((table) => table.scrollWidth > table.clientWidth).length }";
+    assert_eq!(browser.evaluate_js(cut_off_tables), json!(0), "tables that are cut off");
     let first = "document.querySelector('#now .steps li')?.getBoundingClientRect().bottom";
     browser.wait_until("the first step is in the first screen", TIMEOUT, &format!("{first} <= {}", PHONE_VIEWPORT.1));
     let permissions = json!({"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]});
@@ -126,6 +136,11 @@ fn check_next_steps_on_phone(browser: &mut HeadlessBrowser) {
 
 /// The report of an incident is still at its address after the cluster is healthy again.
 fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report_url: &str) {
+    browser.navigate(report_url);
+    let has_marked_graphs =
+        format!("{HAS_ALL_GRAPHS_JS} && !!document.querySelector('#graphs .plot :is(rect.degraded, rect.outage)')");
+    assert_eq!(browser.evaluate_js(&has_marked_graphs), json!(true), "the incident is marked in its graphs");
+    browser.screenshot("incident");
     let recovery = format!("{CLUSTER_PAGE_URL}/recover");
     for (address, needle) in [(report_url, "Timeline (UTC)"), (recovery.as_str(), "No automatic repair available")] {
         // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
@@ -144,6 +159,8 @@ fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report_url: &s
 fn check_stale_page(e2e: &E2eContext, config: &TestConfig, mut daemon: DaemonProcess, browser: &mut HeadlessBrowser) {
     browser.navigate(CLUSTER_PAGE_URL);
     browser.wait_until("the page is live", TIMEOUT, &page_contains_js("● live"));
+    let count_points = "document.querySelector('#graphs .plot .line-0').getAttribute('d').match(/[ML]/g).length";
+    let points_before_kill = browser.evaluate_js(count_points).as_u64().unwrap();
     daemon.child.kill().unwrap();
     daemon.child.wait().unwrap();
     let tab_is_stale_js = |stale: bool| {
@@ -165,6 +182,9 @@ fn check_stale_page(e2e: &E2eContext, config: &TestConfig, mut daemon: DaemonPro
         tab_is_stale_js(false)
     );
     browser.wait_until("the page and its tab are live again", TIMEOUT, &live);
+    browser.navigate(CLUSTER_PAGE_URL);
+    let points = browser.evaluate_js(count_points).as_u64().unwrap();
+    assert!(points >= points_before_kill && points_before_kill > 3, "graphs survive: {points_before_kill}, {points}");
     drop(daemon);
 }
 
@@ -179,6 +199,7 @@ fn check_phone_and_no_script(browser: &mut HeadlessBrowser) {
         page_contains_js("as of"),
         page_contains_js("Events"),
         page_contains_js("Health history"),
+        HAS_ALL_GRAPHS_JS.to_owned(),
     ] {
         browser.wait_until(
             "the page is complete without JavaScript",

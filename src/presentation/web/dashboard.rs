@@ -18,11 +18,14 @@
 //!
 //! Everything except the first row is served only under the dashboard's own host names, see `request_guard`.
 
+mod commands;
+mod graphs;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use defib_engine::interface::command::{CommandReply, OperatorCommandPayload, RecoveryRequest};
 use defib_formats::sanitize;
+use defib_journal::metric_history::MetricHistory;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -31,7 +34,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::Semaphore;
 
 use super::blocking_pool::BlockingPool;
-use super::forms::{self, FormSubmissionLog, RecoverOptions};
+use super::forms::FormSubmissionLog;
 use super::layer_health_history::{self, HistoryWindow};
 use super::login::LoginTokens;
 use super::long_term_history::{self, LastOutageReportCache};
@@ -39,7 +42,7 @@ use super::page::{
     self, ClusterPageContext, ClusterSummary, DailyUptimeByCluster, FormToken, PageTimestamps, PageUpdate,
     UptimeHistory,
 };
-use super::request_guard::{self, FormData, RequestGuard, RequestRejection, url_decode, url_encode};
+use super::request_guard::{self, FormData, RequestGuard, url_decode, url_encode};
 use super::server_sent_events::{self, PageUpdateStream};
 use super::{HttpResponse, MonitoringEndpoints, api_routes, assets, text_response};
 use crate::api::{HealthLevel, MonitoredClusterInfo};
@@ -48,8 +51,6 @@ use crate::status_hub::{StatusHub, StatusHubSettings};
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
-/// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
-const MAX_NONCE_BYTES: usize = 96;
 /// The query parameter with the nonce of a submitted form, whose result the page then shows.
 const RESULT_PARAMETER: &str = "said";
 /// The message for a form whose result is no longer kept.
@@ -57,8 +58,6 @@ const RESULT_EXPIRED_TEXT: &str = "The request was submitted. See Events below f
 
 /// How many rows are read for the timeline.
 const MAX_TIMELINE_ROWS: usize = 400;
-/// Enough for a health history chart of more than a day, with a change every five seconds.
-const MAX_LAYER_HISTORY_ROWS: usize = 20_000;
 /// With more clusters, the overview omits the uptime charts: a live page gets the whole list on every change.
 const MAX_CLUSTERS_WITH_UPTIME: usize = 24;
 /// The stored kinds of the journal rows in the timeline. `announced`, `decision`, `outcome` and `run` record a run's
@@ -72,6 +71,8 @@ pub struct DashboardSite {
     hub: Arc<StatusHub>,
     monitoring: Arc<MonitoringEndpoints>,
     journal_dir: PathBuf,
+    /// `None` without a journal.
+    metric_history: Option<Arc<MetricHistory>>,
     guard: RequestGuard,
     login_tokens: Arc<LoginTokens>,
     submissions: FormSubmissionLog,
@@ -99,11 +100,13 @@ impl DashboardSite {
         monitoring: Arc<MonitoringEndpoints>,
         (guard, login_tokens): (RequestGuard, Arc<LoginTokens>),
         journal_dir: PathBuf,
+        metric_history: Option<Arc<MetricHistory>>,
     ) -> DashboardSite {
         DashboardSite {
             hub,
             monitoring,
             journal_dir,
+            metric_history,
             guard,
             login_tokens,
             submissions: FormSubmissionLog::default(),
@@ -252,16 +255,16 @@ impl DashboardSite {
                 entry,
                 timestamps.evaluated_at_ms,
             )?
-            .map(|report| (report, incidents)))
+            .map(|report| (report, incidents, reader)))
         });
         let back_url = format!("/clusters/{}", url_encode(name));
         match read {
-            Ok(Some((report, _))) if as_markdown => {
+            Ok(Some((report, ..))) if as_markdown => {
                 let lines = postmortem::render_markdown(&report, "defib");
                 let lines = lines.iter().map(|line| format!("{}\n", sanitize::escape_invisible_chars(line)));
                 text_response(StatusCode::OK, TEXT, lines.collect::<String>())
             }
-            Ok(Some((report, incidents))) => html_response(
+            Ok(Some((report, incidents, reader))) => html_response(
                 StatusCode::OK,
                 page::render_incident_page(
                     cluster,
@@ -270,6 +273,7 @@ impl DashboardSite {
                     timestamps,
                     &report,
                     &incidents,
+                    self.incident_graphs(&reader, &report).as_ref(),
                 ),
             ),
             Ok(None) => {
@@ -360,7 +364,7 @@ impl DashboardSite {
         let page = self.with_page_context(subscription, |ctx| {
             page::render_cluster_page(&ClusterPageContext {
                 form_token: token,
-                form_result_message: result_message.as_deref(),
+                form_result_message: result_message.as_deref().filter(|message| !message.is_empty()),
                 ..ctx
             })
         });
@@ -427,6 +431,12 @@ impl DashboardSite {
         // If the journal cannot be read, the health history chart shows the error.
         let is_usable = matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
         let history = if is_usable { self.uptime_history(cluster, &settings).ok() } else { None };
+        let graphs = self.live_graphs(
+            &cluster.name,
+            subscription.window,
+            &state.headline,
+            layer_history_rows.unwrap_or_default(),
+        );
         let link = |node: &str| page::logs::log_url_and_time(&self.journal_dir, &cluster.name, node);
         let logs: Vec<_> = cluster.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
         Some(render(ClusterPageContext {
@@ -438,6 +448,7 @@ impl DashboardSite {
             history_window: subscription.window,
             layer_health_history_rows: layer_history_rows,
             timeline_rows,
+            metric_graphs: graphs.as_ref(),
             node_log_links: &logs,
             cluster_summaries: &self.cluster_summaries(),
             can_submit_commands: subscription.can_submit_commands,
@@ -453,104 +464,20 @@ impl DashboardSite {
         Some(FormToken { csrf_token: self.guard.csrf_token().to_owned(), nonce: request_guard::random_token()? })
     }
 
-    /// Shows what a recovery would do. The main loop evaluates the preview like a real recovery.
-    async fn recovery_page(&self, name: &str, query: &FormData, headers: &HeaderMap) -> HttpResponse {
-        let settings = self.hub.settings();
-        let Some(cluster) = settings.clusters.iter().find(|cluster| cluster.name == name) else {
-            return self.not_found();
-        };
-        let token = self.form_token(headers);
-        let options = forms::RecoverOptions::from_form(query);
-        let RecoverOptions { skip_trigger_wait, ignore_limits } = options;
-        let request = RecoveryRequest {
-            cluster: name.to_owned(),
-            skip_trigger_wait,
-            ignore_limits,
-            ..RecoveryRequest::default()
-        };
-        let result = self
-            .hub
-            .send_command(forms::DASHBOARD_USER_SUFFIX.to_owned(), OperatorCommandPayload::Preview(request))
-            .await;
-        let preview = match &result {
-            Ok(CommandReply::Preview(preview)) => Ok(preview),
-            Ok(reply) => Err(forms::reply_text(reply)),
-            Err(error) => Err(error.to_string()),
-        };
-        let (_, status) = self.hub.latest_status(name);
-        let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
-        html_response(
-            StatusCode::OK,
-            page::render_recovery_page(
-                cluster,
-                &settings,
-                &self.cluster_summaries(),
-                self.page_timestamps(),
-                status.as_deref(),
-                (preview, options),
-                token.as_ref(),
-            ),
-        )
-    }
-
-    /// Validates and executes a submitted form.
-    async fn handle_post(&self, path: &str, headers: &HeaderMap, body: Incoming) -> HttpResponse {
-        let parts = path.split('/').map(url_decode).collect::<Vec<_>>();
-        let ["", "clusters", name, action] = parts.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
-            return self.not_found();
-        };
-        let back_url = format!("/clusters/{}", url_encode(name));
-        let reject =
-            |status, message: String| html_response(status, self.message_page("No action taken", &message, &back_url));
-        let Some(form) = FormData::read_from_body(body).await else {
-            return reject(StatusCode::BAD_REQUEST, "the form was too large or the request timed out".to_owned());
-        };
-        let session_user = self.login_tokens.session_user(headers).ok_or(RequestRejection::NotLoggedIn);
-        let user = match self.guard.check_csrf(headers, &form).and(session_user) {
-            Ok(user) => format!("{user} {}", forms::DASHBOARD_USER_SUFFIX),
-            Err(error) => return reject(StatusCode::FORBIDDEN, error.to_string()),
-        };
-        if !self.hub.settings().clusters.iter().any(|cluster| cluster.name == name) {
-            return self.not_found();
-        }
-        let command = match forms::parse_command_form(action, name, &form) {
-            Ok(command) => command,
-            Err(message) if action == "recover" => {
-                let review_url = format!("{back_url}/recover{}", RecoverOptions::from_form(&form).query_string());
-                return html_response(
-                    StatusCode::UNPROCESSABLE_ENTITY,
-                    self.message_page("No action taken", &message, &review_url),
-                );
-            }
-            Err(message) => return reject(StatusCode::UNPROCESSABLE_ENTITY, message),
-        };
-        let nonce = form.get_or_empty(forms::NONCE_FIELD);
-        if nonce.is_empty() || nonce.len() > MAX_NONCE_BYTES {
-            return reject(StatusCode::UNPROCESSABLE_ENTITY, "the form has no valid ID; reload the page".to_owned());
-        }
-        if self.submissions.try_claim_nonce(nonce) {
-            let result_message = match self.hub.send_command(user, command).await {
-                Ok(reply) => forms::reply_text(&reply),
-                Err(error) => error.to_string(),
-            };
-            self.submissions.set_result(nonce, &result_message);
-        }
-        redirect(&format!("{back_url}?{RESULT_PARAMETER}={}", url_encode(nonce)))
-    }
-
     fn read_rows(&self, cluster: &str, window: HistoryWindow) -> LayerHistoryAndTimelineRows {
         let since_ms = self.hub.clock().now().wall.0.saturating_sub(window.max_duration_ms());
         let reader = JournalReader::open(&self.journal_dir).map_err(|error| error.to_string())?;
-        let filter =
-            RecordFilter { cluster: Some(cluster), include_clusterless_records: true, ..RecordFilter::default() };
-        let read = |limit, filter| reader.query_records(limit, &filter).map_err(|error| error.to_string());
-        // Also read the last record before the window, which gives the chart its initial state.
-        let since = Some((since_ms, layer_health_history::INITIAL_STATE_RECORD_KINDS));
-        let kinds = &layer_health_history::LAYER_HISTORY_RECORD_KINDS;
-        let layer_history_filter = RecordFilter { kinds, since_ms_and_lookback_kinds: since, ..filter };
-        let layer_history_rows = read(MAX_LAYER_HISTORY_ROWS, layer_history_filter)?.rows;
-        let timeline_rows = read(MAX_TIMELINE_ROWS, RecordFilter { kinds: &TIMELINE_KINDS, ..filter })?.rows;
-        Ok((layer_history_rows, timeline_rows))
+        let timeline_filter = RecordFilter {
+            cluster: Some(cluster),
+            include_clusterless_records: true,
+            kinds: &TIMELINE_KINDS,
+            ..RecordFilter::default()
+        };
+        let read = || {
+            let layer_history_rows = layer_health_history::read_rows(&reader, cluster, since_ms, None)?;
+            Ok((layer_history_rows, reader.query_records(MAX_TIMELINE_ROWS, &timeline_filter)?.rows))
+        };
+        read().map_err(|error: JournalError| error.to_string())
     }
 
     fn event_stream(self: &Arc<Self>, subscription: PageSubscription) -> HttpResponse {

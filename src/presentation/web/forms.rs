@@ -14,10 +14,10 @@ use super::request_guard::FormData;
 
 /// The hidden form field that holds the nonce.
 pub(super) const NONCE_FIELD: &str = "number";
+/// The checkbox whose value lists the fingerprints of the follow-up plans, separated by commas.
+pub(super) const FOLLOW_UPS_FIELD: &str = "follow_ups";
 /// Appended to the user's name in the journal.
 pub(super) const DASHBOARD_USER_SUFFIX: &str = "on the dashboard";
-/// Appended to the ID of a run that a form started.
-pub(super) const RUN_STARTED_SUFFIX: &str = " is in progress";
 /// Number of results kept for resubmitted forms.
 const MAX_RESULTS: usize = 64;
 
@@ -118,6 +118,11 @@ pub(super) fn parse_command_form(
                 plan_fingerprint: Some(plan_fingerprint),
                 skip_trigger_wait,
                 ignore_limits,
+                follow_up_fingerprints: form
+                    .get_or_empty(FOLLOW_UPS_FIELD)
+                    .split_terminator(',')
+                    .map(str::to_owned)
+                    .collect(),
             }))
         }
         _ => Err("unknown action".to_owned()),
@@ -134,7 +139,7 @@ pub(super) fn reply_text(reply: &CommandReply) -> String {
     match reply {
         CommandReply::Done(text) | CommandReply::NothingToDo(text) | CommandReply::Refused(text) => text.clone(),
         CommandReply::Preview(_) => "no action was requested".to_owned(),
-        CommandReply::RunStarted { run_id } => format!("{run_id}{RUN_STARTED_SUFFIX}"),
+        CommandReply::RunStarted { run_id } => format!("{run_id} is in progress"),
         CommandReply::Blocked(preview) => {
             let blockers = preview
                 .plans
@@ -187,7 +192,7 @@ mod tests {
         assert!(parse("playbook=p&node=cp1&plan=f&confirm=cp2").is_err());
         assert!(parse("playbook=p&node=cp1&confirm=cp1").unwrap_err().contains("plan"));
         let Ok(OperatorCommandPayload::Recover(recover)) =
-            parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes")
+            parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes&follow_ups=g%2Ch")
         else {
             panic!("expected a recover command");
         };
@@ -195,6 +200,7 @@ mod tests {
             (recover.plan_fingerprint.as_deref(), recover.skip_trigger_wait, recover.ignore_limits),
             (Some("f"), true, false)
         );
+        assert_eq!(recover.follow_up_fingerprints, ["g", "h"]);
         assert!(super::parse_command_form("erase", "prod", &FormData::default()).is_err());
     }
 }

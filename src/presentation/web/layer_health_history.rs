@@ -1,20 +1,25 @@
 //! The health of each stack layer (machine, etcd, API server and so on) over time, from the journal. Unobserved
 //! periods are gaps, and a gap is never healthy. Rendering is in `page::layer_history_chart`.
 
+use std::collections::BTreeMap;
+
 use defib_engine::finding::StackLayer;
-use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
+use defib_journal::{JournalError, JournalReader, RecordBody, RecordFilter, RecordRow, StepIntentOutcome};
 
 use crate::api::HealthLevel;
 use crate::journal_replay::JournalHistory;
 use crate::report::journal_record_line;
 
 /// The stored kinds of the records behind the chart: the layers' levels, defib's starts and stops, and finished steps.
-pub(super) const LAYER_HISTORY_RECORD_KINDS: [&str; 4] = ["layers", "start", "stop", "outcome"];
+const LAYER_HISTORY_RECORD_KINDS: [&str; 4] = ["layers", "start", "stop", "outcome"];
 
 /// The kinds of row that show the state before a window began.
-pub(super) const INITIAL_STATE_RECORD_KINDS: &[&str] = &["layers", "start", "stop"];
+const INITIAL_STATE_RECORD_KINDS: &[&str] = &["layers", "start", "stop"];
 
-/// How far the chart looks back.
+/// Enough for more than a day with a change every five seconds.
+const MAX_ROWS: usize = 20_000;
+
+/// How far the chart and the metric graphs look back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum HistoryWindow {
     /// As far as the current problem needs, and at most an hour.
@@ -24,15 +29,17 @@ pub(super) enum HistoryWindow {
     Hour,
     SixHours,
     Day,
+    Week,
 }
 
 impl HistoryWindow {
-    pub(super) const ALL: [HistoryWindow; 5] = [
+    pub(super) const ALL: [HistoryWindow; 6] = [
         HistoryWindow::Auto,
         HistoryWindow::FifteenMinutes,
         HistoryWindow::Hour,
         HistoryWindow::SixHours,
         HistoryWindow::Day,
+        HistoryWindow::Week,
     ];
 
     /// The name in the URL and on the page.
@@ -43,6 +50,7 @@ impl HistoryWindow {
             HistoryWindow::Hour => "1h",
             HistoryWindow::SixHours => "6h",
             HistoryWindow::Day => "24h",
+            HistoryWindow::Week => "7d",
         }
     }
 
@@ -58,6 +66,7 @@ impl HistoryWindow {
                 HistoryWindow::Auto | HistoryWindow::Hour => 60,
                 HistoryWindow::SixHours => 6 * 60,
                 HistoryWindow::Day => 24 * 60,
+                HistoryWindow::Week => 7 * 24 * 60,
             }
     }
 }
@@ -70,6 +79,34 @@ pub(super) struct HealthLevelPeriod {
     pub(super) level: Option<HealthLevel>,
 }
 
+/// Reads a cluster's rows between two times, newest first, and the last row before them, which has the initial state.
+pub(super) fn read_rows(
+    reader: &JournalReader,
+    cluster: &str,
+    from_ms: i64,
+    until_ms: Option<i64>,
+) -> Result<Vec<RecordRow>, JournalError> {
+    let filter = RecordFilter {
+        cluster: Some(cluster),
+        include_clusterless_records: true,
+        kinds: &LAYER_HISTORY_RECORD_KINDS,
+        since_ms_and_lookback_kinds: Some((from_ms, INITIAL_STATE_RECORD_KINDS)),
+        until_ms,
+        ..RecordFilter::default()
+    };
+    Ok(reader.query_records(MAX_ROWS, &filter)?.rows)
+}
+
+/// Returns the periods in which the worst layer was degraded or had an outage, the worst periods last.
+pub(super) fn unhealthy_periods(rows: &[RecordRow], from_ms: i64, until_ms: i64) -> Vec<HealthLevelPeriod> {
+    let mut periods = health_periods(rows, from_ms, until_ms, |levels| {
+        levels.values().filter_map(|name| HealthLevel::from_name(name)).max()
+    });
+    periods.retain(|period| period.level >= Some(HealthLevel::Degraded));
+    periods.sort_by_key(|period| period.level);
+    periods
+}
+
 /// Returns one layer's levels over the window, without holes. Adjacent periods differ.
 pub(super) fn layer_health_periods(
     layer: StackLayer,
@@ -77,11 +114,21 @@ pub(super) fn layer_health_periods(
     from_ms: i64,
     now_ms: i64,
 ) -> Vec<HealthLevelPeriod> {
+    health_periods(rows, from_ms, now_ms, |levels| HealthLevel::from_name(levels.get(layer.name())?))
+}
+
+/// `select_level` gets the name of each layer's level by the layer's name.
+fn health_periods(
+    rows: &[RecordRow],
+    from_ms: i64,
+    now_ms: i64,
+    select_level: impl Fn(&BTreeMap<String, String>) -> Option<HealthLevel>,
+) -> Vec<HealthLevelPeriod> {
     let mut points: Vec<(i64, Option<HealthLevel>)> = vec![(i64::MIN, None)];
     // The rows are sorted newest first.
     JournalHistory::replay(rows.iter().rev(), |history, at_ms, _| {
         let levels = history.clusters.values().find_map(|cluster| cluster.health_level_by_layer.as_ref());
-        points.push((at_ms, levels.and_then(|levels| HealthLevel::from_name(levels.get(layer.name())?))));
+        points.push((at_ms, levels.and_then(&select_level)));
     });
     let ends = points.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([now_ms]);
     let mut periods: Vec<HealthLevelPeriod> = Vec::new();
@@ -165,6 +212,19 @@ mod tests {
             periods_of(&future_liveness, 100, 300),
             [(100, 120, None), (120, 200, Some(HealthLevel::Healthy)), (200, 300, None)]
         );
+    }
+
+    #[test]
+    fn unhealthy_periods_follow_the_worst_layer() {
+        let rows = [
+            row(40, "layers", json!({"etcd": "risk", "vip": "unknown"})),
+            row(30, "layers", json!({"etcd": "degraded", "vip": "well"})),
+            row(20, "layers", json!({"etcd": "degraded", "vip": "outage"})),
+            row(10, "layers", json!({"etcd": "well", "vip": "well"})),
+        ];
+        let period = |from_ms, until_ms, level| HealthLevelPeriod { from_ms, until_ms, level: Some(level) };
+        let expected = [period(30, 40, HealthLevel::Degraded), period(20, 30, HealthLevel::Outage)];
+        assert_eq!(unhealthy_periods(&rows, 0, 50), expected);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::report::postmortem::{self, PostmortemInput};
 use crate::status_hub::StatusHubSettings;
 
 /// Number of days that a page shows, including today.
-pub(super) const UPTIME_DAYS_SHOWN: i64 = 30;
+const UPTIME_DAYS_SHOWN: i64 = 30;
 pub(super) const DAY_MS: i64 = 86_400_000;
 
 /// Returns the last [`UPTIME_DAYS_SHOWN`] days, oldest first. Days on which defib did not run are missing.

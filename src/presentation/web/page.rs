@@ -1,10 +1,11 @@
 //! The dashboard's HTML pages. Each page works without JavaScript and shows its own age.
 //!
-//! Sections follow the order of an operator's questions: the state (`headline`), the cause and what to do
-//! (`next_steps`), where (`status_grid`, `layer_history_chart`), why (`causes`), and the collapsed details. A usable
-//! cluster also shows `uptime` and `last_outage_and_risks`. The script only replaces whole sections with those of a
-//! newer page. The wording is that of `defib status` and `defib explain`. No state is shown by color alone. Data access
-//! and authorization are not handled here.
+//! Sections follow the order of an operator's questions: the state (`headline`), what defib has done
+//! (`repair_progress`), the cause and what to do (`next_steps`), where (`status_grid`, `layer_history_chart`,
+//! `metric_graphs`), and the collapsed details, such as `causes`. A usable cluster also shows `uptime` and
+//! `last_outage_and_risks`. The script only replaces whole sections with those of a newer page. The wording is that of
+//! `defib status` and `defib explain`. No state is shown by color alone. Data access and authorization are not handled
+//! here.
 
 mod action_description;
 mod blocked_playbooks;
@@ -19,10 +20,12 @@ mod last_outage_and_risks;
 mod layer_history_chart;
 mod layout;
 pub(super) mod logs;
+mod metric_graphs;
 mod next_steps;
 mod node_metrics;
 mod overview;
 mod recovery;
+mod repair_progress;
 mod run_limits;
 mod status_grid;
 #[cfg(test)]
@@ -43,6 +46,7 @@ pub(super) use forms::FormToken;
 pub(super) use incident::render_incident_page;
 pub(super) use layout::render_message_page;
 use maud::{Markup, html};
+pub(super) use metric_graphs::{LegendValue, MetricGraphs, MetricGraphsResult};
 pub(super) use overview::{DailyUptimeByCluster, render_overview_page, render_overview_update};
 pub(super) use recovery::render_recovery_page;
 
@@ -100,6 +104,8 @@ pub(super) struct ClusterPageContext<'a> {
     pub(super) layer_health_history_rows: Result<&'a [RecordRow], &'a str>,
     /// Rows for the timeline, newest first.
     pub(super) timeline_rows: &'a [RecordRow],
+    /// `None` if the daemon keeps no metric history.
+    pub(super) metric_graphs: Option<&'a MetricGraphsResult>,
     /// The nodes that have sent log lines, each with the URL of its log page and the time of its last line.
     pub(super) node_log_links: &'a [(&'a String, (String, i64))],
     /// Every cluster, including this one.
@@ -139,6 +145,7 @@ pub fn render_page_without_history_or_forms(cluster: &MonitoredClusterInfo, stat
         history_window: HistoryWindow::default(),
         layer_health_history_rows: Ok(&[]),
         timeline_rows: &[],
+        metric_graphs: None,
         node_log_links: &[],
         cluster_summaries: &[],
         can_submit_commands: false,
@@ -149,18 +156,13 @@ pub fn render_page_without_history_or_forms(cluster: &MonitoredClusterInfo, stat
 }
 
 pub(super) fn render_cluster_page(ctx: &ClusterPageContext<'_>) -> String {
-    // The flash message of a run disappears when the run ends: here on page load, and by the script while the page is
-    // open.
-    let run_id = ctx.form_result_message.and_then(|message| message.strip_suffix(super::forms::RUN_STARTED_SUFFIX));
-    let run_finished = run_id.is_some() && run_id != next_steps::current_run_id(ctx);
-    let message = if run_finished { None } else { ctx.form_result_message };
     let sections = sections(ctx);
     let sections_with_ids =
         |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
-    // `p.said` is the flash message, and `data-said-of` its run. `sections` shows what each section ID contains.
+    // `p.said` is the flash message. `sections` shows what each section ID contains.
     let main = html! {
-        @if let Some(message) = message { p.said role="status" data-said-of=[run_id] { (message) } }
-        (sections_with_ids(&["headline", "pauses"]))
+        @if let Some(message) = ctx.form_result_message { p.said role="status" { (message) } }
+        (sections_with_ids(&["headline", "pauses", repair_progress::SECTION_ID]))
         div.split {
             div.lead {
                 div.card.to-do { (sections_with_ids(&["cause", next_steps::SECTION_ID])) }
@@ -168,6 +170,7 @@ pub(super) fn render_cluster_page(ctx: &ClusterPageContext<'_>) -> String {
             }
             div.side { (sections_with_ids(&["grid", "strips"])) }
         }
+        (sections_with_ids(&[metric_graphs::SECTION_ID]))
         div.folds { (sections_with_ids(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
         (forms::render_section(ctx))
     };
@@ -194,12 +197,14 @@ fn sections(ctx: &ClusterPageContext<'_>) -> Vec<(&'static str, Markup)> {
     vec![
         ("headline", headline::render_section(ctx)),
         ("pauses", forms::render_active_pauses(ctx)),
+        (repair_progress::SECTION_ID, repair_progress::render_section(ctx)),
         ("cause", next_steps::render_cause_section(ctx)),
         (next_steps::SECTION_ID, next_steps::render_section(ctx)),
         ("days", uptime::render_section(ctx)),
         ("outlook", last_outage_and_risks::render_section(ctx)),
         ("grid", status_grid::render_section(ctx)),
         ("strips", layer_history_chart::render_section(ctx)),
+        (metric_graphs::SECTION_ID, metric_graphs::render_section(ctx)),
         ("restoration", etcd_restore::render_section(ctx)),
         ("why", causes::render_section(ctx)),
         ("figures", node_metrics::render_section(ctx)),

@@ -88,9 +88,6 @@
       const current = document.getElementById(next.id);
       if (current) replaceSection(current, next);
     }
-    // The flash message about a started run (`data-said-of`) is removed once that run is no longer in progress.
-    const flash = document.querySelector("[data-said-of]");
-    if (flash && flash.dataset.saidOf !== document.getElementById("now").dataset.run) flash.remove();
     liveTitle = metadata.dataset.title;
     liveIcon = metadata.dataset.icon;
     document.body.className = metadata.className;
@@ -99,7 +96,6 @@
 
   // Replaces a section, preserving its open <details> elements, focus and scroll positions.
   function replaceSection(current, next) {
-    collapseCausesOnPhone(next);
     for (const details of current.querySelectorAll("details[id]")) {
       const counterpart = next.querySelector("#" + CSS.escape(details.id));
       if (counterpart) counterpart.open = details.open;
@@ -123,12 +119,6 @@
       const focusTarget = focusPath.reduce((parent, index) => parent && parent.children[index], adopted);
       if (focusTarget && focusTarget.focus) focusTarget.focus({ preventScroll: true });
     }
-  }
-
-  // The causal chain would fill several screens on a phone.
-  function collapseCausesOnPhone(root) {
-    const tree = root.querySelector("#why-fold");
-    if (tree && matchMedia("(max-width: 40rem)").matches) tree.open = false;
   }
 
   // Returns the child indexes that lead from `root` to `element`.
@@ -198,7 +188,6 @@
     const connected = source && source.readyState !== EventSource.CLOSED;
     if (!connected && (!document.hidden || Date.now() - heartbeatAt > HIDDEN_POLL_INTERVAL_MS)) connect();
   }, TICK_INTERVAL_MS);
-  collapseCausesOnPhone(main);
   connect();
   tick();
 })();

@@ -41,7 +41,7 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
         "Reset {node}'s VM",
         "No. The VM stops immediately and loses any data that is not yet written to disk.",
     ),
-    ("prioritise-vm", "Raise the CPU priority of {node}'s VM", "Yes. One command restores the previous value."),
+    ("prioritise-vm", "Raise the CPU priority of {node}'s VM", "Yes. defib shows the command afterward."),
 ];
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.

@@ -41,14 +41,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             }
         }
     };
-    html! {
-        section #why data-live="" {
-            details #why-fold open="" {
-                summary { "Causal chain " span.quiet { "from symptoms to root cause" } }
-                div.inside { (content) }
-            }
-        }
-    }
+    let summary = html! { "Causal chain " span.quiet { "from symptoms to root cause" } };
+    auto_updated_collapsed_section("why", &summary, &content)
 }
 
 pub(super) fn render_advice_section(ctx: &ClusterPageContext<'_>) -> Markup {

@@ -6,7 +6,9 @@ use std::time::Duration;
 use defib_engine::interface::settings::OperatingMode;
 use maud::{Markup, html};
 
-use super::{ClusterSummary, PageTimestamps, collapsed_details, components, layout, urls};
+use super::{
+    ClusterSummary, MetricGraphsResult, PageTimestamps, collapsed_details, components, layout, metric_graphs, urls,
+};
 use crate::api::{IncidentKeyFacts, IncidentReport, MonitoredClusterInfo, ReportStatement};
 use crate::report::incidents::IncidentListEntry;
 
@@ -25,20 +27,11 @@ pub(in super::super) fn render_incident_page(
     timestamps: PageTimestamps,
     report: &IncidentReport,
     incidents: &[IncidentListEntry],
+    graphs: Option<&MetricGraphsResult>,
 ) -> String {
     let card = |heading: &str, class: &str, statements: &[ReportStatement]| {
         html! { @if !statements.is_empty() { section.card { h2 { (heading) } (statement_list(class, statements)) } } }
     };
-    let collapsed = |id: &str, heading: &str, class: &str, statements: &[ReportStatement]| {
-        html! {
-            @if !statements.is_empty() {
-                section { (collapsed_details(id, &html! { (heading) }, &statement_list(class, statements))) }
-            }
-        }
-    };
-    let (first, later) = report.timeline.split_at(EVENTS_SHOWN.min(report.timeline.len()));
-    let other_incidents: Vec<&IncidentListEntry> =
-        incidents.iter().filter(|incident| incident.id != report.incident).take(MAX_OTHER_INCIDENTS).collect();
     let main = html! {
         (header(report, timestamps))
         div.split.report {
@@ -47,35 +40,9 @@ pub(in super::super) fn render_incident_page(
                 (card("Action items", "commands", &report.follow_ups))
                 (card("Monitoring gaps", "plain", &report.journal_gaps))
             }
-            div.stack {
-                section #events.card {
-                    h2 { "Timeline (UTC)" }
-                    (statement_list("events", first))
-                    @if !later.is_empty() {
-                        (collapsed_details(
-                            "later", &html! { "Later events (" (later.len()) ")" }, &statement_list("events", later)
-                        ))
-                    }
-                }
-                div.folds {
-                    (collapsed("impact", "Impact details", "plain", &report.impact))
-                    (collapsed("done", "Actions taken", "commands", &report.actions_taken))
-                    (collapsed(
-                        "would-have-run",
-                        "Playbooks that would have run if allowed",
-                        "plain",
-                        &report.playbooks_lacking_permission,
-                    ))
-                    (collapsed("not-done", "Blocked playbooks", "plain", &report.blocked_playbooks))
-                    (collapsed("chain", "Causal chain", "plain", &report.causal_chain))
-                    (collapsed("before", "Events before the incident", "plain", &report.preceding_changes))
-                    @if !other_incidents.is_empty() {
-                        @let heading = html! { "Other incidents in " (cluster.name) };
-                        section { (collapsed_details("others", &heading, &incident_links(&other_incidents))) }
-                    }
-                }
-            }
+            div.stack { (timeline_card(report)) (collapsed_sections(report, incidents)) }
         }
+        @if let Some(graphs) = graphs { (metric_graphs::render_incident_section(graphs, &cluster.nodes)) }
     };
     layout::render_page(
         &format!("{} in {}", report.incident, cluster.name),
@@ -85,6 +52,46 @@ pub(in super::super) fn render_incident_page(
         None,
         &main,
     )
+}
+
+fn timeline_card(report: &IncidentReport) -> Markup {
+    let (first, later) = report.timeline.split_at(EVENTS_SHOWN.min(report.timeline.len()));
+    html! {
+        section #events.card {
+            h2 { "Timeline (UTC)" }
+            (statement_list("events", first))
+            @if !later.is_empty() {
+                @let heading = html! { "Later events (" (later.len()) ")" };
+                (collapsed_details("later", &heading, &statement_list("events", later)))
+            }
+        }
+    }
+}
+
+fn collapsed_sections(report: &IncidentReport, incidents: &[IncidentListEntry]) -> Markup {
+    let sections = [
+        ("impact", "Impact details", "plain", &report.impact),
+        ("done", "Actions taken", "commands", &report.actions_taken),
+        ("would-have-run", "Playbooks that would have run if allowed", "plain", &report.playbooks_lacking_permission),
+        ("not-done", "Blocked playbooks", "plain", &report.blocked_playbooks),
+        ("chain", "Causal chain", "plain", &report.causal_chain),
+        ("before", "Events before the incident", "plain", &report.preceding_changes),
+    ];
+    let other_incidents: Vec<&IncidentListEntry> =
+        incidents.iter().filter(|incident| incident.id != report.incident).take(MAX_OTHER_INCIDENTS).collect();
+    html! {
+        div.folds {
+            @for (id, heading, class, statements) in sections {
+                @if !statements.is_empty() {
+                    section { (collapsed_details(id, &html! { (heading) }, &statement_list(class, statements))) }
+                }
+            }
+            @if !other_incidents.is_empty() {
+                @let heading = html! { "Other incidents in " (report.cluster) };
+                section { (collapsed_details("others", &heading, &incident_links(&other_incidents))) }
+            }
+        }
+    }
 }
 
 /// Renders the incident's name and duration.

@@ -29,18 +29,25 @@ const MAX_MARKERS: usize = 24;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let content = html! {
-        nav.windows aria-label="Time range" {
-            @for window in HistoryWindow::ALL {
-                a href={ (urls::cluster_url(&ctx.cluster.name)) "?window=" (window.name()) }
-                    aria-current=(window == ctx.history_window) { (window.name()) }
-            }
-        }
+        (render_window_selector(ctx, "Time range", "strips"))
         @match ctx.layer_health_history_rows {
             Ok(rows) => (render_layer_timelines(ctx, rows)),
             Err(error) => p.warning { "? Cannot read the journal: " (error) },
         }
     };
     auto_updated_section("strips", "Health history", &content)
+}
+
+/// Renders the links that change the time range of the whole page, and return to the section `section_id`.
+pub(super) fn render_window_selector(ctx: &ClusterPageContext<'_>, label: &str, section_id: &str) -> Markup {
+    html! {
+        nav.windows aria-label=(label) {
+            @for window in HistoryWindow::ALL {
+                a href={ (urls::cluster_url(&ctx.cluster.name)) "?window=" (window.name()) "#" (section_id) }
+                    aria-current=(window == ctx.history_window) { (window.name()) }
+            }
+        }
+    }
 }
 
 /// Returns how far back the strips go. In the automatic window, the current problem fills most of their width.
@@ -194,7 +201,7 @@ fn aria_label(layer: StackLayer, periods: &[HealthLevelPeriod]) -> String {
 }
 
 /// `12.500%`.
-#[expect(clippy::cast_precision_loss, reason = "a day in milliseconds fits a double exactly")]
+#[expect(clippy::cast_precision_loss, reason = "a week in milliseconds fits a double exactly")]
 fn percent(part_ms: i64, total_ms: i64) -> String {
     let percent = if total_ms <= 0 { 0.0 } else { part_ms as f64 * 100.0 / total_ms as f64 };
     format!("{percent:.3}%")

@@ -7,7 +7,8 @@ use maud::{Markup, html};
 
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{
-    ApiRouteJson, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel, cause_heading_and_detail,
+    ApiRouteJson, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel, MANUAL_ALTERNATIVE_SUFFIX,
+    RECOVER_SUGGESTION_PREFIX, cause_heading_and_detail,
 };
 use crate::report::finding_title_for_scopes;
 
@@ -15,10 +16,6 @@ use crate::report::finding_title_for_scopes;
 pub(super) const SECTION_ID: &str = "now";
 /// The causal chain further down lists all consequences.
 const MAX_CONSEQUENCES: usize = 3;
-
-pub(super) fn current_run_id<'a>(ctx: &ClusterPageContext<'a>) -> Option<&'a str> {
-    ctx.state.active_run.as_ref().map(|run| run.run.as_str())
-}
 
 /// A separate section, because its values change every second while the user may be selecting a command in the steps.
 pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
@@ -108,23 +105,14 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         return empty_section_placeholder(SECTION_ID);
     }
     let recommends_repair = state.active_run.is_none()
+        && state.approved_follow_ups.is_empty()
         && state
             .playbook_evaluations
             .iter()
             .any(|decision| decision.lacks_only_operator_permission && !decision.is_inapplicable_or_read_only);
     html! {
-        section id=(SECTION_ID) data-live="" data-run=[current_run_id(ctx)] aria-label="Next steps" {
-            @if recommends_repair || !headline.next_steps.is_empty() {
-                div.you {
-                    div.top {
-                        h2 { "Next steps" }
-                        @if recommends_repair {
-                            a.button.primary href=(urls::recovery_url(&state.cluster)) { "Review repair…" }
-                        }
-                    }
-                    (components::render_operator_steps(&headline.next_steps))
-                }
-            }
+        section id=(SECTION_ID) data-live="" aria-label="Next steps" {
+            (render_repair_and_manual_steps(state, recommends_repair))
             @if state.api_route.bypasses_vip { (render_vip_bypass(&state.api_route)) }
             div.defib {
                 h2 { "What defib is doing" }
@@ -134,6 +122,33 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                 }
                 @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
                     recovers." } }
+            }
+        }
+    }
+}
+
+/// Renders defib's repair and the manual steps as two alternatives.
+fn render_repair_and_manual_steps(state: &ClusterStateJson, recommends_repair: bool) -> Markup {
+    let (repair_steps, manual_steps): (Vec<&String>, Vec<&String>) =
+        state.headline.next_steps.iter().partition(|step| step.starts_with(RECOVER_SUGGESTION_PREFIX));
+    let has_repair = recommends_repair || !repair_steps.is_empty();
+    html! {
+        @if has_repair {
+            div.you.repair {
+                div.top {
+                    h2 { "Let defib repair it" }
+                    a.button.primary href=(urls::recovery_url(&state.cluster)) { "Review repair…" }
+                }
+                @for step in repair_steps {
+                    @let text = step.trim_start_matches(RECOVER_SUGGESTION_PREFIX).trim_start();
+                    p { (components::render_operator_step(text.trim_end_matches(MANUAL_ALTERNATIVE_SUFFIX))) }
+                }
+            }
+        }
+        @if !manual_steps.is_empty() {
+            div.you {
+                div.top { h2 { @if has_repair { "Or repair it manually" } @else { "Next steps" } } }
+                (components::render_operator_steps(manual_steps))
             }
         }
     }

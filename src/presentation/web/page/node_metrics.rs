@@ -1,11 +1,9 @@
 //! A collapsed table of each node's metrics. An unknown value is `?`, never zero.
 
-use std::time::Duration;
-
 use defib_engine::finding::StackLayer;
-use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
+use super::metric_graphs::axis::MetricUnit;
 use super::{ClusterPageContext, auto_updated_collapsed_section, empty_section_placeholder};
 use crate::api::NodeMetricsJson;
 
@@ -53,18 +51,13 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             }
         }
     };
-    auto_updated_collapsed_section("figures", &html! { "Metrics " span.quiet { "by node" } }, &content)
+    auto_updated_collapsed_section("figures", &html! { "Current values " span.quiet { "by node" } }, &content)
 }
 
 fn format_percent(value: f64) -> String {
-    format!("{value:.0}%")
+    MetricUnit::Percent.format(value)
 }
 
-/// Shows a decimal below 10 ms, because a healthy disk responds within a few milliseconds.
 fn format_ms(ms: f64) -> String {
-    match ms {
-        ..10.0 => format!("{ms:.1}ms"),
-        10.0..1_000.0 => format!("{ms:.0}ms"),
-        _ => HumanDuration(Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)).to_string(),
-    }
+    MetricUnit::Milliseconds.format(ms)
 }

@@ -9,10 +9,11 @@ use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::safety::blocker;
 use defib_engine::safety::blocker::{Blocker, UnblockCondition};
+use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::MonotonicTime;
 use maud::{Markup, html};
 
-use super::super::forms::RecoverOptions;
+use super::super::forms::{FOLLOW_UPS_FIELD, RecoverOptions};
 use super::action_description::PlanDescription;
 use super::forms::{self, FormToken};
 use super::{ClusterSummary, PageTimestamps, collapsed_details, components, layout, urls};
@@ -28,6 +29,8 @@ struct RecoveryPage<'a> {
     cluster_with_mode: ClusterWithOperatingMode<'a>,
     engine_time: MonotonicTime,
     options: RecoverOptions,
+    /// The engine accepts no follow-up runs during a pause or without rate limits.
+    offers_follow_ups: bool,
     /// Authorizes the page's forms. `None` if the dashboard is read-only.
     token: Option<&'a FormToken>,
 }
@@ -49,6 +52,8 @@ pub(in super::super) fn render_recovery_page(
         cluster_with_mode: cluster.with_operating_mode(settings.mode),
         engine_time: timestamps.monotonic_now,
         options,
+        offers_follow_ups: !options.ignore_limits
+            && status.is_some_and(|status| !status.active_pauses.iter().any(ClusterPause::blocks_low_risk_repairs)),
         token,
     };
     let plans = preview.map_or(&[][..], |preview| preview.plans.as_slice());
@@ -82,7 +87,10 @@ pub(in super::super) fn render_recovery_page(
                 }
             }
             @if !manual_steps.is_empty() {
-                section #by-hand.card { h2 { "Manual steps" } (components::render_operator_steps(manual_steps)) }
+                section #by-hand.card {
+                    h2 { @if recommended.is_some() { "Or repair it manually" } @else { "Manual steps" } }
+                    (components::render_operator_steps(manual_steps))
+                }
             }
             div.folds {
                 (recovery_page.collapsed_plans("called", "Other actions for the current problem", &triggered))
@@ -115,8 +123,11 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
 
 impl RecoveryPage<'_> {
     fn top_card(&self, (index, plan): IndexedPlan<'_>, plans: &[RecoveryPlan]) -> Markup {
+        let is_follow_up = |other: &&RecoveryPlan| self.offers_follow_ups && plan.can_be_followed_by(other);
+        let follow_ups: Vec<&RecoveryPlan> = plans.iter().filter(is_follow_up).collect();
         let other_runnable_plans = plans.iter().filter(|other_plan| {
-            other_plan.playbook == plan.playbook && other_plan.node != plan.node && other_plan.has_no_blockers()
+            let is_same_repair = other_plan.playbook == plan.playbook && other_plan.node != plan.node;
+            is_same_repair && other_plan.has_no_blockers() && !is_follow_up(other_plan)
         });
         let other_runnable_nodes: Vec<&str> = other_runnable_plans.map(|other_plan| other_plan.node.as_str()).collect();
         html! {
@@ -125,7 +136,7 @@ impl RecoveryPage<'_> {
             }
             h2.action-title { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
-            (self.action_area((index, plan), true))
+            (self.action_area((index, plan), true, &follow_ups))
             @if plan.has_no_blockers() && self.token.is_some() && !other_runnable_nodes.is_empty() {
                 p.quiet {
                     "This repairs only " (plan.node) ". The playbook can also run on "
@@ -146,7 +157,7 @@ impl RecoveryPage<'_> {
                         (PlanDescription::new(plan).title) " "
                         span.quiet { "(playbook " (plan.playbook) @if !plan.has_no_blockers() { ", blocked" } ")" }
                     }
-                    (self.plan_facts(plan)) (self.action_area((index, plan), false)) (passed_checks(plan))
+                    (self.plan_facts(plan)) (self.action_area((index, plan), false, &[])) (passed_checks(plan))
                 }
             }
         };
@@ -205,11 +216,11 @@ impl RecoveryPage<'_> {
     }
 
     /// Renders the form that starts the plan. For a blocked plan, links to the options that would unblock it, if any.
-    fn action_area(&self, (index, plan): IndexedPlan<'_>, recommended: bool) -> Markup {
+    fn action_area(&self, (index, plan): IndexedPlan<'_>, recommended: bool, follow_ups: &[&RecoveryPlan]) -> Markup {
         match (plan.has_no_blockers(), self.token, unblocking_options(plan, self.options)) {
             (true, Some(token), _) => {
                 let token = FormToken { nonce: format!("{}-{index}", token.nonce), ..token.clone() };
-                self.run_form(plan, &token, recommended)
+                self.run_form(plan, &token, recommended, follow_ups)
             }
             (true, None, _) if recommended && self.options == RecoverOptions::default() => html! {
                 div.shell {
@@ -233,12 +244,19 @@ impl RecoveryPage<'_> {
         }
     }
 
-    fn run_form(&self, plan: &RecoveryPlan, token: &FormToken, recommended: bool) -> Markup {
+    fn run_form(
+        &self,
+        plan: &RecoveryPlan,
+        token: &FormToken,
+        recommended: bool,
+        follow_ups: &[&RecoveryPlan],
+    ) -> Markup {
         let content = html! {
             (forms::hidden_input("playbook", &plan.playbook))
             (forms::hidden_input("node", &plan.node))
             (forms::hidden_input("plan", &plan.fingerprint))
             @for name in self.options.enabled_field_names() { (forms::hidden_input(name, "yes")) }
+            @if !follow_ups.is_empty() { (follow_up_checkbox(plan, follow_ups)) }
             label {
                 "Type " (plan.node) " to confirm "
                 input name="confirm" required="" autocomplete="off" autocapitalize="none" size="12";
@@ -246,6 +264,35 @@ impl RecoveryPage<'_> {
             button.primary[recommended] type="submit" { (PlanDescription::new(plan).title) }
         };
         forms::command_form(self.cluster, "recover", token, &content)
+    }
+}
+
+/// Renders the further repairs that the same confirmation covers, with the terms of `defib recover`.
+fn follow_up_checkbox(first_plan: &RecoveryPlan, follow_ups: &[&RecoveryPlan]) -> Markup {
+    let fingerprints: Vec<&str> = follow_ups.iter().map(|plan| plan.fingerprint.as_str()).collect();
+    html! {
+        div.follow-ups {
+            label {
+                input type="checkbox" name=(FOLLOW_UPS_FIELD) value=(fingerprints.join(",")) checked="";
+                b { "Then run these repairs if they are still needed" }
+            }
+            ul {
+                @for plan in follow_ups {
+                    @let description = PlanDescription::new(plan);
+                    li {
+                        (description.title)
+                        @if !plan.playbook_test_evidence.is_lab_tested_or_read_only() { " (tested only in simulation)" }
+                        @if plan.playbook != first_plan.playbook {
+                            ". " span.quiet { "Can it be undone? " (description.reversibility_notes.join(" ")) }
+                        }
+                    }
+                }
+            }
+            p.quiet {
+                "Repairs run one at a time, each after all safety checks. defib stops if a repair fails, the cluster \
+                 gets worse, repairs are paused or a new root cause appears, and after 30 minutes."
+            }
+        }
     }
 }
 

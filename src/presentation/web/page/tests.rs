@@ -5,13 +5,14 @@
 //! wait before a run.
 
 mod above_the_fold;
+mod graphs;
 
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
 use defib_engine::incident::Incident;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnevaluatedFinding};
+use defib_engine::interface::status::{Finding, FollowUpRun, PlaybookDecision, RunStatus, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::action_ledger::RateLimitUsage;
@@ -227,6 +228,7 @@ fn with_page_context<T>(
         history_window: HistoryWindow::default(),
         layer_health_history_rows: Ok(rows),
         timeline_rows: rows,
+        metric_graphs: None,
         node_log_links: &[],
         cluster_summaries: &cluster_summaries,
         can_submit_commands: true,
@@ -274,7 +276,7 @@ fn healthy_page_shows_state_and_timestamp() {
     assert!(text.contains("✓ Healthy All monitored components are healthy"), "{text}");
     assert!(text.contains("as of 03:14:07Z"), "{text}");
     assert!(text.contains("vip✓ ok"), "{text}");
-    for id in ["now", "why", "blocked", "limits"] {
+    for id in ["progress", "now", "why", "blocked", "limits"] {
         let absent = format!(r#"<section id="{id}" data-live="" hidden="""#);
         assert!(page.contains(&absent), "{id} must be hidden on a healthy cluster: {page}");
     }
@@ -294,7 +296,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         ": no answer on any path for 2m40s",
         "For 2m40s, since 03:11:27Z",
         "defib takes no action in observe mode, but would run restart-kubelet (tested only in simulation) on cp1.",
-        "Next steps",
+        "Or repair it manually",
         "1 playbook is blocked",
         "1 of 3 members serves, 2 are needed",
         "cp2 2 of 2 per 1h used; the playbook must wait another 24m",
@@ -346,7 +348,7 @@ fn stale_page_shows_warning() {
 }
 
 #[test]
-fn run_is_shown_while_in_progress() {
+fn progress_shows_finished_running_and_approved_runs_above_the_cause() {
     let run = RunStatus {
         id: "R-3".into(),
         playbook: "restart-kubelet".into(),
@@ -356,18 +358,31 @@ fn run_is_shown_while_in_progress() {
         starts_at: None,
         modifies_node: true,
     };
-    let form_result = "R-3 is in progress";
-    let page = |run| {
-        let status = ClusterStatus { active_run: run, ..outage_status() };
-        with_page_context(&prod_cluster(), Some(&status), &[], Duration::ZERO, |ctx| {
-            render_cluster_page(&ClusterPageContext { form_result_message: Some(form_result), ..ctx })
-        })
-    };
-    let during = page(Some(run));
-    let after = page(None);
-    assert!(strip_tags(&during).contains("defib acts (restart-kubelet on cp1, run ID R-3)."));
-    assert!(during.contains(form_result) && !after.contains(form_result));
-    assert!(during.contains(r#"data-said-of="R-3""#) && during.contains(r#"data-run="R-3""#), "for the script");
+    let row = |ago_s: i64, kind, body| RecordRow::from_columns(1, NOW_MS - ago_s * 1_000, "prod", kind, body);
+    let decision =
+        |ago_s, run, node| row(ago_s, "decision", json!({"run": run, "playbook": "prioritise", "node": node}));
+    let step = json!({"run": "R-2", "action": "prioritise-vm on cp2", "outcome": "done",
+                      "text": "cpuunits 100 → 1024; undo with `qm set 102 --cpuunits 100`"});
+    let rows = [
+        row(20, "run", json!({"run": "R-2", "state": "recovered", "text": "cp2 now has CPU priority"})),
+        row(30, "outcome", step),
+        decision(31, "R-2", "cp2"),
+        row(32, "run", json!({"run": "R-9", "state": "withdrawn", "text": "R-2 performs the same repair"})),
+        row(40, "announced", json!({"run": "R-9", "playbook": "prioritise", "node": "cp2"})),
+        row(3_600, "run", json!({"run": "R-1", "state": "failed", "text": "an hour ago"})),
+        decision(3_610, "R-1", "cp1"),
+    ];
+    let approved_follow_ups = vec![FollowUpRun { playbook: "prioritise".to_owned(), node: "cp3".to_owned() }];
+    let status = ClusterStatus { active_run: Some(run), approved_follow_ups, ..outage_status() };
+    let page = render_page(&prod_cluster(), Some(&status), &rows, Duration::ZERO);
+    let (above_cause, rest) = page.split_once(r#"id="cause""#).unwrap();
+    let expected = "Repair progress✓ DoneRaised the CPU priority of cp2&#39;s VM. cp2 now has CPU priority.\
+        cpuunits 100 → 1024; undo with qm set 102 --cpuunits 100▶ Runningrestart-kubelet on cp1 acts.\
+        … Nextprioritise on cp3, if it is still needed.";
+    assert!(strip_tags(above_cause).contains(expected), "{}", strip_tags(above_cause));
+    assert!(above_cause.contains(r#"aria-label="Copy qm set 102 --cpuunits 100""#), "{above_cause}");
+    assert!(strip_tags(rest).contains("defib acts (restart-kubelet on cp1, run ID R-3). Next, if still needed: prio"));
+    assert!(!page.contains("Review repair"), "the repair is already approved");
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! The last 30 days as bars, with the uptime. Only observed time counts, and only an observed day is green. Shape
-//! repeats the color: an outage is a taller bar, and an unobserved day is hollow.
+//! repeats the color: an outage is a taller bar, and an unobserved day is hollow. The bars begin with the first
+//! observed day, and appear on the second.
 
 use std::time::Duration;
 
 use defib_journal::DailyUptime;
 use maud::{Markup, html};
 
-use super::super::long_term_history::{DAY_MS, UPTIME_DAYS_SHOWN};
+use super::super::long_term_history::DAY_MS;
 use super::{ClusterPageContext, components, empty_section_placeholder};
 
 /// The share of a day that must be monitored for it to count as observed. A restart of defib costs a minute or two.
@@ -79,14 +80,16 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                 @if let Some(uptime) = format_uptime(&history.daily_uptime) { p.uptime { (uptime) } }
             }
             (render_daily_bars(&history.daily_uptime, ctx.timestamps.evaluated_at_ms))
-            p.legend {
-                span { (UPTIME_DAYS_SHOWN) " days ago" }
-                span.keys {
-                    @for bar in shown_bars {
-                        span { i class=(bar.css_class()) aria-hidden="true" {} (bar.label()) }
+            @if let Some((first_day, ..)) = bars.first() {
+                p.legend {
+                    span { (components::format_date(first_day * DAY_MS)) }
+                    span.keys {
+                        @for bar in shown_bars {
+                            span { i class=(bar.css_class()) aria-hidden="true" {} (bar.label()) }
+                        }
                     }
+                    span { "today" }
                 }
-                span { "today" }
             }
         }
     }
@@ -95,6 +98,9 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 /// A bar for each day, today last.
 pub(super) fn render_daily_bars(days: &[DailyUptime], now_ms: i64) -> Markup {
     let bars = day_bars(days, now_ms);
+    if bars.is_empty() {
+        return html! {};
+    }
     let mut aria_parts = Vec::new();
     for bar in DayBar::ALL {
         let days_count = bars.iter().filter(|(_, day_bar, _)| *day_bar == bar).count();
@@ -103,7 +109,7 @@ pub(super) fn render_daily_bars(days: &[DailyUptime], now_ms: i64) -> Markup {
         }
     }
     html! {
-        span.days role="img" aria-label={ "The last " (UPTIME_DAYS_SHOWN) " days. " (aria_parts.join(", ")) } {
+        span.days role="img" aria-label={ "The last " (bars.len()) " days. " (aria_parts.join(", ")) } {
             @for (epoch_day, bar, day) in &bars {
                 i class=(bar.css_class()) title=(tooltip(*epoch_day, *bar, *day)) {}
             }
@@ -118,7 +124,10 @@ fn day_bars(days: &[DailyUptime], now_ms: i64) -> Vec<(i64, DayBar, Option<&Dail
         let elapsed = components::saturating_duration_between(epoch_day * DAY_MS, now_ms.min((epoch_day + 1) * DAY_MS));
         (epoch_day, DayBar::from_day(day, elapsed.as_secs_f64() / 60.0), day)
     };
-    (today - UPTIME_DAYS_SHOWN + 1..=today).map(bar).collect()
+    match days.first() {
+        Some(first) if first.days_since_epoch < today => (first.days_since_epoch..=today).map(bar).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// `2026-11-26: outage for 6m12s`.
@@ -168,11 +177,16 @@ mod tests {
     fn only_a_monitored_day_is_green() {
         let days = [day(96, 1438.0, 0.0), day(97, 600.0, 0.0), day(99, 5.0, 0.1), day(100, 59.0, 0.0)];
         let bars: Vec<DayBar> = day_bars(&days, 100 * DAY_MS + 3_600_000).into_iter().map(|(_, bar, _)| bar).collect();
-        assert_eq!(bars[..25], [DayBar::Unobserved; 25]);
         assert_eq!(
-            bars[25..],
+            bars,
             [DayBar::Healthy, DayBar::PartlyObserved, DayBar::Unobserved, DayBar::Outage, DayBar::Healthy]
         );
+    }
+
+    #[test]
+    fn first_day_has_no_bars() {
+        let now_ms = 100 * DAY_MS + 3_600_000;
+        assert!(day_bars(&[], now_ms).is_empty() && day_bars(&[day(100, 59.0, 0.0)], now_ms).is_empty());
     }
 
     #[test]

@@ -6,7 +6,9 @@ use defib_engine::interface::status::NodeMetrics;
 
 use super::super::super::long_term_history::DAY_MS;
 use super::*;
-use crate::api::{IncidentKeyFacts, IncidentReport, ReportStatement};
+use crate::api::{
+    IncidentKeyFacts, IncidentReport, MANUAL_ALTERNATIVE_SUFFIX, RECOVER_SUGGESTION_PREFIX, ReportStatement,
+};
 
 fn render_outage_page_with_headline(change: impl FnOnce(&mut ClusterHeadline)) -> String {
     with_page_context(&prod_cluster(), Some(&outage_status()), &[], Duration::ZERO, |ctx| {
@@ -62,7 +64,8 @@ fn impact_cause_and_steps_come_first() {
         "Owner: ann",
         "Likely root cause",
         "Recent changes: a roll-out",
-        "Next steps",
+        "Let defib repair it",
+        "Or repair it manually",
         "What defib is doing",
     ];
     let positions: Vec<_> = order
@@ -79,6 +82,20 @@ fn recovery_link_precedes_steps_and_grid_marks_cause() {
     let page = render_outage_page_with_headline(|_| {});
     assert!(page.find("Review repair").unwrap() < page.find("class=\"steps\"").unwrap(), "{page}");
     assert!(page.contains("data-cause>machine") && page.matches("data-cause").count() == 1, "{page}");
+}
+
+#[test]
+fn repair_is_an_alternative_to_the_numbered_steps_and_the_causal_chain_is_collapsed() {
+    let page = render_outage_page_with_headline(|headline| {
+        let repair = format!("{RECOVER_SUGGESTION_PREFIX} Confirm: `defib recover`.{MANUAL_ALTERNATIVE_SUFFIX}");
+        headline.next_steps = vec![repair, "Start cp3.".to_owned()];
+    });
+    assert!(
+        page.contains(r#"<h2>Or repair it manually</h2></div><ol class="steps"><li>Start cp3.</li></ol>"#),
+        "{page}"
+    );
+    assert!(strip_tags(&page).contains("Review repair…Confirm: defib recoverOr repair it manuallyStart"), "{page}");
+    assert!(page.contains(r#"<details id="why-fold">"#), "{page}");
 }
 
 #[test]
@@ -130,7 +147,7 @@ fn report_starts_with_summary_and_collapses_the_rest() {
         timeline: vec![statement("An event."); 40],
         ..report_filled_with("A detail.")
     };
-    let page = render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[]);
+    let page = render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[], None);
     let uncollapsed_text = strip_tags(page.split("<details").next().unwrap());
     let expected_start = "Root causeA disk: it is full.SummaryOutage of 6 minutes.ImpactPods go on.\
                  Resolutiondefib ran x.Action itemsA detail.Timeline";
@@ -189,7 +206,7 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
     ] {
         assert!(strip_tags(&page).contains(expected), "{expected:?} is not in {}", strip_tags(&page));
     }
-    assert!(page.contains("The last 30 days. outage: 1, not monitored: 29"), "{page}");
+    assert!(page.contains("The last 4 days. outage: 1, not monitored: 3"), "{page}");
 }
 
 #[test]
@@ -211,6 +228,7 @@ fn escapes_report_statements() {
         PAGE_TIMESTAMPS,
         &report_filled_with("<img src=x>: `a \"><img>`."),
         &[],
+        None,
     );
     assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
     assert!(strip_tags(&page).contains("6m12s of downtime") && !page.contains("Monitoring gaps"), "{page}");
@@ -255,15 +273,17 @@ fn top_card_is_a_repair_and_states_reversibility() {
     for expected in [
         "Recommended actionRaise the CPU priority of cp2&#39;s VM",
         "Can it be undone?Yes.",
-        "The playbook can also run on cp3",
+        "Then run these repairs if they are still neededRaise the CPU priority of cp3&#39;s VM",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
     assert_eq!(text.matches("to confirm").count(), 1, "{text}");
-    assert!(text.find("to confirm").unwrap() < text.find("Manual steps").unwrap(), "{text}");
+    assert!(text.find("to confirm").unwrap() < text.find("Or repair it manually").unwrap(), "{text}");
     assert!(top_card_text(&plans[..2]).contains("No automatic repair available"));
-    assert!(
-        top_card_text(&[plan("reboot", "cp1", "reboot-node default", ActionRiskLevel::InterruptsMachine)])
-            .contains("undone?No.")
-    );
+    let reboot = |node| plan("reboot", node, "reboot-node default", ActionRiskLevel::InterruptsMachine);
+    let reboots = top_card_text(&[reboot("cp1"), reboot("cp2")]);
+    assert!(reboots.contains("undone?No.") && reboots.contains("The playbook can also run on cp2"), "{reboots}");
+    for text in [reboots, top_card_text(&[plans[2].clone(), reboot("cp1")])] {
+        assert!(!text.contains("Then run"), "a reboot needs its own confirmation: {text}");
+    }
 }
