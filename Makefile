@@ -7,7 +7,6 @@ MAKEFLAGS += --no-print-directory
 
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)
 TOOLS := $(CACHE)/defib-tools
-DENY_VERSION := 0.20.2
 BIN := target/release
 # The lab needs root: namespaces, cgroups and mounts are root's.
 SUDO := $(if $(filter 0,$(shell id -u)),,sudo -E)
@@ -20,11 +19,12 @@ TEST_MESSAGES := target/test-programs.json
 RUN_TESTS := target/debug/defib-test
 
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
-  test-programs test test-lab nightly fresh-seeds time-limits msrv dist release install-test lab-up lab-down \
+  test-programs test test-lab ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
+  cargo-install-test install-test lab-up lab-down \
   drill drill-ten drill-lost-caller starved healthy kubeadm kills bench simulate fuzz mutants clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build-tools:
 	@deploy/setup.sh build
@@ -82,19 +82,21 @@ test-lab: ## run all tests on real components; requires root and Go (ONLY=TEXT a
 	@target/debug/defib-lab build --judges
 	@$(SUDO) $(RUN_TESTS) lab $(TEST_MESSAGES) "$${ONLY:-}"
 
-nightly: ## run the slow checks manually (MSRV, package, fresh seeds, time limits, ten drills, all measurements); takes hours
-	$(MAKE) msrv
-	$(MAKE) install-test
-	$(MAKE) kills KILLS=100
-	$(MAKE) fresh-seeds
-	$(MAKE) diagnose
-	$(MAKE) simulate SEEDS=3000
-	$(MAKE) time-limits
-	$(MAKE) drill-ten
-	$(MAKE) healthy
-	CHECK_TIME_LIMITS=1 $(MAKE) starved LONG=
-	CHECK_TIME_LIMITS=1 $(MAKE) kubeadm
-	$(MAKE) bench
+ci: ## run every check that a change must pass; requires root and Go
+	$(SUDO) env "PATH=$$PATH" .ci/run
+
+# .github/workflows/nightly.yaml lists the same parts.
+PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved kubeadm bench
+NIGHTLY_SETTINGS_kills := KILLS=100
+NIGHTLY_SETTINGS_simulate := SEEDS=3000
+NIGHTLY_SETTINGS_starved := CHECK_TIME_LIMITS=1 LONG=
+NIGHTLY_SETTINGS_kubeadm := CHECK_TIME_LIMITS=1
+nightly: ## run the slow checks, which take hours (PARTS="msrv kills" runs only those targets)
+	$(foreach part,$(PARTS),$(MAKE) $(part) $(NIGHTLY_SETTINGS_$(part));)
+
+ci-nightly: ## run `make nightly` as root, with the programs that the tests need when CI is set
+	@deploy/setup.sh judges
+	$(SUDO) env "PATH=$$PATH" make nightly PARTS="$(PARTS)"
 
 fresh-seeds: SEED ?= $(shell date +%s)
 fresh-seeds: build-tools ## run the property and bad input tests with a new seed (SEED=n repeats a run)
@@ -109,13 +111,33 @@ msrv: build-tools ## compile everything with the minimum Rust version in Cargo.t
 	rustup toolchain install $(MSRV) --profile minimal --no-self-update
 	CARGO_TARGET_DIR="$(CURDIR)/target/msrv" cargo +$(MSRV) check --locked --workspace --all-targets
 
-dist: build-tools ## build the package, container image and static binary for x86-64 and ARM in dist (requires rustup; 15 minutes)
+dist: build-tools ## build the binaries, packages, images, Helm chart and SBOM for x86-64 and ARM in dist (requires rustup)
 	@deploy/setup.sh dist
 	@deploy/dist.sh
 
 release: build-tools ## check the version, changelog and public surface, then build the release artifacts in dist; does not tag or upload
 	@deploy/setup.sh dist
 	@deploy/release.sh
+
+MACOS_TARGETS := aarch64-apple-darwin x86_64-apple-darwin
+macos: build-tools ## on macOS, build the binaries for `make release MACOS_DIR=target/macos` and rehearse an outage
+	rustup target add $(MACOS_TARGETS)
+	cargo build --profile dist --locked -p defib $(addprefix --target=,$(MACOS_TARGETS))
+	mkdir -p target/macos
+	$(foreach target,$(MACOS_TARGETS),cp target/$(target)/dist/defib target/macos/$(target) &&) true
+	target/macos/$(subst arm64,aarch64,$(shell uname -m))-apple-darwin rehearse --speed max
+
+publish: ## upload dist as a draft release on GitHub (RELEASE_TAG=v0.1.0; requires the gh command)
+	gh release create "$$RELEASE_TAG" --draft --verify-tag --title "defib $${RELEASE_TAG#v}" --notes-file dist/NOTES.md \
+	  dist/defib* dist/SHA256SUMS
+
+pictures: build-tools ## regenerate the screenshots and the terminal recording in docs/images from rehearsals
+	@deploy/setup.sh pictures
+	@$(BUILD) --bin defib
+	@deploy/pictures.sh target/debug/defib
+
+cargo-install-test: build-tools ## install the last commit with `cargo install --git`, and rehearse an outage outside the checkout
+	@deploy/cargo-install-test.sh
 
 install-test: dist build ## install the package as documented, with real systemd and a real control plane, then upgrade and remove it
 	@deploy/setup.sh install
@@ -124,13 +146,13 @@ install-test: dist build ## install the package as documented, with real systemd
 
 policy: build-tools ## check formatting and dependency licenses and sources; takes seconds
 	cargo fmt --all --check
-	@test -x "$(TOOLS)/bin/cargo-deny" || { echo "== installing cargo-deny $(DENY_VERSION) once into $(TOOLS)"; \
-	  cargo install --quiet --debug --config profile.dev.debug=false --root "$(TOOLS)" --locked --version $(DENY_VERSION) cargo-deny; }
-	"$(TOOLS)/bin/cargo-deny" --offline check bans licenses sources || "$(TOOLS)/bin/cargo-deny" check bans licenses sources
+	deploy/tool.sh cargo-deny --offline check bans licenses sources || deploy/tool.sh cargo-deny check bans licenses sources
 
-lint: build-tools ## run clippy and shellcheck, with warnings as errors
+lint: build-tools ## run clippy, shellcheck and actionlint, with warnings as errors
 	@if [ -n "$${CI:-}" ]; then deploy/setup.sh lint; fi
 	@if command -v shellcheck > /dev/null; then shellcheck .ci/run deploy/*.sh deploy/node/*.sh; else echo "skipped: needs shellcheck"; fi
+	@if [ -n "$${CI:-}" ] || command -v micromamba > /dev/null || command -v go > /dev/null; then deploy/tool.sh actionlint; \
+	  else echo "skipped: actionlint needs micromamba or Go"; fi
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
 lab-up: build ## start the lab and leave it running

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the package from dist/ with the documented commands, on a fresh Debian with real systemd next to the lab's
-# control plane. Then upgrades, removes and purges the package, and loads and runs the container image.
+# control plane. Then upgrades, removes and purges the package, and runs the other Linux files in dist/.
 # The argument is the defib-lab binary. Requires root. Only the cached Debian root filesystem is left behind.
 # shellcheck disable=SC2016 # Commands in single quotes run on the test machine, or belong to apt.
 set -euo pipefail
@@ -198,6 +198,16 @@ podman=(podman --root "$work/images" --runroot "$work/run" --storage-driver vfs 
   --tmpdir "$work/podman")
 image=$("${podman[@]}" load --quiet --input dist/defib-*-image-amd64.tar | sed 's/.*: //')
 "${podman[@]}" run --rm --network none --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 "$image" rehearse incident-a | tail -n 3
+
+step "the rpm package installs and runs"
+# Its scriptlets call the Debian package's scripts, which were tested above.
+rpm --root "$work/rpm" --install --nodeps --noscripts "$PWD"/dist/defib-*.x86_64.rpm
+rpm --root "$work/rpm" --verify --nodeps defib
+(cd "$work" && rpm/usr/bin/kubectl-defib --version && rpm/usr/bin/defib rehearse incident-a | tail -n 3)
+
+step "the archive's binary runs"
+tar -xzf dist/defib-x86_64-unknown-linux-musl-v*.tar.gz -C "$work" --strip-components=1
+(cd "$work" && ./defib rehearse incident-a | tail -n 3)
 
 step "the ARM binary runs"
 qemu-aarch64-static dist/defib-*-linux-arm64 rehearse incident-a | tail -n 3

@@ -10,6 +10,7 @@
 #   kubeadm  tools for building the root file system of the kubeadm lab
 #   dist     tools for building the packages
 #   install  tools for testing the packages
+#   pictures tools for the pictures in the documentation
 #
 # All but `build` install Debian or Ubuntu packages, as root or with sudo. If neither works, the script lists them.
 set -euo pipefail
@@ -48,9 +49,11 @@ case $purpose in
     command -v shellcheck > /dev/null && exit 0
     packages=(shellcheck) ;;
   dist)
-    packages=(gcc-aarch64-linux-gnu musl-tools ca-certificates) ;;
+    packages=(gcc-aarch64-linux-gnu musl-tools ca-certificates rpm) ;;
   install)
-    packages=(systemd-container debootstrap podman runc qemu-user-static curl python3) ;;
+    packages=(systemd-container debootstrap podman runc qemu-user-static curl python3 rpm) ;;
+  pictures)
+    packages=(termtosvg curl fonts-dejavu-core) ;;
   bench)
     packages=(prometheus prometheus-blackbox-exporter) ;;
   kubeadm)
@@ -65,19 +68,19 @@ case $purpose in
     go_output=$(cd "$(dirname "$0")/../tests/lab/programs/talos" && go list -m 2>&1) || fail "$needs_go: ${go_output##*$'\n'}"
     packages=(containerd runc containernetworking-plugins iproute2 nftables iputils-arping openssl) ;;
   *)
-    fail "usage: setup.sh [build|lint|lab|judges|bench|kubeadm|dist|install]" ;;
+    fail "usage: setup.sh [build|lint|lab|judges|bench|kubeadm|dist|install|pictures]" ;;
 esac
 
 missing=()
 for package in "${packages[@]}"; do
   [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2> /dev/null || true)" = installed ] || missing+=("$package")
 done
-if [ "$purpose" = judges ]; then
+if [ "$purpose" = judges ] || [ "$purpose" = pictures ]; then
   # The dashboard test is skipped if the distribution has no browser package.
   command -v chromium-headless-shell > /dev/null || command -v chromium > /dev/null || command -v google-chrome > /dev/null \
     || missing+=(chromium-headless-shell)
-  command -v npm > /dev/null || missing+=(npm)
 fi
+[ "$purpose" != judges ] || command -v npm > /dev/null || missing+=(npm)
 [ ${#missing[@]} -gt 0 ] || exit 0
 
 if ! command -v apt-get > /dev/null; then

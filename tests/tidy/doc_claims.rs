@@ -75,6 +75,30 @@ fn every_comparison_of_etcd_hashes_names_a_revision() -> Result<(), String> {
 }
 
 #[test]
+fn workflows_only_call_make_and_cover_every_nightly_part() -> Result<(), String> {
+    let root = super::repo_root();
+    let makefile = super::read_file(&root.join("Makefile"))?;
+    let mut commands = Vec::new();
+    for workflow in super::find_files_by_extension(root.join(".github"), "yaml")? {
+        let text = super::read_file(&workflow)?;
+        commands.extend(text.lines().filter_map(|line| Some(line.split_once(" run: ")?.1.to_owned())));
+    }
+    assert!(commands.len() >= 5, "only {commands:?} were found");
+    for command in commands {
+        let target = command.strip_prefix("make ").and_then(|arguments| arguments.split(' ').next());
+        assert!(
+            target.is_some_and(|target| makefile.contains(&format!("\n{target}:"))),
+            "not a make target: {command}"
+        );
+    }
+    let parts = makefile.lines().find_map(|line| line.strip_prefix("PARTS ?= ")).ok_or("the Makefile has no PARTS")?;
+    let nightly = super::read_file(&root.join(".github/workflows/nightly.yaml"))?;
+    let matrix = nightly.lines().filter_map(|line| line.strip_prefix("          - "));
+    assert_eq!(matrix.collect::<Vec<_>>(), parts.split(' ').collect::<Vec<_>>());
+    Ok(())
+}
+
+#[test]
 fn readme_is_short() -> Result<(), String> {
     const MAX_WORDS: usize = 900;
     let words = super::read_file(&super::repo_root().join("README.md"))?.split_whitespace().count();
