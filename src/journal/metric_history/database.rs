@@ -87,6 +87,7 @@ impl MetricDatabase {
         // In WAL mode, `NORMAL` can lose the last writes in a power failure, but cannot corrupt the file.
         connection.execute_batch(&format!(
             "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA cache_size = -256;
+             PRAGMA temp_store = MEMORY;
              CREATE TABLE IF NOT EXISTS sample (
                  cluster TEXT NOT NULL, tier INTEGER NOT NULL, at_ms INTEGER NOT NULL, node TEXT NOT NULL, {} REAL,
                  PRIMARY KEY (cluster, tier, at_ms, node)
