@@ -128,6 +128,7 @@ pub(super) struct DashboardArgs {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(override_usage = "defib approve [OPTIONS] <RUN>\n       defib approve [OPTIONS]")]
 #[command(after_help = "Examples:\n  \
                   # Show the proposal\n  \
                   defib status\n\n  \
