@@ -232,7 +232,7 @@ impl Lab {
             workers::start_workers(&lab)?;
             progress("the workers are Ready");
         }
-        lab.wait_for_all_components()?;
+        lab.wait_for_all_components(&[])?;
         lab.mark_ready(binaries, options)?;
         Ok(lab)
     }
@@ -396,6 +396,7 @@ impl Lab {
         }
         self.remove_fault(LabFault::IsolateDefibHost)?;
         self.remove_fault(LabFault::StarveDefibHostCpu)?;
+        let mut killed_pids = Vec::new();
         for node in self.layout.nodes() {
             let _power = node_power::lock_node_power(&self.layout, node)?;
             if !self.is_component_running(node, LabComponent::Machined)
@@ -409,12 +410,14 @@ impl Lab {
                 self.start_agent(node, LabComponent::VipAgent)?;
             }
             // The kubelet may have exited since.
-            if self.is_component_running(node, LabComponent::Kubelet) {
+            let kubelet_pids = fault::processes_of(LabComponent::Kubelet, node, &self.cgroups);
+            if !kubelet_pids.is_empty() {
                 self.inject_fault(LabFault::Kill(node, LabComponent::Kubelet))?;
+                killed_pids.extend(kubelet_pids);
             }
         }
         readiness::wait_until_ready(&self.layout, &|_| {})?;
-        self.wait_for_all_components()
+        self.wait_for_all_components(&killed_pids)
     }
 
     /// Returns a command that runs a binary on the defib host: the network namespace outside the cluster in which defib
@@ -495,11 +498,12 @@ impl Lab {
     }
 
     /// Waits until every component of every node has a process, including the controller managers, which serve nothing.
-    fn wait_for_all_components(&self) -> Result<(), LabError> {
+    /// The processes in `killed_pids` do not count, because a killed process can take a while to exit.
+    fn wait_for_all_components(&self, killed_pids: &[i32]) -> Result<(), LabError> {
         let start = Instant::now();
         for node in self.layout.nodes() {
             for &component in node.components() {
-                while !self.is_component_running(node, component) {
+                while fault::processes_of(component, node, &self.cgroups).iter().all(|pid| killed_pids.contains(pid)) {
                     if start.elapsed() > COMPONENT_STARTUP_TIMEOUT {
                         return Err(LabError::ComponentNotRunning { component, node });
                     }
