@@ -3,15 +3,17 @@
 //! A lab outlives the process that started it, so dropping a [`Lab`] stops nothing. A lock is held while it starts,
 //! stops or is restored, and the leftovers of an incomplete lab with the same name are removed first.
 
+mod preconditions;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
+use self::preconditions::{check_preconditions, check_tools};
 use crate::binaries::{self, AvailableLabBinary, ProvideBinaryError};
 use crate::client_config_files::{self, ClientConfigFilesError};
 use crate::exec::detached_exec_command;
@@ -28,28 +30,17 @@ use crate::readiness::{self, LabReadyError};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::mount::{self, MountError};
 use crate::system::network::{self, LabNetworkError};
-use crate::system::process::{ProcessError, find_in_path, is_executable, spawn_detached};
+use crate::system::process::{ProcessError, is_executable, spawn_detached};
 use crate::talos::{self, TalosLabError};
 use crate::teardown::{self, HostStateBeforeLab, TeardownError};
 use crate::{node_power, workers};
 
-/// Where distributions put the CNI plugins.
-const CNI_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 /// The timeout for every component to run once the API servers serve; a container that crashed twice waits for 20 s.
 pub(crate) const COMPONENT_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for machined (the simulated Talos daemon) to restart a kubelet. It does so 5 s after the exit, once the
 /// container runtime is up.
 const KUBELET_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const PROCESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The system binaries that the lab runs, and the Debian packages that contain them.
-const REQUIRED_TOOLS: [(&str, &str); 6] = [
-    ("ip", "iproute2"),
-    ("containerd", "containerd"),
-    ("ctr", "containerd"),
-    ("runc", "runc"),
-    ("arping", "iputils-arping"),
-    ("nft", "nftables"),
-];
 
 /// The in-memory file system size in GB. Three etcds of 128 MB, their logs, and the images and containers of three
 /// nodes take less than half of it.
@@ -557,33 +548,6 @@ pub fn find_lab_binary() -> Result<PathBuf, LabError> {
     let current_exe = std::env::current_exe().map_err(|_| LabError::BinaryNotFound)?;
     let candidates = current_exe.ancestors().skip(1).take(2).map(|dir| dir.join("defib-lab"));
     candidates.into_iter().find(|path| is_executable(path)).ok_or(LabError::BinaryNotFound)
-}
-
-fn check_preconditions() -> Result<(), LabError> {
-    if !geteuid().is_root() {
-        return Err(LabError::NotRoot);
-    }
-    if layout::is_valid_lab_name(layout::lab_name()) { Ok(()) } else { Err(LabError::InvalidName) }
-}
-
-/// Checks that the system binaries exist, and returns the directory of the CNI plugins.
-fn check_tools() -> Result<PathBuf, LabError> {
-    check_preconditions()?;
-    let mut missing: Vec<(&str, &str)> =
-        REQUIRED_TOOLS.into_iter().filter(|(tool, _)| find_in_path(tool).is_none()).collect();
-    let cni = CNI_DIRS.into_iter().map(PathBuf::from).find(|dir| is_executable(&dir.join("loopback")));
-    if cni.is_none() {
-        missing.push(("CNI's loopback plugin", "containernetworking-plugins"));
-    }
-    match cni {
-        Some(cni) if missing.is_empty() => Ok(cni),
-        _ => {
-            let tools: Vec<&str> = missing.iter().map(|(tool, _)| *tool).collect();
-            let mut packages: Vec<&str> = missing.iter().map(|(_, package)| *package).collect();
-            packages.dedup();
-            Err(LabError::MissingTools(tools.join(", "), packages.join(" ")))
-        }
-    }
 }
 
 /// Takes the lab's lock, which is held until it is dropped or the process exits.
