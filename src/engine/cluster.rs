@@ -405,7 +405,7 @@ impl ClusterEngine {
             self.advance_run(evaluations, poll);
             // These evaluations were made while a run was active, so poll again before choosing the next run.
             self.poll_schedule.has_new_event = self.run_state.active_run.is_none();
-        } else if !self.start_next_follow_up(evaluations, poll) {
+        } else if !self.start_next_follow_up(poll) {
             self.start_first_unblocked_run(evaluations, poll);
         }
     }

@@ -12,23 +12,30 @@ struct WaitingRehearsal {
 }
 
 impl WaitingRehearsal {
-    fn start() -> WaitingRehearsal {
+    fn start(outage: &str) -> WaitingRehearsal {
         let dir = tempfile::tempdir().unwrap();
         let port = crate::reserve_port();
         let mut command = isolated_defib_command();
-        command.args(["rehearse", "incident-a", "--mode", "ask", "--speed", "100000", "--keep"]);
+        command.args(["rehearse", outage, "--mode", "ask", "--speed", "100000", "--keep"]);
         command.args(["--listen", &format!("127.0.0.1:{port}"), "--journal"]).arg(dir.path().join("journal"));
         let (child, lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
         let mut lines = lines.map_while(Result::ok);
         let approval_prompt = lines.find(|line| line.contains(" approve R-")).unwrap();
         std::thread::spawn(move || lines.count());
-        let rehearsal = WaitingRehearsal { _child: child, dir, port, approval_prompt };
+        WaitingRehearsal { _child: child, dir, port, approval_prompt }
+    }
+
+    fn start_with_plan() -> WaitingRehearsal {
+        let rehearsal = WaitingRehearsal::start("incident-a");
         wait_until("the proposal lists the other two nodes", || {
-            let (_, status, _) = rehearsal.run_defib(&["status", "--output", "json"]);
-            let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-            status["clusters"][0]["proposal"]["follow_ups"].as_array().is_some_and(|follow_ups| follow_ups.len() == 2)
+            rehearsal.proposal()["follow_ups"].as_array().is_some_and(|follow_ups| follow_ups.len() == 2)
         });
         rehearsal
+    }
+
+    fn proposal(&self) -> serde_json::Value {
+        let (_, status, _) = self.run_defib(&["status", "--output", "json"]);
+        serde_json::from_str::<serde_json::Value>(&status).unwrap()["clusters"][0]["proposal"].take()
     }
 
     fn run_defib(&self, args: &[&str]) -> (i32, String, String) {
@@ -57,16 +64,31 @@ impl WaitingRehearsal {
 
 #[test]
 fn approve_without_an_argument_runs_the_only_proposal_with_its_follow_ups() {
-    let rehearsal = WaitingRehearsal::start();
+    let rehearsal = WaitingRehearsal::start_with_plan();
     assert!(rehearsal.approval_prompt.ends_with(" --all"), "{}", rehearsal.approval_prompt);
+    // Programs that were written for the released key show only the first run.
+    let proposal = rehearsal.proposal();
+    assert_eq!(proposal["approved_by"], format!("defib approve {}", proposal["run"].as_str().unwrap()));
     let (code, stdout, stderr) = rehearsal.run_defib(&["approve"]);
     assert!(code == 0 && stdout.contains("is in progress"), "{code}: {stdout}{stderr}");
     rehearsal.wait_until_all_nodes_are_repaired();
 }
 
 #[test]
+fn disruptive_repair_is_approved_only_by_its_run_id() {
+    let rehearsal = WaitingRehearsal::start("vm-frozen");
+    wait_until("the status has the proposal", || rehearsal.proposal().is_object());
+    let (code, stdout, stderr) = rehearsal.run_defib(&["approve"]);
+    let refusal = stdout + &stderr;
+    assert!(code == 3 && refusal.contains("is disruptive"), "{code}: {refusal}");
+    let printed_args = Vec::from_iter(refusal.split('`').nth(1).unwrap().split_whitespace().skip(1));
+    let (code, stdout, stderr) = rehearsal.run_defib(&printed_args);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+}
+
+#[test]
 fn dashboard_confirmation_covers_the_listed_repairs() {
-    let rehearsal = WaitingRehearsal::start();
+    let rehearsal = WaitingRehearsal::start_with_plan();
     let (_, link, _) = rehearsal.run_defib(&["dashboard"]);
     let login = rehearsal.http(&format!("GET /open{}", link.split("/open").nth(1).unwrap().trim()), "", "");
     let cookie = login.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap().split(';').next().unwrap();

@@ -146,7 +146,7 @@ pub(super) struct DashboardArgs {
                   3  blocked, or there is no such proposal, or there are several\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct ApproveArgs {
-    /// ID of the proposed run, such as R-3 (default: the only proposal, with --all)
+    /// ID of the proposed run, such as R-3 (default: the only proposal, with --all; required for disruptive repairs)
     #[arg(value_name = "RUN")]
     run: Option<String>,
     /// Also approve the proposal's further runs

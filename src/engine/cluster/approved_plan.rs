@@ -5,12 +5,14 @@
 //! regression, a pause, a new root cause, a reload, or after [`PLAN_TTL`]. It is not restored after a restart.
 //!
 //! The operator may not have seen every node of a proposal's follow-ups. They therefore get none of the exceptions of a
-//! manual run: in mode `act`, each would start automatically.
+//! manual run: in mode `act`, each would start automatically. A previewed follow-up keeps only the exceptions that it
+//! needed at the approval, because nobody may be watching when it starts.
 //!
 //! Each follow-up gets its run ID at the approval, so the journal shows what was approved and why it did not run.
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::active_run::ActiveRun;
@@ -19,10 +21,12 @@ use super::{ClusterEngine, PollContext};
 use crate::diagnosis;
 use crate::finding::FindingKey;
 use crate::incident::FindingGraph;
-use crate::interface::command::{ManualRunOptions, RecoveryRequest};
+use crate::interface::command::{ManualRunExemptions, ManualRunOptions, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::status::FollowUpRun;
-use crate::safety::blocker::{Blocker, UnblockCondition};
+use crate::playbook::Playbook;
+use crate::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
+use crate::safety_check::SafetyCheckContext;
 use crate::time::{HumanDuration, MonotonicTime};
 
 /// How long an approval covers its follow-up runs.
@@ -37,12 +41,18 @@ pub(super) enum PlanOrigin {
     RecoveryPreview,
 }
 
+/// An approved run that has not begun.
+struct QueuedRun {
+    run_id: String,
+    follow_up: FollowUpRun,
+    options: ManualRunOptions,
+}
+
 pub(super) struct ApprovedPlan {
-    origin: PlanOrigin,
-    run_options: ManualRunOptions,
+    /// See [`ManualRunOptions::requested_at`].
+    requested_at: MonotonicTime,
     approved_at: MonotonicTime,
-    /// The runs that have not begun, each with its run ID.
-    queued_runs: Vec<(String, FollowUpRun)>,
+    queued_runs: Vec<QueuedRun>,
     /// The run that must help before the next one begins.
     awaited_run_id: Option<String>,
     /// When a run was last in progress, or a follow-up last waited only for time to pass.
@@ -137,13 +147,21 @@ impl ClusterEngine {
                 node: follow_up.node.clone(),
                 text: format!("approved by {operator}. It runs after {first_run_id} if it is still needed"),
             });
-            queued_runs.push((run_id, follow_up));
+            let exempt_checks = match origin {
+                PlanOrigin::Proposal => Vec::new(),
+                PlanOrigin::RecoveryPreview => self.checks_that_block_automatic_run(&follow_up, poll),
+            };
+            let options = ManualRunOptions {
+                allows_manual_only_playbook: false,
+                exemptions: ManualRunExemptions::OnlyChecks(exempt_checks),
+                ..run_options.clone()
+            };
+            queued_runs.push(QueuedRun { run_id, follow_up, options });
         }
         let findings = &self.status.findings;
         let root_causes = findings.iter().filter(|finding| finding.explained_by.is_empty());
         self.run_state.approved_plan = Some(ApprovedPlan {
-            origin,
-            run_options: ManualRunOptions { allows_manual_only_playbook: false, ..run_options },
+            requested_at: run_options.requested_at,
             approved_at: poll.now.monotonic,
             queued_runs,
             awaited_run_id: Some(first_run_id),
@@ -153,10 +171,37 @@ impl ClusterEngine {
         });
     }
 
+    fn checks_that_block_automatic_run(&self, follow_up: &FollowUpRun, poll: &PollContext) -> Vec<&'static str> {
+        let mut playbooks = self.action_policy.playbooks.iter();
+        let Some(playbook) = playbooks.find(|playbook| playbook.name == follow_up.playbook) else { return Vec::new() };
+        let automatic = self.evaluate_playbook(self.cluster_view(poll), playbook, &follow_up.node, None, poll.now);
+        automatic.check_results.blockers.iter().map(|blocker| blocker.check_name).collect()
+    }
+
+    /// Adds the blockers of an automatic run to those of an operator's run that is not exempt from them.
+    pub(super) fn block_beyond_exemptions(
+        &self,
+        results: &mut SafetyCheckResults,
+        ctx: &SafetyCheckContext<'_>,
+        playbook: &Arc<Playbook>,
+    ) {
+        let exemptions = ctx.operator_request.map(|request| &request.exemptions);
+        let Some(ManualRunExemptions::OnlyChecks(exempt_checks)) = exemptions else { return };
+        let automatic = self.evaluate_playbook(ctx.view, playbook, ctx.target_node, None, ctx.now);
+        for blocker in automatic.check_results.blockers {
+            let is_exempt = exempt_checks.contains(&blocker.check_name)
+                || blocker.unblock_condition == UnblockCondition::OperatorApproval;
+            if !is_exempt && !results.blockers.contains(&blocker) {
+                results.passed_checks.retain(|(name, _)| *name != blocker.check_name);
+                results.blockers.push(blocker);
+            }
+        }
+    }
+
     /// Ends the plan, and returns the record of each run that had not begun.
     pub(super) fn cancel_approved_plan(&mut self, reason: &FollowUpCancellation) -> Vec<JournalRecord> {
         let queued_runs = self.run_state.approved_plan.take().map(|plan| plan.queued_runs).unwrap_or_default();
-        queued_runs.into_iter().map(|(run_id, _)| reason.to_record(run_id)).collect()
+        queued_runs.into_iter().map(|queued| reason.to_record(queued.run_id)).collect()
     }
 
     /// Makes the plan wait for a run that was started in another way, and drops a follow-up that it duplicates.
@@ -167,11 +212,11 @@ impl ClusterEngine {
         }
         // An earlier run that did not help stays awaited, and so ends the plan.
         plan.awaited_run_id.get_or_insert_with(|| run.id.clone());
-        let duplicates = plan
-            .queued_runs
-            .extract_if(.., |(_, follow_up)| run.matches_playbook_and_node(&follow_up.playbook, &follow_up.node));
+        let duplicates = plan.queued_runs.extract_if(.., |QueuedRun { follow_up, .. }| {
+            run.matches_playbook_and_node(&follow_up.playbook, &follow_up.node)
+        });
         let reason = FollowUpCancellation::PerformedByRun(run.id.clone());
-        poll.journal_batch.records.extend(duplicates.map(|(run_id, _)| reason.to_record(run_id)));
+        poll.journal_batch.records.extend(duplicates.map(|queued| reason.to_record(queued.run_id)));
     }
 
     /// Lets the plan continue after a run that repaired its finding, fully or on its own node.
@@ -195,7 +240,8 @@ impl ClusterEngine {
         if self.past_runs.circuit_breaker.unacknowledged_regression().is_some() {
             return Some(FollowUpCancellation::Regression);
         }
-        if let Some((pause, _)) = self.operator_commands.pauses_since(Some(plan.run_options.requested_at)).next() {
+        let mut new_pauses = self.operator_commands.pauses_since(Some(plan.requested_at));
+        if let Some((pause, _)) = new_pauses.find(|(pause, _)| pause.blocks_low_risk_repairs()) {
             return Some(FollowUpCancellation::PausedBy(pause.paused_by.clone()));
         }
         if let Some(run_id) = &plan.awaited_run_id
@@ -210,30 +256,30 @@ impl ClusterEngine {
     }
 
     /// Begins the first follow-up that passes every check, and returns whether there was one. No run may be active.
-    pub(super) fn start_next_follow_up(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) -> bool {
+    pub(super) fn start_next_follow_up(&mut self, poll: &mut PollContext) -> bool {
         let Some(mut plan) = self.run_state.approved_plan.take() else { return false };
         let now = poll.now.monotonic;
         let mut blocked_runs = Vec::new();
-        for (run_id, follow_up) in std::mem::take(&mut plan.queued_runs) {
+        for queued in std::mem::take(&mut plan.queued_runs) {
             if self.run_state.active_run.is_some() {
-                plan.queued_runs.push((run_id, follow_up));
+                plan.queued_runs.push(queued);
                 continue;
             }
-            let Some(evaluation) = self.evaluate_follow_up(&plan, &follow_up, evaluations, poll) else {
-                poll.journal_batch.records.push(FollowUpCancellation::NoLongerNeeded.to_record(run_id));
+            let Some(evaluation) = self.evaluate_follow_up(&queued, poll) else {
+                poll.journal_batch.records.push(FollowUpCancellation::NoLongerNeeded.to_record(queued.run_id));
                 continue;
             };
             if evaluation.check_results.blockers.is_empty() {
-                plan.awaited_run_id = Some(self.begin_run(run_id, &evaluation, Some(plan.run_options.clone()), poll));
+                plan.awaited_run_id = Some(self.begin_run(queued.run_id, &evaluation, Some(queued.options), poll));
                 plan.last_progress_at = now;
                 continue;
             }
             let mut blockers = evaluation.check_results.blockers.into_iter();
             match blockers.find(|blocker| !clears_within_plan_ttl(blocker, plan.approved_at)) {
-                Some(blocker) => blocked_runs.push((run_id.clone(), blocker)),
+                Some(blocker) => blocked_runs.push((queued.run_id.clone(), blocker)),
                 None => plan.last_progress_at = now,
             }
-            plan.queued_runs.push((run_id, follow_up));
+            plan.queued_runs.push(queued);
         }
         if now.duration_since(plan.last_progress_at) >= BLOCKED_TIMEOUT {
             let to_record = |(run_id, blocker)| FollowUpCancellation::Blocked(blocker).to_record(run_id);
@@ -244,34 +290,17 @@ impl ClusterEngine {
         self.run_state.active_run.is_some()
     }
 
-    /// Evaluates a follow-up as the operator's run. `evaluations` are those for automatic runs. Returns `None` if no
-    /// finding triggers the follow-up any more.
-    fn evaluate_follow_up(
-        &self,
-        plan: &ApprovedPlan,
-        follow_up: &FollowUpRun,
-        evaluations: &[PlaybookEvaluation],
-        poll: &PollContext,
-    ) -> Option<PlaybookEvaluation> {
-        let request = RecoveryRequest::for_playbook(&self.id, &follow_up.playbook, &follow_up.node);
-        let candidate = self.recovery_candidates(&request, &plan.run_options, poll).pop()?;
+    /// Returns `None` if no finding triggers the follow-up any more.
+    fn evaluate_follow_up(&self, queued: &QueuedRun, poll: &PollContext) -> Option<PlaybookEvaluation> {
+        let request = RecoveryRequest::for_playbook(&self.id, &queued.follow_up.playbook, &queued.follow_up.node);
+        let candidate = self.recovery_candidates(&request, &queued.options, poll).pop()?;
         candidate.plan.trigger_finding?;
-        let mut evaluation = candidate.evaluation;
-        if plan.origin == PlanOrigin::Proposal {
-            let automatic = evaluations
-                .iter()
-                .find(|other| other.playbook.name == follow_up.playbook && other.node == follow_up.node)?;
-            let blockers = automatic.check_results.blockers.iter();
-            let besides_approval =
-                blockers.filter(|blocker| blocker.unblock_condition != UnblockCondition::OperatorApproval);
-            evaluation.check_results.blockers.extend(besides_approval.cloned());
-        }
-        Some(evaluation)
+        Some(candidate.evaluation)
     }
 
     /// Returns the approved runs that have not begun, in order.
     pub(super) fn approved_follow_ups(&self) -> Vec<FollowUpRun> {
         let queued_runs = self.run_state.approved_plan.iter().flat_map(|plan| &plan.queued_runs);
-        queued_runs.map(|(_, follow_up)| follow_up.clone()).collect()
+        queued_runs.map(|queued| queued.follow_up.clone()).collect()
     }
 }

@@ -13,8 +13,8 @@ use super::escalation::EscalationTracker;
 use super::{ClusterEngine, PollContext, RestoredClusterState};
 use crate::action::ActionRiskLevel;
 use crate::interface::command::{
-    CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunOptions, OperatorCommand, OperatorCommandPayload, RecoveryPlan,
-    RecoveryPreview, RecoveryRequest,
+    CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunExemptions, ManualRunOptions, OperatorCommand,
+    OperatorCommandPayload, RecoveryPlan, RecoveryPreview, RecoveryRequest,
 };
 use crate::interface::event::PollOutput;
 use crate::interface::record::{JournalRecord, RecordedCommand};
@@ -355,6 +355,7 @@ impl ClusterEngine {
                 skip_trigger_wait,
                 ignore_limits,
                 allows_manual_only_playbook,
+                exemptions: ManualRunExemptions::AllChecks,
             };
             if let Some(reply) = self.preview_or_start_run(request_id, &request, execute, run_options, poll) {
                 self.operator_commands.replies.push((request_id, reply));

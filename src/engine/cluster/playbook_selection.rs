@@ -166,7 +166,7 @@ impl ClusterEngine {
         })
     }
 
-    fn evaluate_playbook(
+    pub(super) fn evaluate_playbook(
         &self,
         view: ClusterView<'_>,
         playbook: &Arc<Playbook>,
@@ -210,6 +210,7 @@ impl ClusterEngine {
                     || blocker.unblock_condition == UnblockCondition::JournalWritable
             });
         }
+        self.block_beyond_exemptions(&mut check_results, &ctx, playbook);
         probes.retain(|(_, kind)| self.settings.enabled_probes.contains(kind));
         PlaybookEvaluation {
             playbook: Arc::clone(playbook),

@@ -19,7 +19,10 @@ use super::active_run::ActiveRun;
 use super::approved_plan::{PlanOrigin, clears_within_plan_ttl};
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
-use crate::interface::command::{CommandReply, ManualRunOptions, RecoveryPreview, RecoveryRequest};
+use crate::action::ActionRiskLevel;
+use crate::interface::command::{
+    CommandReply, ManualRunExemptions, ManualRunOptions, RecoveryPreview, RecoveryRequest,
+};
 use crate::interface::record::{JournalRecord, RecordedCommand};
 use crate::interface::settings::OperatingMode;
 use crate::interface::status::{FollowUpRun, ProposedRun};
@@ -49,6 +52,7 @@ struct PendingProposal {
     expires_at: MonotonicTime,
     follow_ups: Vec<FollowUpRun>,
     can_gain_nodes: bool,
+    risk_level: ActionRiskLevel,
 }
 
 impl PendingProposal {
@@ -60,6 +64,7 @@ impl PendingProposal {
             expires_at: now.wall.later_by(self.expires_at.duration_since(now.monotonic)),
             follow_ups: self.follow_ups.clone(),
             can_gain_nodes: self.can_gain_nodes,
+            risk_level: self.risk_level,
         }
     }
 
@@ -156,6 +161,7 @@ impl ClusterEngine {
             can_gain_nodes: chosen.playbook.risk_level().is_low_risk_repair()
                 && chosen.trigger_finding_key().subject.node().is_some()
                 && self.settings.nodes.len() > 1,
+            risk_level: chosen.playbook.risk_level(),
         };
         let warning = chosen.playbook.test_evidence.untested_playbook_warning();
         let mut text = format!("waiting up to {} for approval{warning}.", HumanDuration(PROPOSAL_TTL));
@@ -246,6 +252,7 @@ impl ClusterEngine {
             skip_trigger_wait: false,
             ignore_limits: false,
             allows_manual_only_playbook: false,
+            exemptions: ManualRunExemptions::AllChecks,
         };
         let request = RecoveryRequest::for_playbook(&self.id, &proposal.playbook, &proposal.node);
         let candidates = self.recovery_candidates(&request, &run_options, poll);

@@ -117,6 +117,15 @@ pub struct ManualRunOptions {
     pub ignore_limits: bool,
     /// The operator named both the playbook and the node, which a playbook that erases data requires.
     pub allows_manual_only_playbook: bool,
+    pub exemptions: ManualRunExemptions,
+}
+
+/// The safety checks that treat a run as an operator's. Several checks are stricter for automatic runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ManualRunExemptions {
+    AllChecks,
+    /// The other checks must also pass as they would for an approved automatic run.
+    OnlyChecks(Vec<&'static str>),
 }
 
 /// The reply to an [`OperatorCommand`].

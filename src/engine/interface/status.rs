@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::action::ActionRiskLevel;
 use crate::finding::{FindingKey, NodeImpact, Severity, StackLayer};
 use crate::incident::Incident;
 use crate::incident::etcd_restore_plan::EtcdRestorePlan;
@@ -263,6 +264,7 @@ pub struct ProposedRun {
     pub follow_ups: Vec<FollowUpRun>,
     /// Until the approval, `follow_ups` gains this playbook on every other node that needs it.
     pub can_gain_nodes: bool,
+    pub risk_level: ActionRiskLevel,
 }
 
 impl ProposedRun {

@@ -37,7 +37,7 @@ pub struct ProposedRunJson {
     /// When the proposal expires; Unix milliseconds.
     #[serde(rename = "until_ms")]
     pub expires_at_ms: i64,
-    /// The command that approves it, together with its follow-ups.
+    /// The command that approves this run. Append ` --all` to approve its follow-ups too.
     #[serde(default)]
     #[serde(rename = "approved_by")]
     pub approve_command: String,
@@ -73,7 +73,7 @@ pub(super) fn proposal_to_json(
         playbook: proposal.playbook.clone(),
         node: proposal.node.clone(),
         expires_at_ms: proposal.expires_at.0,
-        approve_command: context.add_cluster_flag_if_needed(&proposal.approve_command()),
+        approve_command: context.add_cluster_flag_if_needed(&format!("defib approve {}", proposal.run_id)),
         follow_ups: proposal.follow_ups.iter().map(FollowUpRunJson::from).collect(),
     })
 }

@@ -8,6 +8,7 @@
 
 use defib_engine::diagnosis::title_on_platform;
 use defib_engine::platform::Platform;
+use defib_engine::reason::join_with_and;
 use defib_formats::sanitize::escape_invisible_chars;
 use defib_journal::{
     NotificationAck, NotificationBody, NotificationLine, NotificationLineKind, RecordBody, StepIntentOutcome,
@@ -17,7 +18,9 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
-use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, is_top_level_symptom};
+use crate::api::{
+    CauseConfidence, ClusterStateJson, HealthLevel, ProposedRunJson, RECOVER_SUGGESTION_PREFIX, is_top_level_symptom,
+};
 use crate::report::journal_record_line::describe_action;
 use crate::report::{finding_title_for_scopes, journal_record_line};
 
@@ -106,7 +109,10 @@ pub(super) fn state_lines(
         let impact = headline.impact.iter().map(|impact| format!("Impact: {impact}"));
         lines.extend(impact.map(|text| trusted_line(NotificationLineKind::Impact, &text)));
         lines.extend(evidence_line(state));
-        let step = headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step));
+        let step = headline
+            .next_steps
+            .first()
+            .map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step, state.proposed_run.as_ref()));
         lines.push(trusted_line(NotificationLineKind::NextStep, &step));
         lines.push(defanged_line(NotificationLineKind::DefibActivity, &headline.activity_sentences));
     }
@@ -170,14 +176,22 @@ fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
 }
 
 /// Labels a step. The step that starts a playbook is reduced to its command, because its text also refers to the
-/// manual steps, which a notification omits.
-fn step_line(step: &str) -> String {
-    match step.rsplit('`').nth(1) {
-        Some(command) if step.starts_with(RECOVER_SUGGESTION_PREFIX) => {
-            format!("Next step → Run `{command}` to let defib repair the cluster.")
+/// manual steps, which a notification omits. The approval of a plan names all of its playbooks.
+fn step_line(step: &str, proposal: Option<&ProposedRunJson>) -> String {
+    let Some(command) = step.rsplit('`').nth(1).filter(|_| step.starts_with(RECOVER_SUGGESTION_PREFIX)) else {
+        return format!("Next step → {step}");
+    };
+    // The proposal's own command approves only its first run.
+    let Some(proposal) = proposal.filter(|proposal| command != proposal.approve_command) else {
+        return format!("Next step → Run `{command}` to let defib repair the cluster.");
+    };
+    let mut playbooks = vec![&proposal.playbook];
+    for follow_up in &proposal.follow_ups {
+        if !playbooks.contains(&&follow_up.playbook) {
+            playbooks.push(&follow_up.playbook);
         }
-        _ => format!("Next step → {step}"),
     }
+    format!("Next step → Run `{command}` to approve {} on the affected nodes.", join_with_and(&playbooks))
 }
 
 /// Returns the line for a journal record about an action or its result.
@@ -358,7 +372,20 @@ mod tests {
     fn playbook_step_is_reduced_to_its_command() {
         let step =
             format!("{RECOVER_SUGGESTION_PREFIX} It restarts `kubelet`. Approve it: `defib approve R-3`. Or read on.");
-        assert_eq!(step_line(&step), "Next step → Run `defib approve R-3` to let defib repair the cluster.");
+        assert_eq!(step_line(&step, None), "Next step → Run `defib approve R-3` to let defib repair the cluster.");
+    }
+
+    #[test]
+    fn approval_of_a_plan_names_every_playbook() {
+        let proposal = serde_json::json!({
+            "run": "R-3", "playbook": "start-haproxy", "node": "cp1", "until_ms": 0, "approved_by": "defib approve R-3",
+            "follow_ups": [{"playbook": "revive-vip", "node": "cp3"}, {"playbook": "start-haproxy", "node": "cp2"}],
+        });
+        let step = format!("{RECOVER_SUGGESTION_PREFIX} Approve it: `defib approve R-3 --all`.");
+        assert_eq!(
+            step_line(&step, Some(&serde_json::from_value(proposal).unwrap())),
+            "Next step → Run `defib approve R-3 --all` to approve start-haproxy and revive-vip on the affected nodes."
+        );
     }
 
     #[test]

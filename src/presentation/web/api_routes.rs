@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::command::{CommandReply, OperatorCommandPayload, RecoveryRequest};
 use defib_formats::sanitize::escape_invisible_chars;
 use http_body_util::combinators::BoxBody;
@@ -184,17 +185,26 @@ fn parse_command(
     }))
 }
 
-/// Builds the approval of the only proposal in `cluster`, or in all clusters if that is `None`.
+/// Builds the approval of the only proposal in `cluster`, or in all clusters if that is `None`. Refuses a repair that
+/// takes a node down, because it may have replaced the proposal that the operator read.
 fn approve_only_proposal(hub: &StatusHub, cluster: Option<&str>) -> Result<OperatorCommandPayload, String> {
     let mut proposals = Vec::new();
     for monitored in hub.settings().clusters.iter().filter(|known| cluster.is_none_or(|name| name == known.name)) {
         let (_, status) = hub.latest_status(&monitored.name);
         if let Some(proposal) = status.as_ref().and_then(|status| status.proposed_run.as_ref()) {
-            proposals.push((monitored.name.clone(), proposal.run_id.clone()));
+            proposals.push((monitored.name.clone(), proposal.clone()));
         }
     }
     match <[_; 1]>::try_from(proposals) {
-        Ok([(cluster, run_id)]) => Ok(OperatorCommandPayload::ApproveWithFollowUps { cluster, run_id }),
+        Ok([(cluster, proposal)]) if proposal.risk_level >= ActionRiskLevel::InterruptsMachine => Err(format!(
+            "{} is disruptive for {}, so its approval needs the run ID: `{} --cluster {cluster}`",
+            proposal.playbook,
+            proposal.node,
+            proposal.approve_command()
+        )),
+        Ok([(cluster, proposal)]) => {
+            Ok(OperatorCommandPayload::ApproveWithFollowUps { cluster, run_id: proposal.run_id })
+        }
         Err(none) if none.is_empty() => Err("no repair is waiting for approval".to_owned()),
         Err(several) => {
             let names: Vec<_> = several.iter().map(|(cluster, _)| cluster.as_str()).collect();

@@ -185,10 +185,9 @@ impl ClusterRenderer<'_> {
     fn render_defib_activity(&self) -> Vec<StyledLine> {
         let mut lines = self.labeled_text("defib", &self.cluster_state.headline.current_activity_text);
         // Omit the notice about a run that awaits approval if the activity text already has its command.
-        let proposal =
-            self.cluster_state.proposed_run.clone().filter(|proposal| {
-                !self.cluster_state.headline.current_activity_text.contains(&proposal.approve_command)
-            });
+        let proposal = self.cluster_state.proposed_run.clone().filter(|proposal| {
+            !self.cluster_state.headline.current_activity_text.contains(&format!("approve {}", proposal.run))
+        });
         for notice in render_daemon_notices(&ClusterStateJson { proposed_run: proposal, ..self.cluster_state.clone() })
         {
             let notice = wrap_paragraph(

@@ -56,6 +56,7 @@ fn commands_name_the_cluster_if_several_are_configured() {
         expires_at,
         follow_ups: Vec::new(),
         can_gain_nodes: false,
+        risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
     };
     let awaiting =
         activity_with(OPERATOR_PERMISSION_CHECK_NAME, UnblockCondition::OperatorApproval, Some(proposed_run));
@@ -332,6 +333,7 @@ fn approving_a_lab_tested_playbook_is_the_first_step() {
         expires_at: UnixMs(0),
         follow_ups: Vec::new(),
         can_gain_nodes: false,
+        risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
     });
     let mut status = ClusterStatus { proposed_run, playbook_decisions, ..incident_status(&["vip-lost"]) };
     let next_steps = headline_of(&status).next_steps;
