@@ -65,11 +65,18 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     super::auto_updated_section(SECTION_ID, "Metrics", &content)
 }
 
-pub(super) fn render_incident_section(graphs: &MetricGraphsResult, nodes: &[String]) -> Markup {
+/// Also shows the nodes that were removed or renamed after the incident.
+pub(super) fn render_incident_section(graphs: &MetricGraphsResult, current_nodes: &[String]) -> Markup {
+    let mut nodes = current_nodes.to_vec();
+    for sample in graphs.iter().flat_map(|graphs| &graphs.series.samples) {
+        if !nodes.contains(&sample.node) {
+            nodes.push(sample.node.clone());
+        }
+    }
     html! {
         section.card id=(SECTION_ID) {
             h2 { "Metrics around the incident" }
-            (render_graphs(graphs, nodes, "defib has no metrics from the time of this incident."))
+            (render_graphs(graphs, &nodes, "defib has no metrics from the time of this incident."))
         }
     }
 }

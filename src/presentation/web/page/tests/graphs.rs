@@ -99,3 +99,11 @@ fn missing_or_unreadable_history_is_explained() {
     assert!(render(dir.path()).contains("No metrics yet."));
     assert!(render(&dir.path().join("absent")).contains("absent/metrics.sqlite (No such file or directory"));
 }
+
+#[test]
+fn incident_graph_shows_a_node_that_was_replaced_since() {
+    let samples = vec![fsync_sample(0, "old-cp1", 900), fsync_sample(0, "cp2", 10)];
+    let graphs = Ok(graphs_of(100_000, MetricSeries { interval_ms: 10_000, samples }));
+    let section = metric_graphs::render_incident_section(&graphs, &prod_cluster().nodes).into_string();
+    assert!(section.contains("Peaks of WAL fsync p99: cp2 10ms, old-cp1 900ms"), "{section}");
+}
