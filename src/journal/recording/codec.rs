@@ -72,8 +72,12 @@ pub(crate) fn encode_variant(name: &str, fields: Vec<(&str, Value)>) -> Value {
     if fields.is_empty() {
         return Value::String(name.to_owned());
     }
-    let body: Map<String, Value> = fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    Value::Object(Map::from_iter([(name.to_owned(), Value::Object(body))]))
+    encode_object(vec![(name, encode_object(fields))])
+}
+
+/// Takes a `Vec`, because collecting an array would compile a sort function for each number of fields.
+pub(crate) fn encode_object(fields: Vec<(&str, Value)>) -> Value {
+    Value::Object(Map::from_iter(fields.into_iter().map(|(name, value)| (name.to_owned(), value))))
 }
 
 /// Replaces the comma after the last item of an object or list, if it has any, by the closing bracket.
@@ -130,7 +134,7 @@ macro_rules! fields {
     })*) => {$(
         impl RecordingCodec for $type {
             fn encode(&self) -> Value {
-                Value::Object(Map::from_iter([$(($key.to_owned(), self.$field.encode())),*]))
+                $crate::recording::codec::encode_object(vec![$(($key, self.$field.encode())),*])
             }
 
             fn write_json(&self, out: &mut Vec<u8>) {

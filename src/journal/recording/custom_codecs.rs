@@ -11,9 +11,9 @@ use defib_engine::observation::{LifecycleStage, VmStopInitiator};
 use defib_engine::safety::action_ledger::{RepairStatus, TimestampedJournalRow};
 use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, RateLimit};
 use defib_engine::time::debounce::DebounceTiming;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::codec::{DecodeError, RecordingCodec, decode_field};
+use super::codec::{DecodeError, RecordingCodec, decode_field, encode_object};
 
 /// Stored as one string. Older versions wrote only a user name. A Proxmox VE user name contains an `@`, and these
 /// keywords do not.
@@ -69,10 +69,7 @@ impl RecordingCodec for DisruptiveRepairLimits {
     fn encode(&self) -> Value {
         let encode_limit =
             |limit: RateLimit| Value::Array(vec![u64::from(limit.max_runs).encode(), limit.window.encode()]);
-        Value::Object(Map::from_iter([
-            ("per_node".to_owned(), encode_limit(self.per_node)),
-            ("per_fleet".to_owned(), encode_limit(self.per_fleet)),
-        ]))
+        encode_object(vec![("per_node", encode_limit(self.per_node)), ("per_fleet", encode_limit(self.per_fleet))])
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
@@ -133,10 +130,7 @@ impl RecordingCodec for ThresholdOverrides {
 
 impl RecordingCodec for FindingKey {
     fn encode(&self) -> Value {
-        Value::Object(Map::from_iter([
-            ("rule".to_owned(), self.rule_name.into()),
-            ("node".to_owned(), self.subject.node().cloned().encode()),
-        ]))
+        encode_object(vec![("rule", self.rule_name.into()), ("node", self.subject.node().cloned().encode())])
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
@@ -160,11 +154,7 @@ impl RecordingCodec for PlaybookStepId {
 impl<T: RecordingCodec> RecordingCodec for TimestampedJournalRow<T> {
     fn encode(&self) -> Value {
         let TimestampedJournalRow { value, written_at, age } = self;
-        Value::Object(Map::from_iter([
-            ("what".to_owned(), value.encode()),
-            ("at".to_owned(), written_at.encode()),
-            ("age".to_owned(), age.encode()),
-        ]))
+        encode_object(vec![("what", value.encode()), ("at", written_at.encode()), ("age", age.encode())])
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {

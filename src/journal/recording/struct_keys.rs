@@ -25,7 +25,7 @@ use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::safety::post_repair_regression::PostRepairRegression;
 use defib_engine::state::apiserver_route::ApiRoute;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, fields};
 
