@@ -15,6 +15,8 @@ SUDO := $(if $(filter 0,$(shell id -u)),,sudo -E)
 TEST := cargo test --locked --workspace
 # Cargo enables the tests' features only if it builds a test, so this builds the smallest one, too.
 BUILD := cargo build --locked --workspace --test runner
+OPTIMIZED_E2E_TESTS := cargo test --release --locked -p defib --test e2e \
+  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') --
 TEST_MESSAGES := target/test-programs.json
 RUN_TESTS := target/debug/defib-test
 
@@ -92,7 +94,8 @@ NIGHTLY_SETTINGS_simulate := SEEDS=3000
 NIGHTLY_SETTINGS_starved := CHECK_TIME_LIMITS=1 LONG=
 NIGHTLY_SETTINGS_kubeadm := CHECK_TIME_LIMITS=1
 nightly: ## run the slow checks, which take hours (PARTS="msrv kills" runs only those targets)
-	$(foreach part,$(PARTS),$(MAKE) $(part) $(NIGHTLY_SETTINGS_$(part));)
+	@failed=; $(foreach part,$(PARTS),$(MAKE) $(part) $(NIGHTLY_SETTINGS_$(part)) || failed+=" $(part)";) \
+	  [ -z "$$failed" ] || { echo "failed parts:$$failed" >&2; exit 1; }
 
 ci-nightly: ## run `make nightly` as root, with the programs that the tests need when CI is set
 	@deploy/setup.sh judges
@@ -139,10 +142,9 @@ pictures: build-tools ## regenerate the screenshots and the terminal recording i
 cargo-install-test: build-tools ## install the last commit with `cargo install --git`, and rehearse an outage outside the checkout
 	@deploy/cargo-install-test.sh
 
-install-test: dist build ## install the package as documented, with real systemd and a real control plane, then upgrade and remove it
+install-test: dist demo-programs ## install the package as documented, with real systemd and a real control plane, then upgrade and remove it
 	@deploy/setup.sh install
-	@$(BIN)/defib-lab build
-	@$(SUDO) deploy/install-test.sh $(BIN)/defib-lab
+	@$(SUDO) deploy/install-test.sh target/debug/defib-lab
 
 policy: build-tools ## check formatting and dependency licenses and sources; takes seconds
 	cargo fmt --all --check
@@ -184,19 +186,17 @@ MINUTES ?= 10
 LONG ?= defib_cpu_starvation::
 starved: build ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
 	@$(BIN)/defib-lab build
-	STARVED_MINUTES=$(MINUTES) cargo test --release --locked -p defib --test e2e \
-	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- --ignored --skip kubeadm:: $(LONG)
+	STARVED_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) --ignored --skip kubeadm:: $(LONG)
 
 healthy: build ## monitor a healthy cluster with and without Talos and check that there are no findings (MINUTES=10)
 	@$(BIN)/defib-lab build
-	HEALTHY_MINUTES=$(MINUTES) cargo test --release --locked -p defib --test e2e \
-	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- healthy
+	HEALTHY_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) healthy_cluster::
+	HEALTHY_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) talos::repairs_real_nodes
 
 kubeadm: build ## run all faults on a real kubeadm cluster, and check a healthy one with the oldest Kubernetes (requires micromamba)
 	@deploy/setup.sh kubeadm
 	@$(BIN)/defib-lab build --judges
-	cargo test --release --locked -p defib --test e2e \
-	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- --include-ignored --test-threads 1 kubeadm::
+	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 kubeadm::
 
 KILLS ?= 1000
 kills: build-tools ## kill the journal writer and the notifier 1000 times each and check that nothing is lost (KILLS=1000); takes a few minutes

@@ -59,6 +59,8 @@ expect() { grep -qF -- "$1" "$work/output" || { echo "missing from the output: $
 if [ ! -d "$rootfs" ]; then
   step "bootstrapping $PRETTY_NAME in $rootfs (first run only)"
   mirror=$(apt-get indextargets --format '$(REPO_URI)' "Created-By: Packages" "Codename: $VERSION_CODENAME" | sort | head -n 1)
+  # debootstrap cannot read apt's mirror lists (mirror+file:), but has a default mirror.
+  [[ $mirror != mirror* ]] || mirror=
   mkdir -p "$(dirname "$rootfs")"
   rm -rf "$rootfs.new"
   debootstrap --variant=minbase --include=systemd-sysv,dbus "$VERSION_CODENAME" "$rootfs.new" "$mirror" > "$work/debootstrap.log" \

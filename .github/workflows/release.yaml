@@ -11,6 +11,9 @@ env:
   RELEASE_TAG: ${{ github.ref_name }}
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yaml
+
   macos:
     runs-on: macos-15
     timeout-minutes: 90
@@ -46,7 +49,7 @@ jobs:
           path: dist
 
   publish:
-    needs: build
+    needs: [ci, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
