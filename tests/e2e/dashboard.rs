@@ -229,6 +229,13 @@ fn check_pause_form(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonProces
     browser.evaluate_js(
         "document.querySelector('form.pause button').click(); document.querySelector('form.pause button').click()",
     );
+    // A live update also shows the pause on the old page, and the new page shows it before its forms have loaded. In
+    // both cases, a click on Resume would be lost.
+    browser.wait_until(
+        "the result has loaded",
+        TIMEOUT,
+        "location.search !== '' && document.readyState === 'complete'",
+    );
     browser.wait_until(
         "the pause is shown with its author",
         TIMEOUT,
