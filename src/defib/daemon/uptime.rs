@@ -1,7 +1,7 @@
 //! Counts observed time and outage time per cluster.
 //!
-//! The totals are journaled once a minute and at shutdown, so a crash loses at most one minute. Time in an unknown
-//! state is not counted.
+//! The totals are journaled once a minute, after an outage and at shutdown, so a crash loses at most one minute. Time
+//! in an unknown state is not counted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use defib_journal::DailyUptime;
 use defib_presentation::api::HealthLevel;
 
 const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
+/// The dashboard shows the totals beside the last outage, so they must include it. This bounds the writes if it flaps.
+const FLUSH_INTERVAL_AFTER_OUTAGE: Duration = Duration::from_secs(5);
 /// A longer gap means that defib itself was stalled and observed nothing.
 const MAX_GAP: Duration = Duration::from_secs(90);
 const DAY_MS: i64 = 86_400_000;
@@ -24,17 +26,20 @@ pub(super) struct UptimeCounter {
     /// By cluster and day: the milliseconds that were monitored, and those of an outage.
     totals: BTreeMap<(ClusterId, i64), (i64, i64)>,
     flushed_at: MonotonicTime,
+    has_outage_ended_since_flush: bool,
 }
 
 impl UptimeCounter {
     pub(super) fn set_health_level(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
         if let Some((previous_level, since)) = self.states.insert(cluster.clone(), (level, now.monotonic)) {
             self.accumulate(cluster, previous_level, since, now);
+            self.has_outage_ended_since_flush |= previous_level == HealthLevel::Outage && level != previous_level;
         }
     }
 
     pub(super) fn is_flush_due(&self, now: ClockReading) -> bool {
-        now.monotonic.duration_since(self.flushed_at) >= FLUSH_INTERVAL
+        let interval = if self.has_outage_ended_since_flush { FLUSH_INTERVAL_AFTER_OUTAGE } else { FLUSH_INTERVAL };
+        now.monotonic.duration_since(self.flushed_at) >= interval
     }
 
     /// Returns the totals up to `now`. From then on, only clusters that pass `is_monitored` are counted.
@@ -50,6 +55,7 @@ impl UptimeCounter {
             }
         }
         self.flushed_at = now.monotonic;
+        self.has_outage_ended_since_flush = false;
         let minutes = |ms: i64| ms as f64 / 60_000.0;
         let day = |((cluster, day), (monitored_ms, outage_ms))| DailyUptime {
             cluster,
@@ -87,13 +93,27 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn splits_time_by_day_and_skips_unobserved_time() {
-        // Midnight comes after 45 s.
-        let at = |secs: u32| ClockReading {
+    /// Midnight comes after 45 s.
+    fn at(secs: u32) -> ClockReading {
+        ClockReading {
             monotonic: MonotonicTime(u64::from(secs) * 1_000),
             wall: UnixMs(DAY_MS + (i64::from(secs) - 45) * 1_000),
-        };
+        }
+    }
+
+    #[test]
+    fn flushes_soon_after_an_outage_ends() {
+        let mut uptime = UptimeCounter::default();
+        let prod = "prod".to_owned();
+        uptime.set_health_level(&prod, HealthLevel::Outage, at(0));
+        uptime.set_health_level(&prod, HealthLevel::Degraded, at(3));
+        assert!(!uptime.is_flush_due(at(4)) && uptime.is_flush_due(at(5)));
+        assert_eq!(uptime.take_daily_totals(at(5), |_| true)[0].outage_minutes, 0.05);
+        assert!(!uptime.is_flush_due(at(64)));
+    }
+
+    #[test]
+    fn splits_time_by_day_and_skips_unobserved_time() {
         let mut uptime = UptimeCounter::default();
         let prod = "prod".to_owned();
         let take_totals = |uptime: &mut UptimeCounter, secs, still_monitored| -> Vec<_> {
