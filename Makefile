@@ -40,7 +40,7 @@ build: setup ## build optimized defib and lab binaries in target/release
 
 STORY ?= incident-a
 rehearse: build-tools ## watch an outage on a simulated cluster; no root required (STORY=incident-b; see defib rehearse --list)
-	@echo "== building defib (about 5 minutes the first time)"
+	@echo "== building defib (5 to 8 minutes the first time)"
 	@$(BUILD) --bin defib
 	@target/debug/defib rehearse $(STORY)
 
@@ -69,7 +69,7 @@ doc: build-tools ## build the Rust API documentation, with warnings as errors
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 
 test-programs: build-tools
-	@echo "== building the tests (about 9 minutes the first time)"
+	@echo "== building the tests (9 to 14 minutes the first time)"
 	@mkdir -p target
 	@$(TEST) --no-run --message-format=json-render-diagnostics > $(TEST_MESSAGES)
 
