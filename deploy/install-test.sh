@@ -96,6 +96,8 @@ until [[ "$(on_machine 'systemctl is-system-running --wait' 2> /dev/null)" =~ ru
 done
 booted=yes
 on_machine 'cp /mnt/* . && ! command -v openssl'
+# The machine cannot reach a mirror, and defib must work on Talos without the recommended packages.
+on_machine 'echo "APT::Install-Recommends false;" > /etc/apt/apt.conf.d/no-recommends'
 
 step "installing the package and running the first check, following docs/installation.md"
 started_at=$SECONDS
@@ -144,6 +146,7 @@ expect "WatchdogUSec=2min"
 expect "root 600"
 on_machine '
   sed -i "s/^mode: .*/mode: ask/" /etc/defib/defib.yaml
+  echo "    arm: [restart-kubelet]" >> /etc/defib/defib.yaml
   systemctl reload defib
   defib status | grep -F "ask mode"
   ls /usr/share/man/man1/defib.1* /usr/share/bash-completion/completions/defib /usr/share/doc/defib'
