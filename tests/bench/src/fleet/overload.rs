@@ -3,15 +3,17 @@
 //! The daemon must report nothing about the healthy clusters and take no action, find the real outage, and return to
 //! its full pace when the limit is lifted. The limit is a cgroup quota, so this needs root.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use defib_journal::JournalReader;
+use defib_journal::record_body::{ConditionChange, RecordBody};
 use defib_lab::ProcessCpuQuota;
 
 use super::mock_fleet::{ClusterNodeCounts, MockFleet, cluster_name};
 use super::{
-    BenchTempDir, HEALTHY_STATUS_FRAGMENT, MAX_FINDING_RECORDS, await_quorum_finding, false_findings_measurement,
-    read_raised_findings, start_daemon,
+    BenchTempDir, HEALTHY_STATUS_FRAGMENT, MAX_FINDING_RECORDS, STARTUP_DEADLINE, await_quorum_finding,
+    false_findings_measurement, read_raised_findings, start_daemon,
 };
 use crate::daemon::now_ms;
 use crate::error::{BenchError, poll_until};
@@ -40,6 +42,8 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
     let mock = MockFleet::start(&dir.0, clusters, ClusterNodeCounts::DEFAULT)?;
     progress(&format!("monitoring {clusters} mock clusters, then limiting defib to {cpu_quota} % of a core"));
     let mut daemon = start_daemon(&dir, &mock, HEALTHY_STATUS_FRAGMENT, clusters)?;
+    await_end_of_startup(&dir.journal(), &mock)?;
+    let limited_since_ms = now_ms();
     let quota = ProcessCpuQuota::for_process(daemon.pid())?;
     quota.set(Some(cpu_quota))?;
     let limited_since = Instant::now();
@@ -56,6 +60,7 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
 
     let (overload_findings, other_findings): (Vec<_>, Vec<_>) =
         read_raised_findings(&dir.journal())?.into_iter().partition(|finding| finding.name == OVERLOAD_FINDING);
+    let overload_count = overload_findings.iter().filter(|finding| finding.at_ms >= limited_since_ms).count();
     let false_findings = other_findings.iter().filter(|finding| finding.cluster != broken_cluster);
     // A `decision` starts a run. In the broken cluster, a read-only run collects evidence.
     let decisions = JournalReader::open(&dir.journal())?.recent_records(MAX_FINDING_RECORDS, None, &["decision"])?;
@@ -64,12 +69,25 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
     Ok(vec![
         false_findings_measurement(name("false findings"), false_findings),
         Measurement::with_upper_limit(name("runs in healthy clusters"), "runs", run_count as f64, 0.0),
-        Measurement::with_upper_limit(name("findings about defib"), "findings", overload_findings.len() as f64, 1.0),
+        Measurement::with_upper_limit(name("findings about defib"), "findings", overload_count as f64, 1.0),
         Measurement::from_samples(name("etcd probe interval"), "ms", limited_intervals_ms, None)
             .with_note(format!("{clusters} clusters, {cpu_quota} % of a core")),
         Measurement::with_upper_limit(name("lost quorum -> finding"), "s", detection_s, 15.0),
         Measurement::with_upper_limit(name("end of the limit -> full pace"), "s", recovery_s, 30.0),
     ])
+}
+
+/// On a slow machine, the first round of all probes is an overload of its own. Waits until that has ended.
+fn await_end_of_startup(journal: &Path, mock: &MockFleet) -> Result<(), BenchError> {
+    await_full_pace(mock)?;
+    poll_until("the end of the overload at startup", STARTUP_DEADLINE, Duration::from_secs(1), || {
+        let newest_first = JournalReader::open(journal)?.recent_records(MAX_FINDING_RECORDS, None, &["finding"])?.rows;
+        let last_change = newest_first.into_iter().find_map(|row| match row.body {
+            RecordBody::Finding(body) if body.finding == OVERLOAD_FINDING => Some(body.change),
+            _ => None,
+        });
+        Ok((last_change != Some(ConditionChange::Raised)).then_some(()))
+    })
 }
 
 /// Returns the time until the end of the first period in which the daemon probes at its full pace.
