@@ -436,16 +436,17 @@ fn apply_vm_operation(
             guest.stopped_from_guest_os = false;
             guest.was_reset_while_paused = false;
             node.reboot(now);
-            done("started")
+            done(&format!("undo with `qm shutdown {id}`"))
         }
         (VmOperation::Start, _) => refused(format!("VM {id} already running")),
         (_, MachineState::Off) => refused(format!("VM {id} not running")),
-        (VmOperation::Resume, MachineState::Paused) => {
-            resume(node, guest, now);
-            done("resumed")
+        (VmOperation::Resume, state) => {
+            // After a disk error, the disk fails again at once. A running machine does not change.
+            if state == MachineState::Paused {
+                resume(node, guest, now);
+            }
+            done(&format!("undo with `qm suspend {id}`"))
         }
-        // After a disk error, the disk fails again at once. A running machine does not change.
-        (VmOperation::Resume, _) => done("resumed"),
         (VmOperation::Reset, MachineState::Paused) => {
             reset_paused(node, guest, now);
             done("reset")

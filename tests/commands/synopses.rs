@@ -24,6 +24,8 @@ const SYNOPSES: &[(&str, &[&str])] = &[
     ("qm migrate 100..999999999 TEXT", &["--online", "--with-local-disks"]),
     ("qm start 100..999999999", &[]),
     ("qm stop 100..999999999", &[]),
+    ("qm shutdown 100..999999999", &[]),
+    ("qm suspend 100..999999999", &[]),
     ("qm reboot 100..999999999", &[]),
     ("qm reset 100..999999999", &[]),
     ("qm resume 100..999999999", &[]),

@@ -120,8 +120,9 @@ impl SshDriver {
         }
         let is_renewal = matches!(request.operation, NodeOperation::RenewCertificates);
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
-            // The response names the backup.
-            Ok(Ok(response)) if response.status == 0 && is_renewal => StepOutcome::Done(last_line(&response.output)),
+            Ok(Ok(response)) if response.status == 0 && is_renewal => {
+                StepOutcome::Done(describe_renewal(&response.output))
+            }
             Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(format!("the node accepted \"{verb}\"")),
             Ok(Ok(response)) if response.is_refused() => StepOutcome::Refused(last_line(&response.output)),
             // A renewal that fails may be half done, so the engine must verify the node.
@@ -133,6 +134,18 @@ impl SshDriver {
             Ok(Ok(_)) | Err(_) => StepOutcome::Unknown("no definite response: request timed out".to_owned()),
         }
     }
+}
+
+/// Returns how to restore the backup that the script's response names. Only a number from the node enters the command.
+fn describe_renewal(output: &str) -> String {
+    let response = last_line(output);
+    let timestamp = response.rsplit_once("/defib-certificates-").and_then(|(_, name)| name.strip_suffix(".tar"));
+    let Some(Ok(timestamp)) = timestamp.map(str::parse::<u64>) else { return response };
+    format!(
+        "unless the old certificates have expired, you can undo this as root on the node with `tar -xf \
+         /etc/kubernetes/tmp/defib-certificates-{timestamp}.tar -C /etc/kubernetes`. Then restart the API server, \
+         followed by the controller manager and the scheduler"
+    )
 }
 
 async fn log_in_before(session: &mut ScriptSession, deadline: Instant) -> Result<(), String> {

@@ -134,7 +134,7 @@ pub(crate) fn describe_step_outcome(step: &StepOutcomeBody) -> String {
 /// `failed to restart the kubelet on cp1: connection refused`.
 pub(super) fn describe_step(step: &StepOutcomeBody) -> String {
     let outcome = describe_step_outcome(step);
-    // A single word, such as "resumed", only repeats the action.
+    // A single word, such as "reset", only repeats the action.
     let is_single_word = step.text.chars().all(|letter| letter.is_ascii_lowercase());
     if is_single_word && matches!(step.outcome(), Some(StepIntentOutcome::Done)) {
         return outcome;

@@ -28,12 +28,15 @@ pub(super) async fn perform_vm_operation(client: &ProxmoxClient, request: VmOper
     let VmOperationRequest { operation, location, send_before, timeout } = request;
     let target =
         VmCommandTarget { client, vm: VmRef { host: &location.host, id: location.vm_id }, send_before, timeout };
+    let id = location.vm_id;
     let result = match operation {
         VmOperation::Start => target.send_if_present(VmCommand::Start).await.map(|completion| match completion {
-            VmCommandStatus::Done => "started".to_owned(),
-            VmCommandStatus::QueuedByHa => "the HA manager will start the VM".to_owned(),
+            VmCommandStatus::Done => format!("undo with `qm shutdown {id}`"),
+            VmCommandStatus::QueuedByHa => format!("the HA manager will start the VM; undo with `qm shutdown {id}`"),
         }),
-        VmOperation::Resume => target.send_if_present(VmCommand::Resume).await.map(|_| "resumed".to_owned()),
+        VmOperation::Resume => {
+            target.send_if_present(VmCommand::Resume).await.map(|_| format!("undo with `qm suspend {id}`"))
+        }
         VmOperation::Reset => target.reset().await,
         VmOperation::RaiseCpuWeight => target.raise_cpu_weight().await,
     };
@@ -165,6 +168,24 @@ mod tests {
         let outcome = perform_on_vm_101(&stub, VmOperation::Reset).await;
         let expected = "reset, but the VM is not running (prelaunch); resume it with `qm resume 101`";
         assert_eq!(outcome, StepOutcome::Done(expected.to_owned()));
+    }
+
+    #[tokio::test]
+    async fn start_and_resume_report_their_undo_commands() {
+        let respond = |request: &str| {
+            Some(match request.split_once(' ')? {
+                ("POST", _) => ok_response(&format!("\"{UPID}\"")),
+                (_, path) if path.ends_with("status/current") => {
+                    ok_response(&load_sample_response("9/qemu_101_status_current_full.json")["data"].to_string())
+                }
+                (_, path) if path.contains("/tasks?") => ok_response("[]"),
+                _ => ok_response(&format!(r#"{{"upid":"{UPID}","status":"stopped","exitstatus":"OK"}}"#)),
+            })
+        };
+        let stub = ProxmoxStub::new(respond).await;
+        for (operation, command) in [(VmOperation::Start, "qm shutdown 101"), (VmOperation::Resume, "qm suspend 101")] {
+            assert_eq!(perform_on_vm_101(&stub, operation).await, StepOutcome::Done(format!("undo with `{command}`")));
+        }
     }
 
     #[tokio::test]
