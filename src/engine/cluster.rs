@@ -477,6 +477,7 @@ impl ClusterEngine {
             wall_clock_now: now.wall,
             is_one_shot_check: self.action_policy.is_one_shot_check,
             rejects_stale_observations: self.action_policy.safety_checks.requires_fresh_data(),
+            extends_timeout_freshness: false,
             unauthenticated_kernel_log: None,
         }
     }

@@ -89,6 +89,7 @@ pub(crate) fn cluster_view<'a>(
         wall_clock_now: now.wall,
         is_one_shot_check: false,
         rejects_stale_observations: true,
+        extends_timeout_freshness: false,
         unauthenticated_kernel_log: None,
     }
 }

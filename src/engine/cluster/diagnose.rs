@@ -82,7 +82,7 @@ impl ClusterEngine {
         let now = poll.now;
         let first_new_record = poll.journal_batch.records.len();
         let mut tracker = std::mem::take(&mut self.tracked_findings);
-        let view = self.cluster_view(poll);
+        let view = ClusterView { extends_timeout_freshness: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
         let memory_increases = view.observations.memory_histories.memory_increases();
         let mut newly_suspect_targets = Vec::new();
         tracker.update_all(|key, tracked| {

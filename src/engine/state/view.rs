@@ -17,8 +17,9 @@ use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
     EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog, LifecycleStage,
-    MachineMetrics, NodeName, NodeService, NodeServices, Observation, OomKill, PodStartFailure, ProbeData, ProbeKind,
-    ProbeOutcome, ProbeTarget, ServiceRole, SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
+    MachineMetrics, NodeName, NodeService, NodeServices, Observation, OomKill, PodStartFailure, ProbeData,
+    ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ServiceRole, SnapshotStatus, VirtualMachine, VmState,
+    WorkerPool, is_apiserver_running,
 };
 use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
@@ -84,6 +85,9 @@ pub struct ClusterView<'a> {
     pub is_one_shot_check: bool,
     /// Whether observations become stale. `false` only in tests that disable the safety check `fresh`.
     pub rejects_stale_observations: bool,
+    /// Whether a timeout stays fresh for longer, by the time that its probe took. Timeouts exclude defib's own stalls,
+    /// so during an overload the next one can take longer than the `max_age`. Never set for safety checks.
+    pub extends_timeout_freshness: bool,
     /// Forwarded, unauthenticated lines that substitute for one node's kernel log; `None` except within
     /// [`ClusterView::with_unauthenticated_kernel_log`].
     pub unauthenticated_kernel_log: Option<&'a Observation>,
@@ -150,13 +154,22 @@ impl<'a> ClusterView<'a> {
             None => ProbeLookup::NoResultYet,
             Some(observation) => {
                 let age_ms = self.now.0.saturating_sub(observation.finished_at.0);
-                if age_ms > kind.max_age_ms() && !self.is_one_shot_check && self.rejects_stale_observations {
+                let is_too_old = age_ms > kind.max_age_ms() && !self.is_within_extended_age(observation);
+                if is_too_old && !self.is_one_shot_check && self.rejects_stale_observations {
                     ProbeLookup::Stale(Duration::from_millis(age_ms))
                 } else {
                     ProbeLookup::Fresh(observation)
                 }
             }
         }
+    }
+
+    fn is_within_extended_age(&self, observation: &Observation) -> bool {
+        let max_age = observation.kind.max_age();
+        let extension = observation.finished_at.duration_since(observation.sent_at).min(max_age);
+        self.extends_timeout_freshness
+            && matches!(observation.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)))
+            && self.now.duration_since(observation.finished_at) <= max_age + extension
     }
 
     /// The value of a threshold, in its own unit.
