@@ -622,6 +622,19 @@ groups:
             Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-waiting
 
+      - alert: ControlPlaneEtcdMemberStalling
+        expr: defib:incident{root="etcd-member-stalling"}
+        annotations:
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} stalls repeatedly'
+          description: |-
+            On Talos:
+            Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
+            If the logs show "apply request took too long", stop or throttle the client that reads those keys. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
+            On kubeadm:
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
+            If the logs show "apply request took too long", stop or throttle the client that reads those keys. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
+          runbook_url: http://127.0.0.1:9870/findings#etcd-member-stalling
+
       - alert: ControlPlaneEtcdMemberCutOff
         expr: defib:incident{root="etcd-member-cut-off"}
         annotations:
@@ -649,6 +662,20 @@ groups:
             Change nothing until you know which side to keep. Then back up both sides, stop the other members, erase their data and rejoin them one at a time.
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-members-disagree
+
+      - alert: ControlPlaneEtcdSplitBrain
+        expr: defib:incident{root="etcd-split-brain"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the API servers use separate etcd clusters'
+          description: |-
+            On Talos:
+            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
+            Change nothing until you know which side to keep. Then back up both sides, stop the other members, erase their data and rejoin them one at a time.
+            On kubeadm:
+            Compare the status on each node: `etcdctl endpoint status -w table`. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
+            Change nothing until you know which side to keep. Then back up both sides, stop the other members, erase their data and rejoin them one at a time.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+          runbook_url: http://127.0.0.1:9870/findings#etcd-split-brain
 
       - alert: ControlPlaneEtcdPeersMoved
         expr: defib:incident{root="etcd-peers-moved"}

@@ -458,7 +458,7 @@ impl ClusterEngine {
         if self.action_policy.is_one_shot_check {
             DebounceTiming::IMMEDIATE
         } else {
-            self.settings.threshold_overrides.debounce_timing(rule.name, rule.debounce_timing)
+            rule.configured_debounce_timing(&self.settings.threshold_overrides)
         }
     }
 

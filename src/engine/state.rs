@@ -6,6 +6,7 @@ pub(crate) mod apiserver_failures;
 pub mod apiserver_route;
 pub(crate) mod etcd_member_liveness;
 pub mod etcd_membership;
+mod etcd_read_stalls;
 pub(crate) mod node_map;
 pub mod pod_start_failures;
 pub(crate) mod probe_lookup;

@@ -1,18 +1,21 @@
 //! Builds the status that a poll publishes.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::playbook_selection::PlaybookEvaluation;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, node_metrics};
 use crate::action::{Action, ActionRiskLevel};
-use crate::diagnosis;
 use crate::diagnosis::defib_self::network_isolated;
+use crate::diagnosis::{self, RuleTag};
 use crate::finding::FindingKey;
 use crate::incident::{FindingGraph, etcd_restore_plan};
 use crate::interface::settings::ControlPlaneTopology;
 use crate::interface::status::{self, ClusterStatus};
+use crate::observation::ProbeKind;
 use crate::playbook::Playbook;
+use crate::reason::UnknownVerdictReason;
 use crate::safety::action_ledger::RateLimitUsage;
 use crate::time::ClockReading;
 
@@ -101,8 +104,14 @@ impl ClusterEngine {
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
     fn unevaluated_findings(&self, open_findings: &FindingGraph) -> Arc<[status::UnevaluatedFinding]> {
         let mut current = Vec::with_capacity(self.status.unevaluated_findings.len());
+        let lease_probes = [ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects];
+        let lacks_leases = !lease_probes.iter().any(|kind| self.settings.enabled_probes.contains(kind));
         for (key, tracked) in self.tracked_findings.iter() {
-            if let Some(reason) = tracked.reportable_unknown_reason()
+            let mut reason = tracked.reportable_unknown_reason();
+            if lacks_leases && tracked.rule.has_tag(RuleTag::ReadsLeaderLease) {
+                reason.get_or_insert(Cow::Owned(UnknownVerdictReason::NotConfigured(ProbeKind::LeaderLeasesFromEtcd)));
+            }
+            if let Some(reason) = reason
                 && !open_findings.contains_key(key)
             {
                 current.push((key, tracked.rule, reason));

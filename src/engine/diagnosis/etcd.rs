@@ -12,6 +12,7 @@ pub(crate) mod member_down;
 pub(super) mod member_hung;
 pub(super) mod member_partitioned;
 pub(super) mod member_removed;
+pub(super) mod member_stalling;
 pub(crate) mod member_unresponsive_since_start;
 pub(super) mod membership_views_conflict;
 pub(super) mod metrics_unreadable;
@@ -24,6 +25,7 @@ pub(super) mod peer_urls_outdated;
 pub(crate) mod quorum_lost;
 pub(super) mod single_voter_left;
 pub(crate) mod slow_disk;
+pub(super) mod split_brain;
 pub(super) mod voter_never_started;
 pub(crate) mod voter_state;
 

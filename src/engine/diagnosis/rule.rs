@@ -3,7 +3,7 @@
 
 use super::causal_map::{Component, FailureMode};
 use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
-use crate::finding::threshold::Threshold;
+use crate::finding::threshold::{Threshold, ThresholdOverrides};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::reason::join_with_and;
@@ -66,6 +66,11 @@ pub enum RuleTag {
     RequiresSsh,
     /// The finding cannot open without a Talos credential or SSH access, although it also uses other probes.
     RequiresNodeAccess,
+    /// Without a source of leader leases, the rule detects an exit but not a hang, so it is listed as not evaluated.
+    ReadsLeaderLease,
+    /// The finding is a special case of the named one. Unless its own delays are configured, it uses that finding's
+    /// `opens-after`. Both must have the same default.
+    InheritsOpeningDelay(&'static str),
     /// The rule compares etcd and the API server on one node.
     RequiresStackedEtcd,
     /// The rule covers etcd as well as the API server, so it applies to a node that runs either.
@@ -88,6 +93,8 @@ pub enum OutageImpact {
     VipRequestsFail,
     /// etcd accepts no writes.
     NoEtcdWrites,
+    /// The API servers serve different objects.
+    InconsistentData,
     /// Kubernetes marks its nodes NotReady.
     NodesNotReady,
     /// Nothing is reconciled.
@@ -111,6 +118,17 @@ impl DiagnosisRule {
             (Assessor::Node(_), FindingSubject::Cluster) => RuleVerdict::ConditionAbsent,
             (Assessor::Cluster(assess), _) => assess(view, finding_was_open),
         }
+    }
+
+    /// Returns the delays before the finding opens and closes, with the user's overrides.
+    pub(crate) fn configured_debounce_timing(&self, overrides: &ThresholdOverrides) -> DebounceTiming {
+        let mut default = self.debounce_timing;
+        for tag in self.tags {
+            if let RuleTag::InheritsOpeningDelay(finding) = tag {
+                default.open_after = overrides.debounce_timing(finding, default).open_after;
+            }
+        }
+        overrides.debounce_timing(self.name, default)
     }
 
     pub fn has_tag(&self, tag: RuleTag) -> bool {

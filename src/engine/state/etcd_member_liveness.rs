@@ -6,6 +6,7 @@ use crate::observation::{
     LifecycleStage, NodeName, Observation, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
     TimeoutStage,
 };
+use crate::state::etcd_read_stalls::ReadStalls;
 use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
@@ -31,6 +32,7 @@ pub(crate) struct MemberLiveness {
     pub(crate) has_ever_served_read: bool,
     /// The member's port has accepted a connection at this address.
     pub(crate) has_ever_accepted_connection: bool,
+    pub(crate) read_stalls: ReadStalls,
 }
 
 impl MemberLivenessTracker {
@@ -41,7 +43,9 @@ impl MemberLivenessTracker {
     /// Updates the liveness from one observation.
     pub(crate) fn record(&mut self, observation: &Observation) {
         let Some(node) = observation.target.node() else { return };
+        let cluster_serving_since = self.0.values().filter_map(|member| member.serving_since).min();
         let state = self.0.get_or_default(node);
+        state.read_stalls.record(observation, cluster_serving_since);
         // Keeps the start time of a condition while it holds.
         let since = |holds: bool, previous: Option<MonotonicTime>| {
             if holds { Some(previous.unwrap_or(observation.sent_at)) } else { None }

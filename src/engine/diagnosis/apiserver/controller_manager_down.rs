@@ -39,7 +39,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::MayFlap],
+    tags: &[
+        RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"),
+        RuleTag::MayFlap,
+        RuleTag::ReadsLeaderLease,
+    ],
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],

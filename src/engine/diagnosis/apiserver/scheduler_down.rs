@@ -27,7 +27,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::MayFlap],
+    tags: &[
+        RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"),
+        RuleTag::MayFlap,
+        RuleTag::ReadsLeaderLease,
+    ],
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],

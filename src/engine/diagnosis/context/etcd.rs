@@ -143,6 +143,7 @@ fn add_database_size(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, c
             &etcd::member_hung::RULE,
             &etcd::leader_flapping::RULE,
             &etcd::member_partitioned::RULE,
+            &etcd::member_stalling::RULE,
             &apiserver::slow::RULE,
             &apiserver::hung::RULE,
         ]);

@@ -40,6 +40,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
+    if !view.settings.enabled_probes.contains(&PROBE_KIND) {
+        return RuleVerdict::ConditionAbsent;
+    }
     let nodes = || view.nodes().iter();
     if let Some(message) = nodes().find_map(|node| access_problem(view, node)) {
         return RuleVerdict::raised(message);

@@ -200,6 +200,7 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
         Some(OutageImpact::VipUnreachable) => "check the VIP manager and the network path to the VIP",
         Some(OutageImpact::VipRequestsFail) => "check the logs of the API server or proxy behind the VIP",
         Some(OutageImpact::NoEtcdWrites) => "check the etcd logs for slow or unreachable members",
+        Some(OutageImpact::InconsistentData) => "compare the status of the etcd members",
         Some(OutageImpact::NodesNotReady) => "check the kubelet logs on an affected node",
         Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => {
             "check the logs of the last container that ran"

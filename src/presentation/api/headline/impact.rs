@@ -60,6 +60,9 @@ fn has_impact(active_rules: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
 
 /// Describes the affected applications, or returns `None` if running pods are unaffected.
 fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option<String> {
+    if has_impact(active_rules, OutageImpact::InconsistentData) {
+        return Some("kubelets may stop pods that exist in only one etcd cluster".to_owned());
+    }
     if has_impact(active_rules, OutageImpact::NodesNotReady) {
         return Some("pods on NotReady nodes receive no traffic".to_owned());
     }
@@ -106,6 +109,8 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         "API requests and pod scheduling fail"
     } else if has(OutageImpact::NoEtcdWrites) {
         "all API writes, scheduling and pod replacement fail"
+    } else if has(OutageImpact::InconsistentData) {
+        "each write reaches only one of the clusters"
     } else if no_vip {
         "API requests through the VIP fail"
     } else if has(OutageImpact::NoControllers) {

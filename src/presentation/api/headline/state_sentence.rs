@@ -180,6 +180,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         OutageImpact::NoApiServer => "The Kubernetes API is down",
         OutageImpact::VipRequestsFail => &format!("API requests to {vip} are failing"),
         OutageImpact::NoEtcdWrites => "API writes are failing",
+        OutageImpact::InconsistentData => "The API servers return inconsistent data",
         OutageImpact::NodesNotReady => "Most nodes are NotReady",
         OutageImpact::NoControllers => "Workloads are not being reconciled",
         OutageImpact::NoScheduling => "New pods are not being scheduled",
