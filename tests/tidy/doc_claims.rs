@@ -142,3 +142,31 @@ fn only_literals_and_table_rows_count_as_metrics() {
     let page = "See `defib_down`.\n| `defib_up` | Like `defib_down` |";
     assert_eq!(metrics_in_tables(page).collect::<Vec<_>>(), ["defib_up"]);
 }
+
+/// `cargo test` succeeds if its filter selects nothing, so a renamed test would stop running unnoticed.
+#[test]
+fn test_filters_in_scripts_name_existing_tests() -> Result<(), String> {
+    let root = super::repo_root();
+    let test_files = super::find_files_by_extension(root.join("tests"), "rs")?;
+    let sources = test_files.iter().map(|file| super::read_file(file)).collect::<Result<String, _>>()?;
+    let has_module = |name: &str| test_files.iter().any(|file| file.ends_with(format!("{name}.rs")));
+    let has_function = |name: &str| sources.lines().any(|line| line.contains("fn ") && line.contains(name));
+
+    let scripts = super::read_file(&root.join("Makefile"))? + &super::read_file(&root.join("deploy/release.sh"))?;
+    let runs_tests = |line: &&str| ["TEST)", "TESTS)", "cargo test", "::"].iter().any(|marker| line.contains(marker));
+    let is_filter = |word: &&str| {
+        (word.contains("::") || word.contains('_'))
+            && word.chars().all(|letter| letter.is_ascii_lowercase() || "_:".contains(letter))
+    };
+    let filters: Vec<&str> =
+        scripts.lines().filter(runs_tests).flat_map(|line| line.split([' ', '='])).filter(is_filter).collect();
+    assert!(filters.len() >= 8, "only {filters:?} were found");
+    for filter in filters {
+        let exists = match filter.split_once("::") {
+            Some((module, function)) => has_module(module) && has_function(function),
+            None => has_function(filter) || root.join("tests").join(filter).is_dir(),
+        };
+        assert!(exists, "the filter {filter} selects no test");
+    }
+    Ok(())
+}
