@@ -1,0 +1,137 @@
+//! The arguments of `defib recover` and their validation.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use defib_config::ClusterConfig;
+use defib_engine::playbook::Playbook;
+use defib_formats::yaml::suggest_or_list_candidates;
+
+use crate::cli::{CliExit, OutputFormat, parse_duration, report_usage_error, require_configured_node};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+                  # Review and confirm repairs until the cluster is healthy\n  \
+                  defib recover\n\n  \
+                  # Show the plan and all safety checks without changing anything\n  \
+                  defib recover --dry-run\n\n  \
+                  # Also show why every other playbook would or would not run\n  \
+                  defib recover --dry-run --all\n\n  \
+                  # Run a specific playbook on a specific node\n  \
+                  defib recover --playbook restart-kubelet --node cp2\n\n  \
+                  # Run one action without prompting, for scripts\n  \
+                  defib recover --yes --output json\n\n  \
+                  # Run every action in the plan without prompting\n  \
+                  defib recover --yes --until-well\n\n  \
+                  # Repair a node that you know has failed, when only one source confirms it\n  \
+                  defib recover --declare-failed cp2\n\n  \
+                  # Override rate limits and cooldowns\n  \
+                  defib recover --yes --pass-limits --confirm cp2\n\nExit codes:\n  \
+                  0  recovered, or nothing to do\n  \
+                  1  the action did not fix the problem, or the outage continues\n  \
+                  2  usage error\n  \
+                  3  blocked\n  \
+                  4  the cluster state or the result of the action could not be determined\n\n\
+                  In interactive mode and with --until-well, the exit code reflects the cluster \
+                  state once an action has run (0 healthy or at risk, 1 outage, 4 state unknown, 5 degraded). \
+                  With --dry-run, 0 means that the plan is not blocked or that there is nothing to do.")]
+pub(in crate::cli) struct RecoverArgs {
+    /// Cluster name (required if multiple clusters are configured)
+    #[arg(long, value_name = "NAME")]
+    pub(super) cluster: Option<String>,
+    /// Use only this playbook
+    #[arg(long, value_name = "NAME")]
+    pub(super) playbook: Option<String>,
+    /// Act only on this node
+    #[arg(long, value_name = "NODE")]
+    pub(super) node: Option<String>,
+    /// Show the plan without changing anything
+    #[arg(long, conflicts_with = "yes")]
+    pub(super) dry_run: bool,
+    /// Show why each playbook can or cannot run on each node, including playbooks that are not triggered
+    #[arg(long, requires = "dry_run", conflicts_with = "yes")]
+    pub(super) all: bool,
+    /// Run one action without prompting
+    #[arg(short, long)]
+    pub(super) yes: bool,
+    /// With --yes, run the planned actions one at a time until the cluster is healthy
+    #[arg(long = "until-well", requires = "yes")]
+    pub(super) until_healthy: bool,
+    /// Repair now instead of waiting to see if the problem persists (skips the playbook's `for` delay)
+    #[arg(long = "waive-for")]
+    pub(super) skip_trigger_wait: bool,
+    /// Override rate limits and cooldowns (requires typing the node name, or --confirm)
+    #[arg(long = "pass-limits")]
+    pub(super) ignore_limits: bool,
+    /// Name of the target node, to confirm a reboot or --pass-limits without a prompt
+    #[arg(long, value_name = "NODE")]
+    pub(super) confirm: Option<String>,
+    /// Declare that this node has failed, if only one of the two required sources confirms it (requires a terminal;
+    /// can be repeated)
+    #[arg(long = "declare-failed", value_name = "NODE", conflicts_with = "yes")]
+    pub(super) declared_failed_nodes: Vec<String>,
+    /// How long to wait for safety checks to pass, and then for the cluster to recover. By default, defib waits 45s for
+    /// the checks (0s if the daemon is running) and 1m for recovery
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(super) wait: Option<Duration>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: OutputFormat,
+}
+
+impl RecoverArgs {
+    /// Returns whether the command continues after its first action. Scripts written for a single action get only one.
+    pub(super) fn allows_follow_up_actions(&self) -> bool {
+        self.until_healthy || !self.yes && self.output == OutputFormat::Text
+    }
+}
+
+/// Validates the arguments. Without a terminal, they must include the operator's consent.
+pub(super) fn validate_args(
+    args: &RecoverArgs,
+    cluster: &ClusterConfig,
+    playbooks: &[Playbook],
+) -> Result<(), CliExit> {
+    let usage_error = |text: String| Err(report_usage_error(&text));
+    let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
+    if let Some(name) = args.playbook.as_deref()
+        && !names.contains(&name)
+    {
+        return usage_error(format!(
+            "playbook {name} not found; {}",
+            suggest_or_list_candidates(name, &names, "the available playbooks are")
+        ));
+    }
+    for name in [&args.node, &args.confirm].into_iter().flatten().chain(&args.declared_failed_nodes) {
+        require_configured_node(name, cluster)?;
+    }
+    if !args.declared_failed_nodes.is_empty() && !args.dry_run && !is_interactive(args) {
+        return usage_error(
+            "--declare-failed requires a terminal and text output. Use --dry-run to only show the plan".to_owned(),
+        );
+    }
+    if args.dry_run || args.yes && (!args.ignore_limits || args.confirm.is_some()) {
+        return Ok(());
+    }
+    if !args.yes && !is_interactive(args) {
+        return usage_error(
+            "cannot prompt for confirmation without a terminal. Use --yes to proceed, or --dry-run to only show the \
+             plan"
+                .to_owned(),
+        );
+    }
+    if args.ignore_limits && args.confirm.is_none() && !is_interactive(args) {
+        return usage_error(
+            "--pass-limits requires confirmation, but defib cannot prompt without a terminal. Add --confirm NODE"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Whether there is a terminal on which the operator can read the plan and answer.
+pub(super) fn is_interactive(args: &RecoverArgs) -> bool {
+    let stdin_tty = std::io::stdin().is_terminal();
+    let stdout_tty = std::io::stdout().is_terminal();
+    args.output == OutputFormat::Text && stdin_tty && stdout_tty && std::io::stderr().is_terminal()
+}
