@@ -352,6 +352,7 @@ impl<'a> RecoverSession<'a> {
             plan_fingerprint: plan.map(|plan| plan.fingerprint.clone()),
             skip_trigger_wait: self.args.skip_trigger_wait,
             ignore_limits: self.args.ignore_limits,
+            declared_failed_nodes: self.args.declared_failed_nodes.clone(),
             is_preview: plan.is_none(),
             ..OperatorCommandRequest::default()
         }

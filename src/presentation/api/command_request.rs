@@ -45,6 +45,9 @@ pub struct OperatorCommandRequest {
     /// Ignore the rate limits (recover).
     #[serde(rename = "pass_limits")]
     pub ignore_limits: bool,
+    /// The nodes that the operator declares failed (recover). Accepted only on the Unix socket.
+    #[serde(rename = "declare_failed", skip_serializing_if = "Vec::is_empty")]
+    pub declared_failed_nodes: Vec<String>,
     /// Only show what would be done (recover).
     #[serde(rename = "preview")]
     pub is_preview: bool,
