@@ -13,6 +13,7 @@ pub mod credential_setup;
 pub mod discovery;
 pub mod etcd_snapshot;
 pub mod fleet_clients;
+pub mod guided_recovery;
 pub mod hypervisor;
 pub mod node_driver;
 pub mod probing;

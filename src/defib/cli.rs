@@ -1,5 +1,6 @@
 //! The command line: arguments → a command → an exit code. Each command has its own file.
 
+mod admin_login_args;
 mod audit;
 mod check;
 mod config;

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod etcd_credential;
+mod etcd_recovery;
 mod faults;
 mod host_state;
 mod log_quotes;
@@ -142,6 +143,31 @@ pub(crate) fn repairs_etcd_members() {
         for _ in repair_rounds() {
             ssh_etcd_repairs::learner_is_never_promoted(cluster);
         }
+    });
+}
+
+/// A daemon with every playbook allowed runs beside the first restore, and must not interfere.
+pub(crate) fn restores_etcd() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        etcd_recovery::install_etcdctl(cluster);
+        ssh_repairs::allow_every_playbook(cluster);
+        cluster.with_new_daemon(|daemon| {
+            etcd_recovery::restores_from_survivor(cluster);
+            cluster.await_recovery();
+            assert_eq!(daemon.journaled_actions(), [""; 0]);
+        });
+        etcd_recovery::resumes_after_every_step(cluster);
+        etcd_recovery::restores_from_snapshot(cluster);
+        etcd_recovery::restores_from_stopped_member(cluster);
+        etcd_recovery::old_member_returns(cluster);
+        etcd_recovery::cancels_if_quorum_returns(cluster);
+    });
+}
+
+pub(crate) fn replaces_etcd_members() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        etcd_recovery::install_etcdctl(cluster);
+        etcd_recovery::replaces_damaged_members(cluster);
     });
 }
 

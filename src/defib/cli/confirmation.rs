@@ -1,4 +1,4 @@
-//! Asks the operator to confirm a setup plan.
+//! Asks the operator to confirm a plan.
 
 use std::io::{IsTerminal, Write};
 
@@ -7,10 +7,18 @@ pub(super) fn can_ask() -> bool {
 }
 
 pub(super) fn ask_to_continue() -> bool {
+    matches!(prompt("Continue? [y/N] ").to_ascii_lowercase().as_str(), "y" | "yes")
+}
+
+pub(super) fn ask_to_type(description: &str, expected: &str) -> bool {
+    prompt(&format!("Type {description} ({expected}) to continue: ")) == expected
+}
+
+fn prompt(question: &str) -> String {
     // Input that was typed before the plan appeared is not an answer.
     let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
-    let _ = write!(std::io::stderr(), "Continue? [y/N] ");
+    let _ = write!(std::io::stderr(), "{question}");
     let mut answer = String::new();
     let _ = std::io::stdin().read_line(&mut answer);
-    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
+    answer.trim().to_owned()
 }

@@ -3,12 +3,11 @@
 mod config_edit;
 mod install;
 
-use std::path::PathBuf;
-
 use clap::{Args, Subcommand};
-use defib_clusters::node_driver::ssh::installation::{AdminLogin, UNINSTALL_SCRIPT};
-use defib_config::{ClusterConfig, Config, DEFAULT_SSH_PORT, NodeConfig};
+use defib_clusters::node_driver::ssh::installation::UNINSTALL_SCRIPT;
+use defib_config::{ClusterConfig, Config, NodeConfig};
 
+use super::admin_login_args::AdminLoginArgs;
 use super::confirmation::{ask_to_continue, can_ask};
 use super::{
     CliExit, defib_command_prefix, format_error_chain, print_error, print_line, print_wrapped_text, report_usage_error,
@@ -58,15 +57,8 @@ struct NodeSetupArgs {
     /// Cluster name (required if there are several)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Your SSH user on the nodes (default: from your SSH configuration)
-    #[arg(long, value_name = "NAME")]
-    user: Option<String>,
-    /// SSH client configuration for your own login (default: ~/.ssh/config)
-    #[arg(long, value_name = "FILE")]
-    ssh_config: Option<PathBuf>,
-    /// SSH port of the nodes (default: from defib.yaml, otherwise 22)
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
-    port: Option<u16>,
+    #[command(flatten)]
+    login: AdminLoginArgs,
     /// Print the shell script for the nodes instead of running it, for example for Ansible
     #[arg(long)]
     print: bool,
@@ -76,11 +68,6 @@ struct NodeSetupArgs {
 }
 
 impl NodeSetupArgs {
-    fn admin_login(&self, cluster: &ClusterConfig) -> AdminLogin {
-        let port = self.port.or(cluster.ssh.as_ref().map(|ssh| ssh.port)).unwrap_or(DEFAULT_SSH_PORT);
-        AdminLogin { user: self.user.clone(), client_config_file: self.ssh_config.clone(), port }
-    }
-
     fn confirm(&self) -> Result<(), CliExit> {
         if !self.yes && !can_ask() {
             return Err(report_usage_error(
@@ -127,7 +114,7 @@ fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> 
     print_line("  remove /etc/defib-node, /etc/sudoers.d/defib-node and /usr/local/sbin/defib-node");
     print_line(&format!("On this host, defib will remove `ssh` from {}.", config.file.display()));
     args.confirm()?;
-    let login = args.admin_login(cluster);
+    let login = args.login.admin_login(cluster);
     run_on_each_node(&cluster.nodes, "uninstalled", |node| {
         login.run_as_root(node.address, UNINSTALL_SCRIPT).map(drop)
     })?;

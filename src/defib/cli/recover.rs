@@ -8,6 +8,7 @@
 
 mod args;
 mod consent;
+mod guided;
 pub(super) mod plan_display;
 mod run_progress;
 mod workflow;
@@ -99,6 +100,9 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
     };
     if let Err(exit) = validate_args(&args, cluster, &playbooks) {
         return exit;
+    }
+    if args.is_guided() {
+        return reject_simulation_journal(&config).err().unwrap_or_else(|| guided::run(&args, cluster));
     }
     let cluster = cluster.name.clone();
     let runtime = match build_tokio_runtime() {

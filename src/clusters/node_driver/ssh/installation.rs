@@ -83,6 +83,11 @@ impl AdminLogin {
     /// # Errors
     /// The login or the script fails.
     pub fn run_as_root(&self, address: IpAddr, script: &str) -> Result<String, NodeSetupError> {
+        // With the braces, the shell runs nothing unless it has received the whole script.
+        run_with_input(self.ssh_command(address, ROOT_SHELL), &format!("{{\n{script}\n}} < /dev/null\n"))
+    }
+
+    pub(crate) fn ssh_command(&self, address: IpAddr, remote_command: &str) -> Command {
         let mut command = Command::new("ssh");
         if let Some(file) = &self.client_config_file {
             command.arg("-F").arg(file);
@@ -92,9 +97,8 @@ impl AdminLogin {
         }
         // A persistent master process would keep the output pipe open.
         command.args(["-T", "-a", "-oControlMaster=no", "-oConnectTimeout=15", "-oServerAliveInterval=10"]);
-        command.args(["-p", &self.port.to_string(), &address.to_string(), ROOT_SHELL]);
-        // With the braces, the shell runs nothing unless it has received the whole script.
-        run_with_input(command, &format!("{{\n{script}\n}} < /dev/null\n"))
+        command.args(["-p", &self.port.to_string(), &address.to_string(), remote_command]);
+        command
     }
 
     /// Runs an [`install_script`], and returns the node's host keys and hostname.

@@ -27,11 +27,11 @@ const MAX_FILESYSTEMS: usize = 8;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the value of the first line `KEY=VALUE` with this key.
-pub(super) fn value_of<'a>(output: &'a str, key: &str) -> Option<&'a str> {
+pub(crate) fn value_of<'a>(output: &'a str, key: &str) -> Option<&'a str> {
     output.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
 }
 
-pub(super) fn number_of<T: FromStr>(output: &str, key: &str) -> Option<T> {
+pub(crate) fn number_of<T: FromStr>(output: &str, key: &str) -> Option<T> {
     value_of(output, key)?.parse().ok()
 }
 

@@ -27,7 +27,7 @@ pub(super) fn run(args: &InstallArgs, config: &Config, cluster: &ClusterConfig) 
     if args.etcd && !cluster.has_etcd() {
         return Err(report_usage_error("--etcd requires an etcd that defib monitors (see `datastore`)"));
     }
-    let login = args.setup.admin_login(cluster);
+    let login = args.setup.login.admin_login(cluster);
     let new_file = |dir: &str, name: &str| config.file.with_file_name(dir).join(format!("{}-{name}", cluster.name));
     let mut ssh = cluster.ssh.clone().unwrap_or_else(|| SshConfig {
         known_hosts_file: new_file("ssh", "known-hosts"),

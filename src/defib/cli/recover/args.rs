@@ -1,15 +1,22 @@
 //! The arguments of `defib recover` and their validation.
 
 use std::io::IsTerminal;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use defib_config::ClusterConfig;
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml::suggest_or_list_candidates;
 
+use crate::cli::admin_login_args::AdminLoginArgs;
 use crate::cli::{CliExit, OutputFormat, parse_duration, report_usage_error, require_configured_node};
 
+const GUIDED_HEADING: &str = "Repairs through your own SSH login (kubeadm)";
+const PLAYBOOK_ONLY_ARGS: [&str; 8] =
+    ["playbook", "node", "all", "yes", "until_healthy", "ignore_limits", "confirm", "output"];
+
 #[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("guided").conflicts_with_all(PLAYBOOK_ONLY_ARGS)))]
 #[command(after_help = "Examples:\n  \
                   # Review and confirm repairs until the cluster is healthy\n  \
                   defib recover\n\n  \
@@ -25,6 +32,8 @@ use crate::cli::{CliExit, OutputFormat, parse_duration, report_usage_error, requ
                   defib recover --yes --until-well\n\n  \
                   # Repair a node that you know has failed, when only one source confirms it\n  \
                   defib recover --declare-failed cp2\n\n  \
+                  # Restore etcd after quorum loss (kubeadm)\n  \
+                  defib recover --restore-etcd\n\n  \
                   # Override rate limits and cooldowns\n  \
                   defib recover --yes --pass-limits --confirm cp2\n\nExit codes:\n  \
                   0  recovered, or nothing to do\n  \
@@ -67,19 +76,36 @@ pub(in crate::cli) struct RecoverArgs {
     #[arg(long, value_name = "NODE")]
     pub(super) confirm: Option<String>,
     /// Declare that this node has failed, if only one of the two required sources confirms it (requires a terminal;
-    /// can be repeated)
+    /// can be repeated). With --restore-etcd, declare that it is powered off
     #[arg(long = "declare-failed", value_name = "NODE", conflicts_with = "yes")]
     pub(super) declared_failed_nodes: Vec<String>,
     /// How long to wait for safety checks to pass, and then for the cluster to recover. By default, defib waits 45s for
-    /// the checks (0s if the daemon is running) and 1m for recovery
+    /// the checks (0s if the daemon is running) and 1m for recovery, or 6m per step of an etcd restore or replacement
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(super) output: OutputFormat,
+    /// Restore etcd after quorum loss, from the member with the newest data. Requires a terminal
+    #[arg(long, group = "guided", help_heading = GUIDED_HEADING)]
+    pub(super) restore_etcd: bool,
+    /// With --restore-etcd, restore this snapshot instead
+    #[arg(long, value_name = "FILE", help_heading = GUIDED_HEADING)]
+    pub(super) snapshot: Option<PathBuf>,
+    /// Replace an etcd member whose data is damaged or lost. Requires a terminal
+    #[arg(long, value_name = "NODE", group = "guided", help_heading = GUIDED_HEADING)]
+    #[arg(conflicts_with_all = ["declared_failed_nodes", "skip_trigger_wait"])]
+    pub(super) replace_etcd_member: Option<String>,
+    #[command(flatten, next_help_heading = GUIDED_HEADING)]
+    pub(super) login: AdminLoginArgs,
 }
 
 impl RecoverArgs {
+    /// Returns whether the repair runs through the operator's own SSH login, instead of as a playbook.
+    pub(super) fn is_guided(&self) -> bool {
+        self.restore_etcd || self.replace_etcd_member.is_some()
+    }
+
     /// Returns whether the command continues after its first action. Scripts written for a single action get only one.
     pub(super) fn allows_follow_up_actions(&self) -> bool {
         self.until_healthy || !self.yes && self.output == OutputFormat::Text
@@ -102,8 +128,19 @@ pub(super) fn validate_args(
             suggest_or_list_candidates(name, &names, "the available playbooks are")
         ));
     }
-    for name in [&args.node, &args.confirm].into_iter().flatten().chain(&args.declared_failed_nodes) {
+    for name in
+        [&args.node, &args.confirm, &args.replace_etcd_member].into_iter().flatten().chain(&args.declared_failed_nodes)
+    {
         require_configured_node(name, cluster)?;
+    }
+    if args.snapshot.is_some() && !args.restore_etcd {
+        return usage_error("--snapshot requires --restore-etcd".to_owned());
+    }
+    if args.is_guided() {
+        return Ok(());
+    }
+    if args.login.is_given() {
+        return usage_error("playbooks use defib's own SSH keys; remove --user, --ssh-config and --port".to_owned());
     }
     if !args.declared_failed_nodes.is_empty() && !args.dry_run && !is_interactive(args) {
         return usage_error(

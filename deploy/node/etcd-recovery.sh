@@ -1,0 +1,247 @@
+#!/bin/sh
+# The node's part of `defib recover --restore-etcd` and `--replace-etcd-member` on kubeadm.
+#
+# This script is never installed. defib sends it through the operator's own SSH login, to call one function each time.
+# Every function can be repeated after an interruption. None deletes a member's data.
+set -eu
+umask 077
+WORK=/var/lib/defib-recovery
+MANIFESTS=/etc/kubernetes/manifests
+STOPPED=/etc/kubernetes/defib-stopped
+PKI=/etc/kubernetes/pki/etcd
+PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
+export PATH="$WORK/bin:$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin" LC_ALL=C no_proxy='*' NO_PROXY='*'
+# etcdctl exits if a variable repeats one of its flags.
+for variable in $(env | grep -oE '^ETCDCTL_[A-Z0-9_]+'); do unset "$variable"; done
+
+fail() { echo "$1" >&2; exit 1; }
+has() { command -v "$1" > /dev/null; }
+manifest_of() { if [ -f "$MANIFESTS/$1.yaml" ]; then echo "$MANIFESTS/$1.yaml"; else echo "$STOPPED/$1.yaml"; fi; }
+manifest_value() {
+  sed -n "s|^[ -]*[\"']*$2||p" "$(manifest_of "$1")" | tr -d "\"'\r" | grep -m 1 . || fail "$1.yaml does not contain $2"
+}
+containers() { crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name "^$1\$" "$2"; }
+
+# The lock on the database also reveals an etcd that the container runtime does not list.
+is_etcd_running() {
+  ids=$(containers etcd --state=running) || fail 'the container runtime does not respond'
+  [ -n "$ids" ] || { [ -f "$database" ] && ! flock -n "$database" true; }
+}
+
+require_etcd_stopped() {
+  if [ -e $MANIFESTS/etcd.yaml ] || is_etcd_running; then fail 'etcd was started again after defib stopped it'; fi
+}
+
+local_etcdctl() {
+  etcdctl --endpoints "${client_urls%%,*}" --cacert $PKI/ca.crt --cert $PKI/healthcheck-client.crt \
+    --key $PKI/healthcheck-client.key -w json "$@"
+}
+
+# Images of etcd 3.5 may have only etcdctl, which has the same commands in that version.
+snapshot_tool() {
+  if [ -x $WORK/bin/etcdctl ] && [ ! -x $WORK/bin/etcdutl ] || ! has etcdutl; then
+    etcdctl snapshot "$@"
+  else
+    etcdutl snapshot "$@"
+  fi
+}
+
+# Copies the tools out of etcd's image, so that their version matches. Without containerd, they must be installed.
+extract_tools() {
+  image=$(manifest_value etcd 'image: ')
+  mount_point=/run/defib-etcd-image
+  rm -rf $WORK/bin.new
+  mkdir -p $WORK/bin.new $mount_point
+  if ctr -n k8s.io images mount "$image" $mount_point > /dev/null 2>&1; then
+    status=0
+    find $mount_point '(' -name etcdctl -o -name etcdutl ')' -exec cp -Lt $WORK/bin.new '{}' + || status=$?
+    ctr -n k8s.io images unmount --rm $mount_point > /dev/null
+    [ $status = 0 ] || fail "cannot copy etcdctl to $WORK"
+  fi
+  rmdir $mount_point
+  mv $WORK/bin.new $WORK/bin
+}
+
+check_requirements() {
+  for program in crictl curl kubectl sha256sum systemctl; do has $program || fail "$program is not installed"; done
+  snapshot_tool restore --help 2>&1 | grep -q bump-revision ||
+    fail "install etcdctl and etcdutl in etcd's version, which must be 3.5.10 or later"
+  minor=$(manifest_value etcd 'image: ' | sed -nE 's/.*:v?([0-9]+\.[0-9]+)\..*/\1/p')
+  [ -x $WORK/bin/etcdctl ] || { etcdutl version || etcdctl version; } | grep -qF "tl version: $minor." ||
+    fail "the installed etcdutl does not match etcd $minor"
+  for pod in $PODS; do
+    [ -f "$(manifest_of "$pod")" ] || fail "$MANIFESTS/$pod.yaml is missing"
+    if grep -slE "^ *name: $pod\$" $MANIFESTS/* | grep -qvFx "$MANIFESTS/$pod.yaml"; then
+      fail "$MANIFESTS contains a second manifest for $pod"
+    fi
+  done
+  manifest_value etcd --initial-cluster= > /dev/null
+  grep -qE "^ *path: \"?$data_dir/?\"?\$" "$(manifest_of etcd)" || fail "etcd's --data-dir differs from its hostPath"
+  if grep -qsx kubeadm /proc/[0-9]*/comm; then fail 'kubeadm is running'; fi
+}
+
+require_free_space() {
+  [ "$(df -Pk "$1" | awk 'NR == 2 { print $4 }')" -gt $(($(stat -c %s "$2") * 2 / 1024)) ] ||
+    fail "$1 needs free space for two copies of the database"
+}
+
+# Runs etcd's integrity check on a temporary file. A failure of the node itself proves nothing.
+check_database() {
+  [ -f "$WORK/$1" ] || fail "$WORK/$1 is missing"
+  result=$(snapshot_tool status -w json "$WORK/$1" 2> $WORK/check.log) || {
+    if [ $? -ge 124 ] || grep -qE 'allocate memory|out of memory|output error|permission denied' $WORK/check.log; then
+      fail "cannot check the database ($(head -n 1 $WORK/check.log))"
+    fi
+    result=damaged
+  }
+  printf '\ndatabase=%s\n' "$result"
+}
+
+# Prints what the running member reports. A value is empty if the member does not respond.
+describe_member() {
+  printf '\nstatus=%s\n' "$(local_etcdctl endpoint status 2> /dev/null)"
+  # The peer port also responds while the member waits for a leader.
+  printf 'members=%s\n' "$(curl --disable -sf -m 5 --http1.1 --cacert $PKI/ca.crt --cert $PKI/peer.crt \
+    --key $PKI/peer.key "$peer_url/members")"
+  # Listing the members requires quorum. Unlike a read, it works during a CORRUPT alarm.
+  if local_etcdctl member list > /dev/null 2>&1; then quorum=true && echo quorum=true; fi
+}
+
+# shellcheck disable=SC2012 # The kubelet names the log files.
+inspect() {
+  check_requirements
+  printf '\nname=%s\npeer_url=%s\ndata_dir=%s\n' "$name" "$peer_url" "$data_dir"
+  quorum=false
+  if is_etcd_running; then
+    describe_member
+    # A crash-looping member has exited by now.
+    if is_etcd_running; then echo running=true; fi
+  fi
+  if $quorum; then return; fi
+  log=$(ls -t /var/log/pods/kube-system_etcd-*/etcd/*.log 2> /dev/null | head -n 1)
+  [ -z "$log" ] || tail -n 200 "$log" | grep -E '"level":"(fatal|panic)"' | cut -c 1-2000 | sed 's/^/fatal=/'
+  if [ -d $STOPPED ] && [ ! -e "$data_dir/member" ] && ls -d "$data_dir"/defib-old-*/member > /dev/null 2>&1; then
+    echo moved_aside=true
+  fi
+  rm -f $WORK/member.db
+  [ -f "$database" ] || { echo database=missing && return; }
+  require_free_space $WORK "$database"
+  cp "$database" $WORK/member.db
+  echo "idle_seconds=$(($(date +%s) - $(stat -c %Y "$database")))"
+  check_database member.db
+}
+
+hash_keys() { local_etcdctl --command-timeout 2m endpoint hashkv --rev "$1"; }
+count_keys() { local_etcdctl --command-timeout 2m get '' --from-key --keys-only --limit 1 --rev "$1"; }
+
+save_snapshot() {
+  require_free_space $WORK "$database"
+  local_etcdctl snapshot save $WORK/member.db > /dev/null
+}
+
+read_file() { cat "$WORK/$1"; }
+write_file() { cat > "$WORK/$1"; }
+checksum() { printf '\nsha256=%.64s\n' "$(sha256sum "$WORK/$1")"; }
+
+# Builds a new one-member cluster beside the live data. The token gives it a new cluster ID, so it rejects old members.
+# Arguments: FILE TOKEN REVISION_BUMP.
+prepare_restore() {
+  # Only a snapshot ends with a hash. A database file consists of whole pages.
+  skip_hash=false
+  [ $(($(stat -c %s "$WORK/$1") % 512)) != 0 ] || skip_hash=true
+  discard_prepared_restore
+  mkdir -p "$data_dir"
+  require_free_space "$data_dir" "$WORK/$1"
+  snapshot_tool restore "$WORK/$1" --data-dir "$data_dir/defib-restored" --skip-hash-check=$skip_hash --name "$name" \
+    --initial-cluster "$name=$peer_url" --initial-advertise-peer-urls "$peer_url" --initial-cluster-token "$2" \
+    --bump-revision "$3" --mark-compacted
+  chown -R --reference="$data_dir" "$data_dir/defib-restored"
+  sync -f "$data_dir"
+}
+
+require_prepared_restore() { [ -d "$data_dir/defib-restored/member" ] || fail "$data_dir/defib-restored is missing"; }
+discard_prepared_restore() { rm -rf "$data_dir/defib-restored"; }
+
+# Without their manifests, the pods also stay stopped after a reboot.
+stop_control_plane() {
+  mkdir -p $STOPPED
+  for pod in $PODS; do [ ! -f "$MANIFESTS/$pod.yaml" ] || mv "$MANIFESTS/$pod.yaml" $STOPPED/; done
+  sync -f $STOPPED
+  # The old kubelet process might still be starting a container.
+  systemctl restart kubelet
+  ids=$(containers "($(echo "$PODS" | tr ' ' '|'))" --state=running)
+  # A container may exit by itself in the meantime, so only the result counts.
+  echo "$ids" | xargs -r -n 1 -P 4 crictl --timeout 30s stop --timeout 5 > /dev/null || true
+  for pod in $PODS; do
+    ids=$(containers "$pod" --state=running)
+    [ -z "$ids" ] || fail "$pod did not stop"
+  done
+  require_etcd_stopped
+}
+
+# The data directory may be a mount point, so the old data stays inside it. Argument: DIRECTORY_NAME.
+move_data_aside() {
+  require_etcd_stopped
+  mkdir -p "$data_dir/$1"
+  cp $STOPPED/etcd.yaml "$data_dir/$1/"
+  [ ! -e "$data_dir/member" ] || mv -T "$data_dir/member" "$data_dir/$1/member"
+  sync -f "$data_dir"
+}
+
+# Keeps a manifest that an administrator has put in place.
+start_pod() { [ -e "$MANIFESTS/$1.yaml" ] || mv "$STOPPED/$1.yaml" $MANIFESTS/; }
+
+start_restored_etcd() {
+  if [ -d "$data_dir/defib-restored/member" ]; then
+    require_etcd_stopped
+    mv -T "$data_dir/defib-restored/member" "$data_dir/member"
+    rmdir "$data_dir/defib-restored"
+    sync -f "$data_dir"
+  fi
+  [ -f "$database" ] || fail "the restored data in $data_dir is missing"
+  start_pod etcd
+}
+
+# Sets the two flags as `kubeadm join` does. Otherwise, the first node would start a cluster of its own.
+# Argument: INITIAL_CLUSTER.
+start_joining_etcd() {
+  [ ! -e $MANIFESTS/etcd.yaml ] || return 0
+  case $1 in *[!][:alnum:].,:/=_[-]*) fail 'the member list contains an unexpected character' ;; esac
+  sed -i -e '/--initial-cluster-state=/d' \
+    -e "s|^\( *- \)[\"']*--initial-cluster=.*|\1--initial-cluster=$1\n\1--initial-cluster-state=existing|" \
+    $STOPPED/etcd.yaml
+  start_pod etcd
+}
+
+# Also cancels a recovery that has not moved any data yet. The restart clears the kubelet's caches and backoffs.
+start_control_plane() {
+  [ -d $STOPPED ] || return 0
+  # Without data, the first node would start an empty cluster.
+  [ -e "$data_dir/member" ] || return 0
+  for pod in $PODS; do start_pod "$pod"; done
+  systemctl restart kubelet
+  rmdir --ignore-fail-on-non-empty $STOPPED
+}
+
+# Prints when the kubelet last renewed its lease, according to this node's API server, which must be ready.
+print_lease_time() {
+  server=$(manifest_value kube-apiserver 'kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: ')
+  set -- --kubeconfig /etc/kubernetes/admin.conf --server "https://$server" --request-timeout 5s --cache-dir $WORK/cache
+  kubectl "$@" get --raw /readyz > /dev/null
+  kubectl "$@" -n kube-node-lease get lease "$name" -o 'jsonpath={"\n"}renewed={.spec.renewTime}'
+}
+
+remove_temporary_files() { rm -rf $WORK; }
+
+# A function of an interrupted run may still be running.
+exec 9> /run/defib-recovery.lock
+flock -w 300 9 || fail 'another defib recover is using this node'
+[ -f "$(manifest_of etcd)" ] || fail "$MANIFESTS/etcd.yaml is missing"
+name=$(manifest_value etcd --name=)
+peer_url=$(manifest_value etcd --initial-advertise-peer-urls=)
+client_urls=$(manifest_value etcd --listen-client-urls=)
+data_dir=$(manifest_value etcd --data-dir=)
+database=$data_dir/member/snap/db
+if grep -q -e --wal-dir "$(manifest_of etcd)"; then fail 'a separate --wal-dir is not supported'; fi
+[ -d $WORK/bin ] || extract_tools
+"$@"

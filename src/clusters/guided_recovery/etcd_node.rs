@@ -1,0 +1,159 @@
+//! The functions of `deploy/node/etcd-recovery.sh`, with types. Every call blocks, and uses a new SSH connection.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::net::IpAddr;
+use std::path::Path;
+
+use defib_system::private_files;
+use ring::digest::{Context, SHA256};
+
+use super::etcd_node_state::{DatabaseState, EtcdNodeState, KeyValueHash, MemberReport, parse_json};
+use super::script_runner::{NodeScriptError, ScriptRunner};
+use crate::etcd_snapshot::MAX_SNAPSHOT_BYTES;
+use crate::node_driver::ssh::installation::AdminLogin;
+use crate::node_driver::ssh::responses::value_of;
+
+const SCRIPT: &str = include_str!("../../../deploy/node/etcd-recovery.sh");
+
+type Result<T> = std::result::Result<T, NodeScriptError>;
+
+/// A temporary database file on a node.
+#[derive(Clone, Copy, Debug)]
+pub enum DatabaseCopy {
+    /// Written by [`EtcdNode::inspect`] or [`EtcdNodeChange::SaveSnapshot`].
+    OfMember,
+    Uploaded,
+}
+
+impl DatabaseCopy {
+    fn file_name(self) -> &'static str {
+        match self {
+            DatabaseCopy::OfMember => "member.db",
+            DatabaseCopy::Uploaded => "uploaded.db",
+        }
+    }
+}
+
+/// The script documents each change.
+#[derive(Clone, Copy, Debug)]
+pub enum EtcdNodeChange<'a> {
+    SaveSnapshot,
+    PrepareRestore { copy: DatabaseCopy, cluster_token: &'a str, revision_bump: u64 },
+    DiscardPreparedRestore,
+    StopControlPlane,
+    MoveDataAside { directory_name: &'a str },
+    StartRestoredEtcd,
+    StartJoiningEtcd { initial_cluster: &'a str },
+    StartControlPlane,
+    AddLearner { name: &'a str, peer_url: &'a str },
+    PromoteMember(u64),
+    RemoveMember(u64),
+    DisarmAlarms,
+    RemoveTemporaryFiles,
+}
+
+/// A kubeadm control plane node with stacked etcd.
+#[derive(Clone, Copy)]
+pub struct EtcdNode<'a>(ScriptRunner<'a>);
+
+impl<'a> EtcdNode<'a> {
+    pub fn new(login: &'a AdminLogin, address: IpAddr) -> EtcdNode<'a> {
+        EtcdNode(ScriptRunner { login, address, script: SCRIPT })
+    }
+
+    /// Also copies the database to a temporary file, unless the member has quorum.
+    pub fn inspect(&self) -> Result<EtcdNodeState> {
+        EtcdNodeState::parse(&self.0.call(&["inspect"])?)
+    }
+
+    pub fn describe_member(&self) -> Result<MemberReport> {
+        MemberReport::parse(&self.0.call(&["describe_member"])?)
+    }
+
+    pub fn check_database(&self, copy: DatabaseCopy) -> Result<DatabaseState> {
+        DatabaseState::parse(&self.0.call(&["check_database", copy.file_name()])?)
+    }
+
+    pub fn require_prepared_restore(&self) -> Result<()> {
+        self.0.call(&["require_prepared_restore"]).map(drop)
+    }
+
+    pub fn hash_at(&self, revision: u64) -> Result<KeyValueHash> {
+        parse_json(&self.0.call(&["hash_keys", &revision.to_string()])?, "/0/HashKV")
+    }
+
+    pub fn count_keys_at(&self, revision: u64) -> Result<u64> {
+        parse_json(&self.0.call(&["count_keys", &revision.to_string()])?, "/count")
+    }
+
+    /// Returns when the kubelet last renewed its lease. Fails unless the node's API server is ready.
+    pub fn lease_renewal_time(&self) -> Result<String> {
+        let output = self.0.call(&["print_lease_time"])?;
+        value_of(&output, "renewed").map(str::to_owned).ok_or(NodeScriptError::InvalidOutput("lease"))
+    }
+
+    pub fn apply(&self, change: EtcdNodeChange<'_>) -> Result<()> {
+        let call = |arguments: &[&str]| self.0.call(arguments).map(drop);
+        match change {
+            EtcdNodeChange::SaveSnapshot => call(&["save_snapshot"]),
+            EtcdNodeChange::PrepareRestore { copy, cluster_token, revision_bump } => {
+                call(&["prepare_restore", copy.file_name(), cluster_token, &revision_bump.to_string()])
+            }
+            EtcdNodeChange::DiscardPreparedRestore => call(&["discard_prepared_restore"]),
+            EtcdNodeChange::StopControlPlane => call(&["stop_control_plane"]),
+            EtcdNodeChange::MoveDataAside { directory_name } => call(&["move_data_aside", directory_name]),
+            EtcdNodeChange::StartRestoredEtcd => call(&["start_restored_etcd"]),
+            EtcdNodeChange::StartJoiningEtcd { initial_cluster } => call(&["start_joining_etcd", initial_cluster]),
+            EtcdNodeChange::StartControlPlane => call(&["start_control_plane"]),
+            EtcdNodeChange::AddLearner { name, peer_url } => {
+                call(&["local_etcdctl", "member", "add", name, "--learner", "--peer-urls", peer_url])
+            }
+            EtcdNodeChange::PromoteMember(id) => call(&["local_etcdctl", "member", "promote", &format!("{id:x}")]),
+            EtcdNodeChange::RemoveMember(id) => call(&["local_etcdctl", "member", "remove", &format!("{id:x}")]),
+            EtcdNodeChange::DisarmAlarms => call(&["local_etcdctl", "alarm", "disarm"]),
+            EtcdNodeChange::RemoveTemporaryFiles => call(&["remove_temporary_files"]),
+        }
+    }
+
+    /// Writes [`DatabaseCopy::Uploaded`].
+    pub fn upload(&self, file: &Path) -> Result<()> {
+        let arguments = ["write_file", DatabaseCopy::Uploaded.file_name()];
+        let mut input = File::open(file)?.take(MAX_SNAPSHOT_BYTES);
+        self.0.call_with_streams(&arguments, &mut input, &mut io::sink(), MAX_SNAPSHOT_BYTES)?;
+        self.verify_checksum(DatabaseCopy::Uploaded, file)
+    }
+
+    /// Saves [`DatabaseCopy::OfMember`]. The file appears only after it is verified and synced.
+    pub fn download(&self, file: &Path) -> Result<()> {
+        let partial = file.with_file_name("download.partial");
+        let _ = std::fs::remove_file(&partial);
+        let mut output = private_files::create_new_private_file(&partial)?;
+        let arguments = ["read_file", DatabaseCopy::OfMember.file_name()];
+        self.0.call_with_streams(&arguments, &mut io::empty(), &mut output, MAX_SNAPSHOT_BYTES)?;
+        output.sync_all()?;
+        self.verify_checksum(DatabaseCopy::OfMember, &partial)?;
+        std::fs::rename(&partial, file)?;
+        Ok(private_files::sync_parent_dir(file)?)
+    }
+
+    fn verify_checksum(&self, copy: DatabaseCopy, file: &Path) -> Result<()> {
+        let output = self.0.call(&["checksum", copy.file_name()])?;
+        if value_of(&output, "sha256") != Some(&sha256_of(file)?) {
+            return Err(NodeScriptError::ChecksumMismatch);
+        }
+        Ok(())
+    }
+}
+
+fn sha256_of(file: &Path) -> io::Result<String> {
+    let mut input = File::open(file)?;
+    let mut context = Context::new(&SHA256);
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        match input.read(&mut buffer)? {
+            0 => return Ok(context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()),
+            length => context.update(&buffer[..length]),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Calls one function of a shell script as root on a node.
+
+use std::io::{self, Read, Write};
+use std::net::IpAddr;
+use std::process::{Child, ExitStatus, Stdio};
+
+use defib_formats::sanitize::sanitize_server_text;
+
+use crate::node_driver::ssh::installation::AdminLogin;
+
+const MAX_TEXT_BYTES: u64 = 4 << 20;
+/// Long enough to transfer a database of several gigabytes.
+const TIMEOUT_SECONDS: u32 = 1800;
+const SSH_ERROR_STATUS: i32 = 255;
+/// These errors of ssh show that a host is running.
+const REJECTED_LOGIN_ERRORS: [&str; 3] = ["Permission denied (", "Host key verification", "authentication failures"];
+const TIMEOUT_STATUS: i32 = 124;
+
+#[derive(Debug, thiserror::Error)]
+pub enum NodeScriptError {
+    #[error("cannot run ssh")]
+    Spawn(#[source] io::Error),
+    #[error("cannot read or write a file on this host")]
+    LocalIo(#[from] io::Error),
+    /// Holds the last line that ssh printed.
+    #[error("the SSH connection failed ({0})")]
+    Unreachable(String),
+    /// The login was rejected, or the script failed. Holds the last line of stderr.
+    #[error("{0}")]
+    Failed(String),
+    #[error("the command timed out after {TIMEOUT_SECONDS} seconds")]
+    TimedOut,
+    #[error("the response is too large")]
+    OutputTooLarge,
+    #[error("the response contains no valid {0}")]
+    InvalidOutput(&'static str),
+    #[error("the copy failed its SHA-256 check")]
+    ChecksumMismatch,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct ScriptRunner<'a> {
+    pub(super) login: &'a AdminLogin,
+    pub(super) address: IpAddr,
+    /// Must end by running its arguments.
+    pub(super) script: &'static str,
+}
+
+impl ScriptRunner<'_> {
+    /// Returns the function's stdout.
+    pub(super) fn call(&self, arguments: &[&str]) -> Result<String, NodeScriptError> {
+        let mut output = Vec::new();
+        self.call_with_streams(arguments, &mut io::empty(), &mut output, MAX_TEXT_BYTES)?;
+        Ok(String::from_utf8_lossy(&output).into_owned())
+    }
+
+    pub(super) fn call_with_streams(
+        &self,
+        arguments: &[&str],
+        input: &mut (dyn Read + Send),
+        output: &mut dyn Write,
+        max_output_bytes: u64,
+    ) -> Result<(), NodeScriptError> {
+        let program = with_arguments(self.script, arguments);
+        let mut command = self.login.ssh_command(self.address, &remote_command(program.len()));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let child = command.spawn().map_err(NodeScriptError::Spawn)?;
+        let (status, stderr) = communicate(child, &mut program.as_bytes().chain(input), output, max_output_bytes)?;
+        let message = stderr.trim_end().lines().last().map_or_else(|| status.to_string(), sanitize_server_text);
+        match status.code() {
+            Some(0) => Ok(()),
+            Some(SSH_ERROR_STATUS) if !REJECTED_LOGIN_ERRORS.iter().any(|text| stderr.contains(text)) => {
+                Err(NodeScriptError::Unreachable(message))
+            }
+            Some(TIMEOUT_STATUS) => Err(NodeScriptError::TimedOut),
+            _ => Err(NodeScriptError::Failed(message)),
+        }
+    }
+}
+
+/// With the braces, the shell runs nothing unless it has received the whole script.
+fn with_arguments(script: &str, arguments: &[&str]) -> String {
+    let quoted = Vec::from_iter(arguments.iter().map(|argument| format!("'{}'", argument.replace('\'', r"'\''"))));
+    format!("{{\nset -- {}\n{script}\n}}", quoted.join(" "))
+}
+
+/// Runs the first bytes of stdin as root, in any login shell. The rest of stdin is the script's input.
+fn remote_command(script_bytes: usize) -> String {
+    let as_root = r#"sh -c '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"' sh"#;
+    format!(r#"{as_root} timeout {TIMEOUT_SECONDS} sh -c 'eval "$(dd bs=1 count={script_bytes} 2> /dev/null)"'"#)
+}
+
+/// Copies all three streams at once, so that no pipe fills up. Returns the exit status and stderr.
+fn communicate(
+    mut child: Child,
+    input: &mut (dyn Read + Send),
+    output: &mut dyn Write,
+    max_output_bytes: u64,
+) -> Result<(ExitStatus, String), NodeScriptError> {
+    let stdin = child.stdin.take();
+    let stderr = child.stderr.take();
+    let mut messages = Vec::new();
+    let result = std::thread::scope(|scope| {
+        // If the input is cut short, the exit status or the caller's checksum shows it.
+        scope.spawn(|| stdin.map(|mut stdin| io::copy(input, &mut stdin)));
+        scope.spawn(|| stderr.map(|stderr| stderr.take(MAX_TEXT_BYTES).read_to_end(&mut messages)));
+        let copied = child.stdout.take().map_or(Ok(0), |stdout| io::copy(&mut stdout.take(max_output_bytes), output));
+        let error = match copied {
+            Ok(bytes) if bytes < max_output_bytes => return Ok(()),
+            Ok(_) => NodeScriptError::OutputTooLarge,
+            Err(error) => error.into(),
+        };
+        let _ = child.kill();
+        Err(error)
+    });
+    let status = child.wait()?;
+    result.map(|()| (status, String::from_utf8_lossy(&messages).into_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    fn run_locally(program: &str) -> Result<String, NodeScriptError> {
+        let child = Command::new("sh").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut output = Vec::new();
+        communicate(child.unwrap(), &mut program.as_bytes(), &mut output, 1000)?;
+        Ok(String::from_utf8(output).unwrap())
+    }
+
+    #[test]
+    fn arguments_reach_the_script_unchanged() {
+        let program = with_arguments(r#"printf '<%s>' "$@""#, &["", "a b", "'; echo x; '", "$(echo y)\n*"]);
+        assert_eq!(run_locally(&program).unwrap(), "<><a b><'; echo x; '><$(echo y)\n*>");
+    }
+
+    #[test]
+    fn truncated_script_runs_nothing() {
+        let program = with_arguments("echo first\necho second", &[]);
+        assert_eq!(run_locally(&program[..program.len() - 1]).unwrap(), "");
+    }
+
+    #[test]
+    fn endless_output_is_rejected() {
+        assert!(matches!(run_locally("exec yes"), Err(NodeScriptError::OutputTooLarge)));
+    }
+}

@@ -1,0 +1,30 @@
+//! The arguments for the operator's own SSH login to the nodes.
+
+use std::path::PathBuf;
+
+use defib_clusters::node_driver::ssh::installation::AdminLogin;
+use defib_config::{ClusterConfig, DEFAULT_SSH_PORT};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct AdminLoginArgs {
+    /// Your SSH user on the nodes (default: from your SSH configuration)
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// SSH client configuration for your own login (default: ~/.ssh/config)
+    #[arg(long, value_name = "FILE")]
+    ssh_config: Option<PathBuf>,
+    /// SSH port of the nodes (default: from defib.yaml, otherwise 22)
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+}
+
+impl AdminLoginArgs {
+    pub(super) fn admin_login(&self, cluster: &ClusterConfig) -> AdminLogin {
+        let port = self.port.or(cluster.ssh.as_ref().map(|ssh| ssh.port)).unwrap_or(DEFAULT_SSH_PORT);
+        AdminLogin { user: self.user.clone(), client_config_file: self.ssh_config.clone(), port }
+    }
+
+    pub(super) fn is_given(&self) -> bool {
+        self.user.is_some() || self.ssh_config.is_some() || self.port.is_some()
+    }
+}

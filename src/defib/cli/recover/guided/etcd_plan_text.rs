@@ -1,0 +1,159 @@
+//! The text of an etcd restore or member replacement.
+
+use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
+use defib_engine::reason::join_with_and;
+use defib_engine::time::HumanDuration;
+
+use crate::etcd_recovery::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep, RestoreSource};
+use crate::etcd_recovery::plan_store::PlanStore;
+use crate::etcd_recovery::preconditions::{InspectedNode, ProofOfDamage};
+
+/// Returns the arguments of `defib recover` that resume the plan.
+pub(super) fn flags(plan: &RecoveryPlan) -> String {
+    match &plan.procedure {
+        Procedure::Restore(data) => {
+            let mut flags = vec!["--restore-etcd".to_owned()];
+            flags.extend(data.snapshot_file.iter().map(|file| format!("--snapshot {}", file.display())));
+            flags.extend(data.powered_off_nodes.iter().map(|node| format!("--declare-failed {node}")));
+            flags.join(" ")
+        }
+        Procedure::ReplaceMember { node } => format!("--replace-etcd-member {node}"),
+    }
+}
+
+pub(super) fn node_lines(nodes: &[InspectedNode]) -> Vec<String> {
+    let mut lines =
+        vec!["etcd has lost quorum. If you can start the missing members instead, no data is lost.".to_owned()];
+    for InspectedNode { identity, state } in nodes {
+        let process = match state.damaged_data_error {
+            _ if state.is_running => "etcd is running".to_owned(),
+            Some(error) => format!("etcd crashed with \"{error}\""),
+            None => "etcd is not running".to_owned(),
+        };
+        let database = match state.database {
+            DatabaseState::Intact(summary) => {
+                let age = HumanDuration(state.idle_time.unwrap_or_default());
+                format!("is at revision {}, modified {age} ago", summary.revision)
+            }
+            DatabaseState::Damaged => "failed its integrity check".to_owned(),
+            DatabaseState::Missing => "is missing or empty".to_owned(),
+            DatabaseState::InUse => "is in use".to_owned(),
+        };
+        lines.push(format!("  {}: {process}; its database {database}", identity.name));
+    }
+    if nodes.iter().all(|node| node.state.report.members.is_empty()) {
+        lines.push("No member provides a member list. Make sure that defib.yaml lists every etcd node.".to_owned());
+    }
+    lines
+}
+
+pub(super) fn describe_proof(node: &str, proof: ProofOfDamage) -> String {
+    let evidence = match proof {
+        ProofOfDamage::NotAMember => format!("etcd on {node} is not a member of the running cluster"),
+        ProofOfDamage::HashDiffers => format!("The data hash of etcd on {node} differs from that of all other members"),
+        ProofOfDamage::DatabaseMissing => format!("The etcd database on {node} is missing or empty"),
+        ProofOfDamage::DatabaseDamaged => format!("The etcd database on {node} failed its integrity check"),
+        ProofOfDamage::FatalError(error) => format!("etcd on {node} crashed with \"{error}\""),
+    };
+    format!("{evidence}. The other members are healthy and have identical data.")
+}
+
+pub(super) fn summary_lines(plan: &RecoveryPlan) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    match &plan.procedure {
+        Procedure::Restore(data) => lines.extend(restore_lines(plan, data)),
+        Procedure::ReplaceMember { node } => lines.extend([
+            format!("Replace the etcd member on {node}"),
+            format!("  Risk: etcd may have no failure tolerance until {node} has rejoined"),
+            "  Undo: none; a removed member cannot use its old data again".to_owned(),
+        ]),
+    }
+    let changed = plan.changed_nodes.iter().map(|node| format!("{} ({})", node.name, node.address));
+    lines.extend([format!("  Nodes changed: {}", Vec::from_iter(changed).join(", ")), String::new()]);
+    lines
+}
+
+pub(super) fn step_lines(plan: &RecoveryPlan, store: &PlanStore) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (index, step) in plan.steps.iter().enumerate() {
+        let state = if index < plan.completed_steps { " (done)" } else { "" };
+        lines.push(format!("  {:2}. {}{state}", index + 1, describe_step(plan, step, store)));
+    }
+    lines.push(String::new());
+    lines
+}
+
+fn restore_lines(plan: &RecoveryPlan, data: &RestoreSource) -> Vec<String> {
+    let revision = data.revision;
+    let source = match &data.snapshot_file {
+        None => format!("the database on {}", plan.source.name),
+        Some(file) => match file.metadata().ok().and_then(|metadata| metadata.modified().ok()?.elapsed().ok()) {
+            Some(age) => format!("{}, modified {} ago", file.display(), HumanDuration(age)),
+            None => file.display().to_string(),
+        },
+    };
+    let loss = if data.newest_revision > revision {
+        format!("ALL CHANGES after revision {revision}; a node has reached revision {}", data.newest_revision)
+    } else {
+        format!("any change after revision {revision}, such as the last writes before the outage")
+    };
+    let mut lines = vec![
+        format!("Restore etcd to revision {revision}"),
+        format!("  Source: {source}"),
+        format!("  Data loss: {loss}"),
+        "  Undo: the old data stays on each node; see docs/etcd-recovery.md".to_owned(),
+    ];
+    if !data.powered_off_nodes.is_empty() {
+        lines.push(format!(
+            "  Declared powered off: {}. Such a node may have newer data. If it is running, the restore can split the \
+             cluster in two",
+            join_with_and(&data.powered_off_nodes)
+        ));
+    }
+    lines
+}
+
+pub(super) fn describe_step(plan: &RecoveryPlan, step: &RecoveryStep, store: &PlanStore) -> String {
+    let source = &plan.source.name;
+    let changed = join_names(plan.changed_nodes.iter());
+    match step {
+        RecoveryStep::TakeSnapshot => format!("Take a snapshot on {source}"),
+        RecoveryStep::SaveBackup => format!("Save a verified copy to {}", store.backup_file(plan).display()),
+        RecoveryStep::PrepareRestore { .. } => format!("Build the new data directory on {source}"),
+        RecoveryStep::StopControlPlane => format!("Repeat the checks, and stop the control plane pods on {changed}"),
+        RecoveryStep::RemoveMember { member_id } => format!("Remove the member {member_id:x} and clear etcd's alarms"),
+        RecoveryStep::MoveDataAside => format!("Move the old data on {changed} to {}", old_data_dirs(plan)),
+        RecoveryStep::StartRestoredEtcd { .. } => format!("Start etcd on {source} as a new cluster"),
+        RecoveryStep::JoinMember(node) => format!("Add {} as a learner, then promote it", node.name),
+        RecoveryStep::StartControlPlane(node) => {
+            format!("Start the other control plane pods and restart the kubelet on {}", node.name)
+        }
+        RecoveryStep::Verify => "Verify the API servers, node leases, member lists and data hashes".to_owned(),
+    }
+}
+
+pub(super) fn result_lines(plan: &RecoveryPlan) -> Vec<String> {
+    let mut lines = vec![
+        format!("✓ etcd is healthy on {}, and the Kubernetes API accepts writes.", join_names(plan.all_nodes())),
+        format!("When you have checked your objects, delete {} on the changed nodes.", old_data_dirs(plan)),
+    ];
+    if let Procedure::Restore(data) = &plan.procedure {
+        lines.extend(data.powered_off_nodes.iter().map(|node| {
+            format!("To rejoin {node}, power on only that node and recover it with --replace-etcd-member {node}.")
+        }));
+    }
+    lines
+}
+
+fn old_data_dirs(plan: &RecoveryPlan) -> String {
+    let name = plan.old_data_dir_name();
+    let mut dirs = Vec::from_iter(plan.changed_nodes.iter().map(|node| format!("{}/{name}", node.data_dir)));
+    dirs.dedup();
+    dirs.join(" or ")
+}
+
+fn join_names<'a>(nodes: impl Iterator<Item = &'a PlannedNode>) -> String {
+    let mut names = Vec::from_iter(nodes.map(|node| node.name.clone()));
+    names.sort();
+    join_with_and(&names)
+}

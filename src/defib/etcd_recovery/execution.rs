@@ -1,0 +1,228 @@
+//! Runs the remaining steps of a plan.
+
+use std::time::{Duration, Instant};
+
+use defib_clusters::guided_recovery::etcd_node::{DatabaseCopy, EtcdNodeChange};
+use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, MemberReport};
+
+use super::inspection::ClusterAccess;
+use super::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep};
+use super::plan_store::PlanStore;
+use super::preconditions::{Refusal, newest_revision};
+use super::{RecoveryError, VerificationFailure};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+type Result<T> = std::result::Result<T, RecoveryError>;
+
+pub(crate) struct PlanExecution<'a> {
+    pub(crate) access: &'a ClusterAccess<'a>,
+    pub(crate) store: &'a PlanStore,
+    pub(crate) plan: RecoveryPlan,
+    /// How long a step waits for each of its conditions.
+    pub(crate) timeout: Duration,
+}
+
+impl PlanExecution<'_> {
+    /// Calls `on_step` before each step. After an error, the store has an unfinished plan if any node is still changed.
+    pub(crate) fn run(&mut self, mut on_step: impl FnMut(&RecoveryPlan, &RecoveryStep)) -> Result<()> {
+        self.check_restore_can_resume()?;
+        while let Some(step) = self.plan.steps.get(self.plan.completed_steps) {
+            if !step.is_preparation() {
+                self.store.save(&self.plan)?;
+            }
+            on_step(&self.plan, step);
+            self.run_step(step)?;
+            self.plan.completed_steps += 1;
+        }
+        self.store.archive(&self.plan)
+    }
+
+    /// During an interruption, a declared node may have returned, or someone may have deleted the new data.
+    fn check_restore_can_resume(&self) -> Result<()> {
+        let Procedure::Restore(data) = &self.plan.procedure else { return Ok(()) };
+        let source = &self.plan.source;
+        let completed = self.plan.steps.get(..self.plan.completed_steps).unwrap_or_default();
+        let is_serving = completed.contains(&RecoveryStep::StartControlPlane(source.clone()));
+        if completed.contains(&RecoveryStep::StopControlPlane) && !is_serving {
+            self.access.check_powered_off(&data.powered_off_nodes)?;
+        }
+        if !completed.is_empty() && !completed.contains(&RecoveryStep::MoveDataAside) {
+            self.access.on_node(source, |node| node.require_prepared_restore())?;
+        }
+        Ok(())
+    }
+
+    fn run_step(&self, step: &RecoveryStep) -> Result<()> {
+        let source = &self.plan.source;
+        match step {
+            RecoveryStep::TakeSnapshot => self.apply(source, EtcdNodeChange::SaveSnapshot),
+            RecoveryStep::SaveBackup => self.save_backup(),
+            &RecoveryStep::PrepareRestore { revision_bump } => {
+                let copy = self.plan.snapshot_file().map_or(DatabaseCopy::OfMember, |_| DatabaseCopy::Uploaded);
+                let cluster_token = &self.plan.created_at;
+                self.apply(source, EtcdNodeChange::PrepareRestore { copy, cluster_token, revision_bump })
+            }
+            RecoveryStep::StopControlPlane => self.stop_or_cancel(),
+            RecoveryStep::RemoveMember { member_id } => self.wait_for(|| self.remove_member(*member_id)),
+            RecoveryStep::MoveDataAside => self.apply_to_changed_nodes(EtcdNodeChange::MoveDataAside {
+                directory_name: &self.plan.old_data_dir_name(),
+            }),
+            RecoveryStep::StartRestoredEtcd { revision, key_count } => self.start_restored_etcd(*revision, *key_count),
+            RecoveryStep::JoinMember(node) => self.wait_for(|| self.join_member(node)),
+            RecoveryStep::StartControlPlane(node) => self.apply(node, EtcdNodeChange::StartControlPlane),
+            RecoveryStep::Verify => {
+                self.verify_leases()?;
+                self.wait_for(|| self.verify_members())
+            }
+        }
+    }
+
+    fn apply(&self, node: &PlannedNode, change: EtcdNodeChange<'_>) -> Result<()> {
+        self.access.on_node(node, |node| node.apply(change))
+    }
+
+    fn apply_to_changed_nodes(&self, change: EtcdNodeChange<'_>) -> Result<()> {
+        self.plan.changed_nodes.iter().try_for_each(|node| self.apply(node, change))
+    }
+
+    /// Repeats an attempt until it succeeds. Returns its last error after the timeout.
+    fn wait_for<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
+        let started = Instant::now();
+        loop {
+            match attempt() {
+                Err(_) if started.elapsed() < self.timeout => std::thread::sleep(POLL_INTERVAL),
+                result => return result,
+            }
+        }
+    }
+
+    /// Returns a complete report of a member that has quorum.
+    fn describe_serving_member(&self, node: &PlannedNode) -> Result<MemberReport> {
+        let report = self.access.on_node(node, |node| node.describe_member())?;
+        if !report.has_quorum || report.status.is_none() || report.members.is_empty() {
+            return Err(VerificationFailure::NotServing(node.name.clone()).into());
+        }
+        Ok(report)
+    }
+
+    fn save_backup(&self) -> Result<()> {
+        let file = self.store.backup_file(&self.plan);
+        self.access.on_node(&self.plan.source, |node| node.download(&file))?;
+        match self.access.on_node(&self.plan.source, |node| node.check_database(DatabaseCopy::OfMember))? {
+            DatabaseState::Intact(_) => Ok(()),
+            _ => Err(Refusal::InvalidSnapshot(file).into()),
+        }
+    }
+
+    /// This is the last point at which the old members can simply start again. The confirmation may be hours old.
+    fn stop_or_cancel(&self) -> Result<()> {
+        let stop = || {
+            self.check_plan_is_current()?;
+            self.apply_to_changed_nodes(EtcdNodeChange::StopControlPlane)?;
+            match self.plan.procedure {
+                // Only stopped members are certain to accept no further write.
+                Procedure::Restore(_) => self.check_plan_is_current(),
+                Procedure::ReplaceMember { .. } => Ok(()),
+            }
+        };
+        let result = stop();
+        if let Err(RecoveryError::Refused(_)) = result {
+            // An unreachable node must not keep the others stopped.
+            let nodes = self.plan.changed_nodes.iter();
+            let results = Vec::from_iter(nodes.map(|node| self.apply(node, EtcdNodeChange::StartControlPlane)));
+            results.into_iter().collect::<Result<()>>()?;
+            self.store.archive(&self.plan)?;
+            self.apply(&self.plan.source, EtcdNodeChange::DiscardPreparedRestore)?;
+        }
+        result
+    }
+
+    fn check_plan_is_current(&self) -> Result<()> {
+        let is_current = match &self.plan.procedure {
+            Procedure::Restore(data) => {
+                let nodes = self.access.inspect_for_restore(&data.powered_off_nodes)?;
+                newest_revision(&nodes) <= data.newest_revision
+                    && nodes.iter().map(|node| &node.identity).eq(&self.plan.changed_nodes)
+            }
+            Procedure::ReplaceMember { node } => self.access.plan_replacement(node)?.0.steps == self.plan.steps,
+        };
+        if is_current { Ok(()) } else { Err(Refusal::PlanOutdated.into()) }
+    }
+
+    fn remove_member(&self, member_id: u64) -> Result<()> {
+        let source = &self.plan.source;
+        if self.describe_serving_member(source)?.members.iter().any(|member| member.id == member_id) {
+            self.apply(source, EtcdNodeChange::RemoveMember(member_id))?;
+        }
+        // A CORRUPT alarm persists after its member is removed.
+        self.apply(source, EtcdNodeChange::DisarmAlarms)
+    }
+
+    fn start_restored_etcd(&self, revision: u64, key_count: Option<u64>) -> Result<()> {
+        let source = &self.plan.source;
+        self.apply(source, EtcdNodeChange::StartRestoredEtcd)?;
+        // The database contains the alarms of the old cluster.
+        self.wait_for(|| self.apply(source, EtcdNodeChange::DisarmAlarms))?;
+        let actual = self.wait_for(|| self.access.on_node(source, |node| node.count_keys_at(revision)))?;
+        match key_count {
+            // An earlier revision bump leaves a record with an empty key, which only etcdutl counts.
+            Some(expected) if !matches!(expected.checked_sub(actual), Some(0 | 1)) => {
+                Err(VerificationFailure::KeyCount { expected, actual }.into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Continues from whatever the member list shows. A learner has no vote, so a failed join cannot cost quorum.
+    fn join_member(&self, node: &PlannedNode) -> Result<()> {
+        let source = &self.plan.source;
+        let mut report = self.describe_serving_member(source)?;
+        if report.find_member(&node.peer_url).is_none() {
+            self.apply(source, EtcdNodeChange::AddLearner { name: &node.member_name, peer_url: &node.peer_url })?;
+            report = self.describe_serving_member(source)?;
+        }
+        let joining =
+            report.find_member(&node.peer_url).ok_or_else(|| VerificationFailure::NotListed(node.name.clone()))?;
+        if joining.is_learner {
+            let entries = report.members.iter().flat_map(|member| {
+                let name = if member == joining { &node.member_name } else { &member.name };
+                member.peer_urls.iter().map(move |url| format!("{name}={url}"))
+            });
+            self.apply(node, EtcdNodeChange::StartJoiningEtcd { initial_cluster: &Vec::from_iter(entries).join(",") })?;
+            if self.access.on_node(node, |node| node.describe_member())?.cluster_id() != report.cluster_id() {
+                return Err(VerificationFailure::NotServing(node.name.clone()).into());
+            }
+            self.apply(source, EtcdNodeChange::PromoteMember(joining.id))?;
+        }
+        self.describe_serving_member(node).map(drop)
+    }
+
+    /// A renewed lease shows that a kubelet can write through the control plane endpoint.
+    fn verify_leases(&self) -> Result<()> {
+        let nodes = &self.plan.changed_nodes;
+        let read_lease = |node| self.access.on_node(node, |node| node.lease_renewal_time());
+        let first_times: Vec<_> = nodes.iter().map(|node| self.wait_for(|| read_lease(node))).collect::<Result<_>>()?;
+        for (node, first_time) in nodes.iter().zip(first_times) {
+            let not_renewed = || VerificationFailure::LeaseNotRenewed(node.name.clone()).into();
+            self.wait_for(|| if read_lease(node)? == first_time { Err(not_renewed()) } else { Ok(()) })?;
+        }
+        Ok(())
+    }
+
+    fn verify_members(&self) -> Result<()> {
+        let expected = self.describe_serving_member(&self.plan.source)?;
+        for node in self.plan.all_nodes() {
+            let report = self.describe_serving_member(node)?;
+            if report.cluster_id() != expected.cluster_id() || report.members != expected.members {
+                return Err(VerificationFailure::MembershipDiffers.into());
+            }
+        }
+        let revision = expected.status.map_or(0, |status| status.header.revision);
+        let hashes = self.access.read_hashes(self.plan.all_nodes(), revision)?;
+        if hashes.iter().any(|hash| *hash != hashes[0]) {
+            return Err(VerificationFailure::HashesDiffer.into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,69 @@
+//! The operator's directory for one cluster's backups and plans. The journal is not used, because it belongs to the
+//! daemon's user, and a recovery must also work without a daemon.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::path::PathBuf;
+
+use defib_system::input_file::read_with_size_limit;
+use defib_system::private_files;
+
+use super::RecoveryError;
+use super::plan::RecoveryPlan;
+use super::preconditions::Refusal;
+
+const MAX_PLAN_BYTES: u64 = 1 << 20;
+
+pub(crate) struct PlanStore {
+    dir: PathBuf,
+    _lock: File,
+}
+
+impl PlanStore {
+    /// Creates and locks the directory.
+    pub(crate) fn open(dir: PathBuf) -> Result<PlanStore, RecoveryError> {
+        let lock = private_files::create_private_dir_all(&dir).and_then(|()| File::create(dir.join("lock")));
+        let lock = lock.map_err(|error| RecoveryError::LocalFile(dir.clone(), error))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(PlanStore { dir, _lock: lock }),
+            Err(TryLockError::WouldBlock) => Err(Refusal::AlreadyRunning.into()),
+            Err(TryLockError::Error(error)) => Err(RecoveryError::LocalFile(dir, error)),
+        }
+    }
+
+    pub(crate) fn unfinished_plan_file(&self) -> PathBuf {
+        self.dir.join("unfinished.json")
+    }
+
+    pub(crate) fn backup_file(&self, plan: &RecoveryPlan) -> PathBuf {
+        self.dir.join(format!("{}.db", plan.created_at))
+    }
+
+    pub(crate) fn load_unfinished(&self) -> Result<Option<RecoveryPlan>, RecoveryError> {
+        self.with_plan_file(|file| match read_with_size_limit(file, MAX_PLAN_BYTES) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+        })
+    }
+
+    pub(crate) fn save(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+        self.with_plan_file(|file| {
+            private_files::write_atomic(file, &serde_json::to_string_pretty(plan)?)?;
+            private_files::sync_parent_dir(file)
+        })
+    }
+
+    /// Keeps a finished or canceled plan as a record beside its backup.
+    pub(crate) fn archive(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+        self.save(plan)?;
+        self.with_plan_file(|file| {
+            std::fs::rename(file, self.backup_file(plan).with_extension("json"))?;
+            private_files::sync_parent_dir(file)
+        })
+    }
+
+    fn with_plan_file<T>(&self, operation: impl FnOnce(&PathBuf) -> io::Result<T>) -> Result<T, RecoveryError> {
+        let file = self.unfinished_plan_file();
+        operation(&file).map_err(|error| RecoveryError::LocalFile(file, error))
+    }
+}

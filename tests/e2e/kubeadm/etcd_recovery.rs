@@ -1,0 +1,255 @@
+//! `defib recover --restore-etcd` and `--replace-etcd-member`, on a terminal and under write load.
+
+use std::collections::BTreeMap;
+use std::io::{BufReader, Read, Write};
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use defib_harness::exit_codes::EXIT_REJECTED;
+use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
+
+use super::cluster::{KubeadmCluster, TIMEOUT};
+use super::setup::run_successfully;
+use super::ssh_setup::shell_on_defib_host;
+use crate::support::wait_until;
+
+const RESTORE: &str = "--restore-etcd --waive-for";
+const ETCDCTL: &str = "/root/etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/peer.crt \
+                       --key /etc/kubernetes/pki/etcd/peer.key";
+const OVERWRITE_DATABASE: &str = "head -c 1M /dev/urandom > member/snap/db";
+/// Changes a record's content but not its length.
+const DAMAGE_WAL: &str = "sed -i s/load-value/load-VALUE/ member/wal/*.wal";
+const CHANGE_VALUES: &str = "sed -i s/load-value/load-VALUE/g member/snap/db";
+
+/// What the operator does at a prompt or step. By default, the operator types the requested names.
+#[derive(Clone, Copy)]
+enum Operator<'a> {
+    Confirms,
+    Mistypes,
+    ConfirmsAfter(&'a dyn Fn()),
+    KillsDuringStep(usize),
+}
+
+/// Returns the exit code and the screen, without line breaks.
+fn recover(cluster: &KubeadmCluster, flags: &str, mut operator: Operator<'_>) -> (i32, String) {
+    let started = Instant::now();
+    let line = format!("echo $$ > pid; exec defib recover {flags} --user admin --ssh-config admin-config");
+    let mut command = cluster.command_on_defib_host(Path::new("script"));
+    command.args(["--quiet", "--return", "--command", &line, "/dev/null"]).env("NO_COLOR", "1");
+    let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut keys = terminal.stdin.take().unwrap();
+    let mut bytes = Vec::new();
+    for byte in BufReader::new(terminal.stdout.take().unwrap()).bytes() {
+        bytes.push(byte.unwrap());
+        let screen = String::from_utf8_lossy(&bytes);
+        if let Some(prompt) = screen.strip_suffix(") to continue: ") {
+            if let Operator::ConfirmsAfter(event) = operator {
+                event();
+                operator = Operator::Confirms;
+            }
+            let name = if let Operator::Mistypes = operator { "yes" } else { prompt.rsplit('(').next().unwrap() };
+            writeln!(keys, "{name}").unwrap();
+        }
+        if let Operator::KillsDuringStep(step) = operator
+            && screen.ends_with(&format!("\n[{step}/"))
+        {
+            // The pause lets the step's first command reach a node.
+            std::thread::sleep(Duration::from_millis(400));
+            run_successfully(shell_on_defib_host(cluster, "kill -KILL $(cat pid)"));
+        }
+    }
+    let code = terminal.wait().unwrap().code().unwrap();
+    let screen = String::from_utf8_lossy(&bytes).replace('\r', "");
+    cluster.log(&format!("defib recover {flags}: exit code {code} after {:.0?}\n{screen}", started.elapsed()));
+    (code, Vec::from_iter(screen.split_whitespace()).join(" "))
+}
+
+fn assert_refused(cluster: &KubeadmCluster, flags: &str, operator: Operator<'_>, reason: &str) {
+    let (code, screen) = recover(cluster, flags, operator);
+    assert!(code == EXIT_REJECTED && screen.contains(reason), "expected {reason:?}: {screen}");
+}
+
+fn assert_recovers(cluster: &KubeadmCluster, flags: &str, evidence: &str) -> String {
+    let (code, screen) = recover(cluster, flags, Operator::Confirms);
+    assert!(code == 0 && screen.contains(evidence), "expected {evidence:?}: {screen}");
+    screen
+}
+
+/// etcd is frozen first, so that it cannot write again.
+fn damage_member(cluster: &KubeadmCluster, node: LabNode, damage: &str) {
+    let line = format!("pid=$(pgrep -x etcd); kill -STOP $pid; cd /var/lib/etcd; {damage}; kill -KILL $pid");
+    cluster.run_on_node(node, &line);
+}
+
+/// The keys that etcd has acknowledged, with their revisions.
+type AcknowledgedWrites = BTreeMap<String, u64>;
+
+/// Writes to any available member before and during the test.
+fn with_write_load<T: Send>(cluster: &KubeadmCluster, test: impl FnOnce() -> T + Send) -> (T, AcknowledgedWrites) {
+    let endpoints = LabNode::CONTROL_PLANES.map(|node| format!("{}:2379", node.address())).join(",");
+    let writes = Mutex::new(AcknowledgedWrites::new());
+    let result = std::thread::scope(|scope| {
+        let test = scope.spawn(|| {
+            wait_until("etcd accepts writes", TIMEOUT, || writes.lock().unwrap().len() >= 20);
+            test()
+        });
+        while !test.is_finished() {
+            let key = format!("/load/{}", std::time::UNIX_EPOCH.elapsed().unwrap().as_micros());
+            let put = format!("{ETCDCTL} --endpoints {endpoints} --command-timeout 2s -w json put {key} load-value");
+            let response = serde_json::from_slice::<serde_json::Value>(&cluster.node_shell(Cp1, &put).stdout);
+            if let Some(revision) = response.unwrap_or_default()["header"]["revision"].as_u64() {
+                writes.lock().unwrap().insert(key, revision);
+            }
+            // Limits the rate, to leave CPU time for the cluster.
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        test.join().unwrap()
+    });
+    (result, writes.into_inner().unwrap())
+}
+
+/// Checks that each of three voters has every write, except those that the screen announced as lost.
+fn assert_writes_kept(cluster: &KubeadmCluster, screen: &str, writes: &AcknowledgedWrites) {
+    let shown = screen.split_once("Restore etcd to revision ");
+    let shown = shown.map(|(_, rest)| rest.split(' ').next().unwrap().parse::<u64>().unwrap());
+    // The new cluster's revisions are at least a billion higher.
+    let may_be_lost = |revision: u64| shown.is_some_and(|shown| (shown + 1..shown + 1_000_000_000).contains(&revision));
+    let expected = Vec::from_iter(writes.iter().filter(|(_, revision)| !may_be_lost(**revision)));
+    assert!(expected.len() >= 20, "{writes:?}");
+    for node in LabNode::CONTROL_PLANES {
+        let stored = cluster.run_on_node(node, &format!("{ETCDCTL} get --prefix /load/"));
+        for (key, revision) in &expected {
+            assert!(stored.contains(&format!("{key}\nload-value\n")), "{node} lost {key} of revision {revision}");
+        }
+        // The last column is `IS LEARNER`.
+        assert_eq!(cluster.run_on_node(node, &format!("{ETCDCTL} member list")).matches(", false\n").count(), 3);
+        cluster.run_on_node(node, "test ! -e /var/lib/defib-recovery; test ! -e /etc/kubernetes/defib-stopped");
+    }
+    cluster.log(&format!("{} acknowledged writes; all {} that must be kept are present", writes.len(), expected.len()));
+    // The lab's disks are too small for several old copies.
+    cluster.run_on_all_nodes("rm -rf /var/lib/etcd/defib-old-*");
+}
+
+/// `test` returns the screen of the recovery.
+fn assert_keeps_writes(cluster: &KubeadmCluster, test: impl FnOnce() -> String + Send) {
+    let (screen, writes) = with_write_load(cluster, test);
+    assert_writes_kept(cluster, &screen, &writes);
+}
+
+/// Outside the `PATH`, so that defib must take its tools from etcd's image.
+pub(super) fn install_etcdctl(cluster: &KubeadmCluster) {
+    for node in LabNode::CONTROL_PLANES {
+        cluster.copy_to_node(node, &cluster.lab.layout().binary_symlink("etcdctl"), "/root/etcdctl");
+    }
+}
+
+pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
+    assert_refused(cluster, RESTORE, Operator::Confirms, "has quorum");
+    assert_keeps_writes(cluster, || {
+        damage_member(cluster, Cp1, OVERWRITE_DATABASE);
+        damage_member(cluster, Cp3, OVERWRITE_DATABASE);
+        assert_refused(cluster, "--restore-etcd", Operator::Confirms, "may still return");
+        assert_refused(cluster, &format!("{RESTORE} --declare-failed cp1"), Operator::Confirms, "cp1 responds");
+        assert_refused(cluster, RESTORE, Operator::Mistypes, "canceled");
+        let screen = assert_recovers(cluster, RESTORE, "Source: the database on cp2");
+        cluster.run_on_all_nodes("test -s /var/lib/etcd/defib-old-*/member/snap/db");
+        run_successfully(shell_on_defib_host(cluster, "etcdutl snapshot status .local/state/defib/*/*/*.db"));
+        screen
+    });
+}
+
+pub(super) fn resumes_after_every_step(cluster: &KubeadmCluster) {
+    assert_keeps_writes(cluster, || {
+        damage_member(cluster, Cp1, OVERWRITE_DATABASE);
+        damage_member(cluster, Cp2, OVERWRITE_DATABASE);
+        let mut last_started_step = 0;
+        for step in 1..=11 {
+            // A short step may have ended before the previous kill.
+            let (code, screen) = recover(cluster, RESTORE, Operator::KillsDuringStep(step.max(last_started_step)));
+            assert_eq!(code, 128 + 9, "{screen}");
+            last_started_step = screen.rsplit(" [").next().unwrap().split('/').next().unwrap().parse().unwrap();
+        }
+        assert_recovers(cluster, RESTORE, "Resuming")
+    });
+}
+
+pub(super) fn restores_from_snapshot(cluster: &KubeadmCluster) {
+    assert_keeps_writes(cluster, || {
+        run_successfully(cluster.defib_command(&["snapshot", "./etcd.db"]));
+        for node in LabNode::CONTROL_PLANES {
+            damage_member(cluster, node, OVERWRITE_DATABASE);
+        }
+        assert_refused(cluster, RESTORE, Operator::Confirms, "add --snapshot");
+        assert_refused(cluster, &format!("{RESTORE} --snapshot defib.yaml"), Operator::Confirms, "not an intact");
+        assert_recovers(cluster, "--restore-etcd --snapshot etcd.db", "Source: etcd.db")
+    });
+}
+
+/// No member runs, so the source is a database file whose WAL is damaged.
+pub(super) fn restores_from_stopped_member(cluster: &KubeadmCluster) {
+    assert_keeps_writes(cluster, || {
+        for node in LabNode::CONTROL_PLANES {
+            damage_member(cluster, node, DAMAGE_WAL);
+        }
+        assert_recovers(cluster, RESTORE, "Source: the database on cp")
+    });
+}
+
+/// Disconnecting cp3 is harder on defib than powering it off, because its old member keeps running.
+pub(super) fn old_member_returns(cluster: &KubeadmCluster) {
+    let set_link = |state: &str| {
+        cluster.run_on_node(Cp3, &format!("ip link set {} {state}", defib_lab::layout::NETWORK_DEVICE));
+    };
+    assert_keeps_writes(cluster, || {
+        set_link("down");
+        damage_member(cluster, Cp2, OVERWRITE_DATABASE);
+        assert_refused(cluster, RESTORE, Operator::Confirms, "add --declare-failed cp3");
+        let screen = assert_recovers(cluster, &format!("{RESTORE} --declare-failed cp3"), "To rejoin cp3");
+        set_link("up");
+        cluster.retry_on_node(Cp3, "grep -rqi 'cluster ID mismatch' /var/log/pods/kube-system_etcd-*");
+        assert_recovers(cluster, "--replace-etcd-member cp3", "not a member of the running cluster");
+        screen
+    });
+}
+
+pub(super) fn cancels_if_quorum_returns(cluster: &KubeadmCluster) {
+    assert_keeps_writes(cluster, || {
+        for node in [Cp2, Cp3] {
+            cluster.run_on_node(node, "systemctl stop kubelet; pkill -KILL -x etcd");
+        }
+        let start_members = || {
+            cluster.run_on_all_nodes("systemctl start kubelet");
+            cluster.retry_on_node(Cp1, &format!("{ETCDCTL} endpoint health --cluster"));
+        };
+        assert_refused(cluster, RESTORE, Operator::ConfirmsAfter(&start_members), "has quorum");
+        cluster.run_on_all_nodes("test \"$(ls /var/lib/etcd | grep defib)\" = ''");
+        String::new()
+    });
+}
+
+pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
+    assert_refused(cluster, "--replace-etcd-member cp2", Operator::Confirms, "no proof");
+    let is_serving = format!("{ETCDCTL} endpoint health");
+    let logged = |text: &str| format!("grep -rq '{text}' /var/log/pods/kube-system_etcd-*");
+    let faults = [
+        (Cp2, OVERWRITE_DATABASE, logged("invalid database"), "failed its integrity check"),
+        (Cp3, DAMAGE_WAL, logged("crc mismatch"), "crc mismatch"),
+        (Cp2, CHANGE_VALUES, is_serving.clone(), "data hash of etcd on cp2 differs"),
+        (Cp3, "rm member/wal/*.wal member/snap/db; mkdir member/snap/db", logged("is a directory"), "missing or empty"),
+    ];
+    for (node, damage, took_effect, evidence) in faults {
+        assert_keeps_writes(cluster, || {
+            damage_member(cluster, node, damage);
+            cluster.retry_on_node(node, &took_effect);
+            assert_recovers(cluster, &format!("--replace-etcd-member {node}"), evidence)
+        });
+    }
+    // The first node starts a cluster of its own, whose writes are lost. Only the earlier writes count.
+    let ((), writes) = with_write_load(cluster, || ());
+    damage_member(cluster, Cp1, "rm -r member");
+    cluster.retry_on_node(Cp1, &is_serving);
+    let screen = assert_recovers(cluster, "--replace-etcd-member cp1", "not a member of the running cluster");
+    assert_writes_kept(cluster, &screen, &writes);
+}
