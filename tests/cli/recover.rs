@@ -6,7 +6,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use defib_harness::exit_codes::{EXIT_DEGRADED, EXIT_NOT_RECOVERED, EXIT_OUTAGE, EXIT_REJECTED};
+use defib_harness::exit_codes::{EXIT_DEGRADED, EXIT_NOT_RECOVERED, EXIT_OUTAGE, EXIT_REJECTED, EXIT_USAGE};
 use serde_json::{Value, json};
 
 use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command, wait_until};
@@ -34,6 +34,12 @@ struct SimulatedOutageDaemon {
 
 impl SimulatedOutageDaemon {
     fn start(outage_scenario: &str, speed: &str, playbook: Option<&str>) -> SimulatedOutageDaemon {
+        let playbook = playbook.map(|text| ("placebo", text));
+        SimulatedOutageDaemon::start_with_playbooks(outage_scenario, speed, playbook.as_slice())
+    }
+
+    /// Each playbook is a name and a YAML text.
+    fn start_with_playbooks(outage_scenario: &str, speed: &str, playbooks: &[(&str, &str)]) -> SimulatedOutageDaemon {
         let dir = tempfile::tempdir().unwrap();
         let mut command = isolated_defib_command();
         command.args([
@@ -47,9 +53,11 @@ impl SimulatedOutageDaemon {
             "--journal",
             "kept",
         ]);
-        if let Some(text) = playbook {
+        if !playbooks.is_empty() {
             std::fs::create_dir(dir.path().join("own")).unwrap();
-            std::fs::write(dir.path().join("own/placebo.yaml"), text).unwrap();
+            for (name, text) in playbooks {
+                std::fs::write(dir.path().join(format!("own/{name}.yaml")), text).unwrap();
+            }
             command.arg("--playbooks").arg(dir.path().join("own"));
         }
         let (daemon, mut lines) = ChildGuard::spawn_with_stdout_lines(command.arg("--all").current_dir(dir.path()));
@@ -258,4 +266,49 @@ fn regression_revokes_the_confirmation() {
     );
     assert!(output.contains("THEN placebo on cp2") && output.contains("DEFIB HAS STOPPED ACTING"), "{output}");
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
+}
+
+/// Two playbooks for an API server that only defib's probes see as hung. Both always count as a success.
+const HUNG_APISERVER_PLAYBOOKS: [(&str, &str); 2] = [
+    (
+        "demote",
+        "name: demote\nwhen: { finding: apiserver-hung, for: 1s }\nrequire: [ another-voter-fit ]\n\
+         limits: { per-node: 1 per 1h, per-cluster: 2 per 6h, cooldown: 15m }\n\
+         steps:\n  - move-leader: { deadline: 15s }\n\
+         verify: { cleared: machine-frozen, within: 4m, steady-for: 1s }\n",
+    ),
+    (
+        "reboot",
+        "name: reboot\nwhen: { finding: apiserver-hung, for: 1s }\n\
+         limits: { per-node: 1 per 6h, per-cluster: 2 per 6h, cooldown: 11m }\n\
+         steps:\n  - reboot-node: { mode: default, deadline: 60s }\n\
+         verify: { cleared: machine-frozen, within: 10m, steady-for: 1s }\n",
+    ),
+];
+
+#[test]
+fn declared_failure_is_the_second_source_only_on_a_terminal() {
+    let rehearsal = SimulatedOutageDaemon::start_with_playbooks("swallow-apiserver", "4", &HUNG_APISERVER_PLAYBOOKS);
+    let expect_output = |line: &str, expected_code: i32, expected_text: &str| {
+        let (code, stdout, stderr) = exit_code_stdout_stderr(rehearsal.spawn(line).wait_with_output().unwrap());
+        let output = collapse_whitespace(&(stdout + &stderr));
+        assert!(code == expected_code && output.contains(expected_text), "{line}: {code}: {output}");
+        output
+    };
+    let reboot = "recover --playbook reboot --node cp1 --waive-for --pass-limits --confirm cp1";
+    let declared_reboot = format!("{reboot} --declare-failed cp1");
+    expect_output(&declared_reboot, EXIT_USAGE, "--declare-failed requires a terminal");
+    expect_output(&format!("{declared_reboot} --yes"), EXIT_USAGE, "cannot be used with");
+    expect_output("recover --dry-run --declare-failed cp9", EXIT_USAGE, "cp9");
+
+    rehearsal.wait_for_runnable_plans("recover --playbook demote", 1);
+    let output = expect_output(&format!("{reboot} --dry-run"), EXIT_REJECTED, "cp1 is the active etcd leader");
+    assert!(!output.contains("--declare-failed"), "the flag would not help: {output}");
+    rehearsal.run_json("recover --playbook demote --yes");
+
+    rehearsal.wait_for_runnable_plans(&declared_reboot, 1);
+    expect_output(&format!("{reboot} --yes"), EXIT_REJECTED, "add --declare-failed cp1");
+    let (_, output) = rehearsal.run_and_confirm(&format!("{declared_reboot} --wait 1s"), || {});
+    assert_eq!(rehearsal.requested_runs(), ["demote on cp1", "reboot on cp1"], "{output}");
+    expect_output("history --limit 1000 -o json", 0, "declared that cp1 has failed");
 }

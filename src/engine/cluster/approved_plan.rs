@@ -153,6 +153,7 @@ impl ClusterEngine {
             };
             let options = ManualRunOptions {
                 allows_manual_only_playbook: false,
+                declared_failed_nodes: Vec::new(),
                 exemptions: ManualRunExemptions::OnlyChecks(exempt_checks),
                 ..run_options.clone()
             };

@@ -355,6 +355,7 @@ impl ClusterEngine {
                 skip_trigger_wait,
                 ignore_limits,
                 allows_manual_only_playbook,
+                declared_failed_nodes: request.declared_failed_nodes.clone(),
                 exemptions: ManualRunExemptions::AllChecks,
             };
             if let Some(reply) = self.preview_or_start_run(request_id, &request, execute, run_options, poll) {
@@ -453,9 +454,8 @@ impl ClusterEngine {
     fn refuse_unknown_names(&self, request: &RecoveryRequest) -> Option<CommandReply> {
         let refused =
             |noun: &str, name: &str| Some(CommandReply::Refused(format!("this cluster has no {noun} named {name}")));
-        if let Some(name) = &request.node
-            && !self.settings.nodes.contains(name)
-        {
+        let mut named_nodes = request.node.iter().chain(&request.declared_failed_nodes);
+        if let Some(name) = named_nodes.find(|name| !self.settings.nodes.contains(name)) {
             return refused("node", name);
         }
         if let Some(name) = &request.playbook

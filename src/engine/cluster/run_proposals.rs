@@ -252,6 +252,7 @@ impl ClusterEngine {
             skip_trigger_wait: false,
             ignore_limits: false,
             allows_manual_only_playbook: false,
+            declared_failed_nodes: Vec::new(),
             exemptions: ManualRunExemptions::AllChecks,
         };
         let request = RecoveryRequest::for_playbook(&self.id, &proposal.playbook, &proposal.node);

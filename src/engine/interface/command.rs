@@ -3,8 +3,9 @@
 //! A command enters as an event, in order with all other events, and is written to the journal. Its [`CommandReply`] is
 //! sent only after that record is durable. A recovery that an operator starts runs in any operating mode, even if
 //! the configuration does not allow its playbook, and despite a pause that began before the command. On request it also
-//! skips the rate limits and the trigger wait (the playbook's `for`: how long the finding must be open). It cannot skip
-//! any other safety check. Authorization is not done here.
+//! skips the rate limits and the trigger wait (the playbook's `for`: how long the finding must be open). The operator can
+//! also be the second source that confirms a node's failure, but cannot skip any other safety check.
+//! Authorization is not done here.
 
 use std::time::Duration;
 
@@ -90,6 +91,8 @@ pub struct RecoveryRequest {
     /// The fingerprints of further plans that the operator saw and approved. Those that are unchanged and that
     /// [`RecoveryPlan::can_be_followed_by`] accepts run afterward. Ignored with `ignore_limits` or during a pause.
     pub follow_up_fingerprints: Vec<String>,
+    /// The nodes for which the operator is the second source that confirms a failure. Follow-ups do not inherit this.
+    pub declared_failed_nodes: Vec<NodeName>,
 }
 
 impl RecoveryRequest {
@@ -117,6 +120,8 @@ pub struct ManualRunOptions {
     pub ignore_limits: bool,
     /// The operator named both the playbook and the node, which a playbook that erases data requires.
     pub allows_manual_only_playbook: bool,
+    /// See [`RecoveryRequest::declared_failed_nodes`].
+    pub declared_failed_nodes: Vec<NodeName>,
     pub exemptions: ManualRunExemptions,
 }
 

@@ -30,6 +30,9 @@ pub const OPERATOR_PERMISSION_CHECK_NAME: &str = "authority";
 /// The check that blocks while a rate limit is reached, or while the journal does not respond.
 pub const RATE_LIMIT_CHECK_NAME: &str = "budget";
 
+/// The check that blocks a disruptive repair until two sources confirm that the node has failed.
+pub const TWO_SOURCES_CHECK_NAME: &str = "two-views";
+
 /// Not a safety check, but the playbook's `when` clause: it is not yet, or no longer, this playbook's turn.
 pub const TRIGGER_FINDING_CHECK_NAME: &str = "when";
 

@@ -11,6 +11,8 @@
 //! - The hypervisor: the VM is not running, or its CPU usage is nearly 0 % or 100 %. A VM that runs normally
 //!   contradicts no other source, because a process may hang.
 //!
+//! An operator's declaration (`defib recover --declare-failed`) replaces the second source, never the first.
+//!
 //! Before defib repairs a VIP whose holder is unresponsive, a second source must confirm that the holder is gone.
 //!
 //! It contradicts these sources if a serving peer follows the node's member as its leader.
@@ -29,15 +31,17 @@ use crate::diagnosis::vip::holder_unreachable_from_defib::unresponsive_vip_holde
 use crate::finding::StackLayer;
 use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{MessageValue, ReasonMessage, reason};
+use crate::safety::blocker::TWO_SOURCES_CHECK_NAME;
 use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
-    name: "two-views",
+    name: TWO_SOURCES_CHECK_NAME,
     description: "before a disruptive repair or a restart of etcd's container, two independent sources confirm that \
                   the node has failed, and the node is not a healthy etcd leader. The sources are defib's probes, the \
                   node itself, the other etcd members and the hypervisor. For etcd's container, only the probes and \
-                  the other members count. If the VIP is unreachable and the node that held it does not respond, \
-                  its lease, etcd or the hypervisor must confirm that the node is down",
+                  the other members count. An operator can be the second source with `--declare-failed`. If the VIP is \
+                  unreachable and the node that held it does not respond, its lease, etcd or the hypervisor must \
+                  confirm that the node is down",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -94,7 +98,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         if view.node_probe_data::<EtcdStatus>(target_node).is_ok() {
             return Ok(reason!("{lost}; defib compares the data of all members before making any change", lost));
         }
-        return match probe_verdict(ctx).or_else(|_| node_verdict(ctx)) {
+        let verdict = probe_verdict(ctx).or_else(|_| node_verdict(ctx));
+        return match verdict.or_else(|inconclusive| operator_declaration(ctx).ok_or(inconclusive)) {
             Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
             Err(inconclusive) => block(reason!(
                 "two independent sources must confirm that {patient} has failed, and only one does ({lost}); {not}",
@@ -126,12 +131,24 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             Err(reason) => inconclusive.push(reason),
         }
     }
+    if failures.len() == 1 {
+        failures.extend(operator_declaration(ctx));
+    }
     if failures.len() >= 2 {
         let note =
             if is_probe_enabled(ctx, ProbeKind::HypervisorVm) { "" } else { " (the hypervisor is not monitored)" };
         return Ok(reason!("{ill}{note}", ill = failures, note));
     }
     block(describe_missing_confirmation(target_node, &failures, inconclusive))
+}
+
+/// Returns the operator's declaration that the target node has failed. It never counts against a working leader.
+fn operator_declaration(ctx: &SafetyCheckContext<'_>) -> Option<ReasonMessage> {
+    let request = ctx.operator_request?;
+    if !request.declared_failed_nodes.contains(ctx.target_node) || is_working_leader(ctx) {
+        return None;
+    }
+    Some(reason!("operator {by} declared that {node} has failed", by = request.requested_by, node = ctx.target_node))
 }
 
 /// Explains that fewer than two sources report `failures`, and what the other sources report.

@@ -373,6 +373,7 @@ fields! {
         skip_trigger_wait: "waive_for",
         ignore_limits: "pass_limits",
         follow_up_fingerprints: "follow_ups",
+        declared_failed_nodes: "declare_failed" or Vec::new(),
     }
     ClusterSettings {
         nodes: "nodes",

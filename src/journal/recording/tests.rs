@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use defib_engine::action::{Action, ActionRiskLevel};
 use defib_engine::finding::FindingKey;
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::command::RecoveryRequest;
 use defib_engine::interface::record::{
     IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent,
 };
@@ -476,4 +477,13 @@ fn component_report() -> defib_engine::observation::ProbeData {
         logs: vec![LogSummary { program, last_line_age, messages: vec![message] }],
         configs: vec![ConfigSummary { program, image, option_names: [option].into(), checksum, modified_age }],
     })
+}
+
+#[test]
+fn declared_failures_round_trip_and_are_empty_in_older_recordings() {
+    let request = RecoveryRequest { declared_failed_nodes: vec!["cp2".to_owned()], ..RecoveryRequest::default() };
+    let mut encoded = request.encode();
+    assert_eq!(RecoveryRequest::decode(&encoded).unwrap(), request);
+    encoded.as_object_mut().unwrap().remove("declare_failed").unwrap();
+    assert_eq!(RecoveryRequest::decode(&encoded).unwrap(), RecoveryRequest::default());
 }

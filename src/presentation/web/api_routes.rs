@@ -129,6 +129,9 @@ fn parse_command(
     name: &str,
     request: OperatorCommandRequest,
 ) -> Result<Option<OperatorCommandPayload>, String> {
+    if name != "recover" && !request.declared_failed_nodes.is_empty() {
+        return Err("only `defib recover` can declare that a node has failed".to_owned());
+    }
     let settings = hub.settings();
     let clusters = &settings.clusters;
     if let Some(cluster) = &request.cluster
@@ -174,6 +177,7 @@ fn parse_command(
                 skip_trigger_wait: request.skip_trigger_wait,
                 ignore_limits: request.ignore_limits,
                 follow_up_fingerprints: Vec::new(),
+                declared_failed_nodes: request.declared_failed_nodes,
             };
             if request.is_preview {
                 OperatorCommandPayload::Preview(recover)
@@ -415,6 +419,7 @@ mod tests {
                 ("erase", "{}", "unknown resource"),
                 ("approve", "{}", "a run ID is required"),
                 ("approve", r#"{"all": true}"#, "no repair is waiting for approval"),
+                ("approve", r#"{"run": "R-1", "declare_failed": ["cp2"]}"#, "only `defib recover` can declare"),
                 ("pause", pause, "the daemon is shutting down"),
             ];
             for (name, body, expected) in cases {

@@ -118,6 +118,7 @@ pub(super) fn parse_command_form(
                 plan_fingerprint: Some(plan_fingerprint),
                 skip_trigger_wait,
                 ignore_limits,
+                declared_failed_nodes: Vec::new(),
                 follow_up_fingerprints: form
                     .get_or_empty(FOLLOW_UPS_FIELD)
                     .split_terminator(',')
@@ -192,7 +193,7 @@ mod tests {
         assert!(parse("playbook=p&node=cp1&plan=f&confirm=cp2").is_err());
         assert!(parse("playbook=p&node=cp1&confirm=cp1").unwrap_err().contains("plan"));
         let Ok(OperatorCommandPayload::Recover(recover)) =
-            parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes&follow_ups=g%2Ch")
+            parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes&follow_ups=g%2Ch&declare_failed=cp1")
         else {
             panic!("expected a recover command");
         };
@@ -201,6 +202,7 @@ mod tests {
             (Some("f"), true, false)
         );
         assert_eq!(recover.follow_up_fingerprints, ["g", "h"]);
+        assert!(recover.declared_failed_nodes.is_empty(), "a form cannot declare a failure");
         assert!(super::parse_command_form("erase", "prod", &FormData::default()).is_err());
     }
 }

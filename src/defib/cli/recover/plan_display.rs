@@ -5,7 +5,7 @@
 use std::io::Write;
 
 use defib_engine::action::ActionRiskLevel;
-use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
+use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, TWO_SOURCES_CHECK_NAME};
 use defib_presentation::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, count_blockers_by_category,
     distinct_blockers, is_playbook_inapplicable,
@@ -197,6 +197,20 @@ pub(crate) fn render_blocked_plans(plans: &[OnDemandPlanJson]) -> Vec<String> {
 /// Returns whether the plan would change something here if it were not blocked.
 pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
     !is_playbook_inapplicable(&plan.blockers) && plan.risk_level != ActionRiskLevel::ReadOnly.name()
+}
+
+/// Returns whether the check of two sources is the plan's only blocker that does not clear with time.
+pub(super) fn lacks_only_failure_sources(plan: &OnDemandPlanJson) -> bool {
+    let lasting = plan.blockers.iter().filter(|blocker| blocker.unblock_category != UnblockCategory::TimePasses);
+    lasting.map(|blocker| blocker.safety_check_name.as_str()).eq([TWO_SOURCES_CHECK_NAME])
+}
+
+pub(super) fn failure_declaration_hint(plan: &OnDemandPlanJson) -> String {
+    let OnDemandPlanJson { playbook, node, .. } = plan;
+    format!(
+        "Playbook {playbook} needs a second source to confirm that {node} has failed. If you have verified the \
+         failure yourself, add --declare-failed {node} (requires a terminal)."
+    )
 }
 
 /// The line that points to `--all`, if any plans are hidden.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OnDemandPlanJson};
+use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OnDemandPlanJson, UnblockCategory};
 
 use super::consent::{self, LocalAndDaemonInstant, OperatorConsent, is_read_only, is_same_plan};
 use super::{DAEMON_POLL_INTERVAL, DiagnosisWithPlans, RecoverOutcome, RecoverSession, is_interactive, plan_display};
@@ -109,6 +109,7 @@ impl RecoverSession<'_> {
     ) -> Result<RecoverStep, DaemonClientError> {
         let chosen = progress.choose_plan(&diagnosis.plans, self.args.allows_follow_up_actions()).cloned();
         self.print_plan(&diagnosis, chosen.as_ref(), plan_changed);
+        self.suggest_failure_declarations(&diagnosis.plans).await;
         let Some(plan) = chosen else {
             return Ok(RecoverStep::Finish(plan_display::no_runnable_plan_outcome(
                 &diagnosis.cluster_state,
@@ -167,6 +168,24 @@ impl RecoverSession<'_> {
             }
             RunRequestResult::Finished { outcome, .. } => Ok(RecoverStep::Finish(outcome)),
         }
+    }
+
+    /// Suggests `--declare-failed` for the plans that it would unblock, according to a preview with that flag.
+    async fn suggest_failure_declarations(&self, plans: &[OnDemandPlanJson]) {
+        let blocked_plans: Vec<_> =
+            plans.iter().filter(|plan| plan_display::lacks_only_failure_sources(plan)).collect();
+        if blocked_plans.is_empty() || self.args.output != OutputFormat::Text {
+            return;
+        }
+        let mut request = self.build_recover_request(None);
+        request.declared_failed_nodes = blocked_plans.iter().map(|plan| plan.node.clone()).collect();
+        // An older daemon rejects the declaration, so the flag would not help.
+        let Ok(preview) = self.daemon_client.preview_recovery_plans(&request).await else { return };
+        let unblocked_plans = preview.plans.iter().filter(|plan| {
+            plan.blockers.iter().all(|blocker| blocker.unblock_category == UnblockCategory::TimePasses)
+                && blocked_plans.iter().any(|blocked| is_same_plan(blocked, plan))
+        });
+        print_wrapped_lines(unblocked_plans.map(plan_display::failure_declaration_hint));
     }
 
     fn replace_plans(&self, diagnosis: DiagnosisWithPlans, plans: Vec<OnDemandPlanJson>) -> DiagnosisWithPlans {

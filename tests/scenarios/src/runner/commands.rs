@@ -44,7 +44,7 @@ impl ScenarioRunner {
 
     /// Parses `playbook NAME`, `node NAME`, `as seen` (only if the first plan of the last preview still applies),
     /// `all` (its other plans are follow-ups), `waive-for` (do not wait until the problem has lasted for the playbook's
-    /// `for`) and `pass-limits` (ignore the rate limits).
+    /// `for`), `pass-limits` (ignore the rate limits) and `declare-failed NODE`.
     fn parse_recover(&self, text: &str) -> Result<RecoveryRequest, String> {
         let mut recover = RecoveryRequest { cluster: self.cluster.clone(), ..RecoveryRequest::default() };
         let mut tokens = text.split(' ').filter(|token| !token.is_empty());
@@ -56,6 +56,7 @@ impl ScenarioRunner {
                     recover.plan_fingerprint = self.previewed_plan_fingerprints.first().cloned()
                 }
                 "all" => recover.follow_up_fingerprints.clone_from(&self.previewed_plan_fingerprints),
+                "declare-failed" => recover.declared_failed_nodes.extend(tokens.next().map(str::to_owned)),
                 "waive-for" => recover.skip_trigger_wait = true,
                 "pass-limits" => recover.ignore_limits = true,
                 _ => return Err(format!("unknown recover option `{token}`")),
