@@ -268,11 +268,11 @@ fn regression_revokes_the_confirmation() {
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
 }
 
-/// Two playbooks for an API server that only defib's probes see as hung. Both always count as a success.
+/// Playbooks for a VIP holder whose API server only defib's probes see as hung. Both always count as a success.
 const HUNG_APISERVER_PLAYBOOKS: [(&str, &str); 2] = [
     (
         "demote",
-        "name: demote\nwhen: { finding: apiserver-hung, for: 1s }\nrequire: [ another-voter-fit ]\n\
+        "name: demote\nwhen: { finding: vip-lost, for: 1s }\nrequire: [ another-voter-fit ]\n\
          limits: { per-node: 1 per 1h, per-cluster: 2 per 6h, cooldown: 15m }\n\
          steps:\n  - move-leader: { deadline: 15s }\n\
          verify: { cleared: machine-frozen, within: 4m, steady-for: 1s }\n",
@@ -288,7 +288,7 @@ const HUNG_APISERVER_PLAYBOOKS: [(&str, &str); 2] = [
 
 #[test]
 fn declared_failure_is_the_second_source_only_on_a_terminal() {
-    let rehearsal = SimulatedOutageDaemon::start_with_playbooks("swallow-apiserver", "4", &HUNG_APISERVER_PLAYBOOKS);
+    let rehearsal = SimulatedOutageDaemon::start_with_playbooks("swallow-apiserver", "2", &HUNG_APISERVER_PLAYBOOKS);
     let expect_output = |line: &str, expected_code: i32, expected_text: &str| {
         let (code, stdout, stderr) = exit_code_stdout_stderr(rehearsal.spawn(line).wait_with_output().unwrap());
         let output = collapse_whitespace(&(stdout + &stderr));
