@@ -4,6 +4,7 @@
 //! times faster than real components. The same seed gives the same result. It omits everything that no probe can see.
 //! None of its values is a measurement.
 
+pub mod availability;
 pub mod etcd;
 pub mod fault;
 pub mod hypervisor;
@@ -21,6 +22,7 @@ pub mod world;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use availability::AvailabilitySample;
 use defib_engine::observation::{LeaderElectionLeases, NodeLeases, NodeName};
 use defib_engine::time::MonotonicTime;
 use etcd::SimulatedEtcd;
@@ -63,6 +65,8 @@ pub struct ClusterModel {
     pub is_defib_network_isolated: bool,
     /// Kubelets probe their API servers, as kubeadm's and Talos 1.14's do.
     pub has_liveness_probes: bool,
+    /// If set, every time step appends a sample.
+    pub availability_history: Option<Vec<AvailabilitySample>>,
     /// Randomness of events.
     pub rng: SplitMix64,
     /// Randomness of response times. Separate, so that the cluster behaves the same however often defib probes it.
@@ -89,6 +93,7 @@ impl ClusterModel {
             flapping_worker: workers::FlappingWorker::default(),
             is_defib_network_isolated: false,
             has_liveness_probes: true,
+            availability_history: None,
             rng: SplitMix64::new(seed),
             latency_rng: SplitMix64::new(!seed),
             now: MonotonicTime(0),
@@ -130,6 +135,7 @@ impl ClusterModel {
             self.renew_leases();
             self.advance_flapping_worker();
             self.vip.advance(&self.nodes, &self.etcd, &mut self.rng, now);
+            self.record_availability();
         }
     }
 

@@ -1,7 +1,7 @@
 //! Deterministic randomness: a splitmix64 sequence (Steele, Lea, Flood 2014). The same seed gives the same simulation.
 
 /// A sequence of pseudo-random numbers.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {

@@ -105,6 +105,7 @@ pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
         Trial::test("crash::interrupted_restart_is_repaired", check_interrupted_restart_is_repaired),
         Trial::test("replay::recordings_are_reproduced", check_recordings_replay),
         Trial::test("platforms::safety_checks_cover_k3s_restarts", crate::single_process_nodes::check_k3s_restarts),
+        Trial::test("regret::harm_is_detected", crate::regret_detection::check_harm_is_detected),
         Trial::test("root_causes::match_injected_fault", crate::root_causes::check_root_cause_accuracy),
     ];
     cases.extend(CRASH_SEEDS.map(|seed| {
@@ -134,8 +135,8 @@ fn check_seeds(regressions: &[u64], seeds: Range<u64>) -> Result<(), Failed> {
     println!("{} seeds from {}, and {} regression seeds", seeds.end - seeds.start, seeds.start, regressions.len());
     let stats = run_seeds(regressions, seeds, EnabledSafetyChecks::default());
     stats.print_report(started.elapsed(), &[]);
-    let text = "an invariant was violated, or something was left unrepaired: see above; `SEED=n make simulate` \
-                prints the trace of one seed";
+    let text = "an invariant was violated, acting caused regret, or something was left unrepaired: see above; \
+                `SEED=n make simulate` prints the trace of one seed";
     if stats.has_passed() { Ok(()) } else { Err(text.into()) }
 }
 

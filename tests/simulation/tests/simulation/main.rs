@@ -3,7 +3,7 @@
 //! A seed determines the cluster, its playbooks (the built-in ones, or ones without delays and preconditions), the
 //! mode, the faults, operator commands, kills, clock jumps, journal faults, and whether a second instance watches the
 //! same cluster. One seed in five injects a single fault instead, which must be repaired within its bound. The
-//! invariants are checked after every step.
+//! invariants are checked after every step. If defib acted, [`regret`] compares the result with only observing.
 //!
 //! A test run executes the named [`cases`], with the same seeds on every commit. `cargo test -p defib-simulation --
 //! without::quorum` runs one case, and `-- --list` lists them. Three variables change that, as `make simulate` does:
@@ -20,6 +20,8 @@ mod health_before_step;
 mod instance_group;
 mod invariants;
 mod node_history;
+mod regret;
+mod regret_detection;
 mod root_causes;
 mod script;
 mod simulated_daemon;
@@ -44,6 +46,7 @@ use defib_simulator::ClusterModel;
 use instance_group::DefibInstanceGroup;
 use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
+use regret::{DeclaredDowntime, PlayComparison};
 use script::SimulationScript;
 use serde_json::json;
 use statistics::SimulationStats;
@@ -107,9 +110,9 @@ fn run_seeds(regression_seeds: &[u64], seeds: Range<u64>, guards: EnabledSafetyC
     let completed = AtomicU64::new(0);
     let failures = AtomicU64::new(0);
     run_parallel(regression_seeds.iter().copied().chain(seeds), |seed, stats| {
-        let before = stats.violations.len() + stats.recovery_failures.len();
+        let before = stats.failure_count();
         run_seed(seed, SeedOptions { guards, ..SeedOptions::default() }, stats);
-        let failed = stats.violations.len() + stats.recovery_failures.len() > before;
+        let failed = stats.failure_count() > before;
         let failures = failures.fetch_add(u64::from(failed), Ordering::Relaxed) + u64::from(failed);
         let completed = completed.fetch_add(1, Ordering::Relaxed) + 1;
         if total > SEEDS_PER_PROGRESS_LINE && (failed || completed.is_multiple_of(SEEDS_PER_PROGRESS_LINE)) {
@@ -184,24 +187,36 @@ struct SeedOptions<'a> {
     crash: Option<CrashPoint>,
 }
 
-/// Runs one seed to its end. Returns the number of journal writes.
-fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) -> u64 {
-    let SeedOptions { guards, verbose, recordings_dir, crash } = options;
-    let script = SimulationScript::from_seed(seed);
-    if verbose {
-        println!("{script}");
-    }
+/// Builds the script's defib instances, and returns them with the settings of each.
+fn build_instances(
+    seed: u64,
+    script: &SimulationScript,
+    options: SeedOptions<'_>,
+) -> (DefibInstanceGroup, Vec<FleetSettings>) {
+    let SeedOptions { guards, recordings_dir, crash, .. } = options;
     let settings = FleetSettings { enabled_safety_checks: guards, ..script.settings() };
     let mut daemon = SimulatedDaemon::new(settings.clone(), script.build_model(), seed);
     daemon.recordings_dir = recordings_dir.map(Path::to_owned);
     daemon.next_crash = crash;
+    daemon.world.model.availability_history = Some(Vec::new());
     let second_settings = script.second_instance_mode.map(|mode| FleetSettings { mode, ..settings.clone() });
     let settings: Vec<_> = std::iter::once(settings).chain(second_settings).collect();
     let second_daemon =
         settings.get(1).map(|settings| SimulatedDaemon::new(settings.clone(), script.build_model(), !seed));
-    let mut group = DefibInstanceGroup::new(daemon, second_daemon);
+    (DefibInstanceGroup::new(daemon, second_daemon), settings)
+}
+
+/// Runs one seed to its end. Returns the number of journal writes.
+fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) -> u64 {
+    let verbose = options.verbose;
+    let script = SimulationScript::from_seed(seed);
+    if verbose {
+        println!("{script}");
+    }
+    let (mut group, settings) = build_instances(seed, &script, options);
     let mut checkers: Vec<_> = settings.iter().map(|_| InvariantChecker::default()).collect();
     let mut next_event = 0;
+    let mut declared_downtimes = Vec::new();
     let mut resolved_since_s = None;
     let mut stopped_kubelets = BTreeMap::new();
     for now_s in 0..=script.duration_secs {
@@ -231,6 +246,7 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
                         print_entry(index, at, &entry);
                     }
                     stats.count_trace_entry(index, at, &entry);
+                    declared_downtimes.extend(DeclaredDowntime::of_step(&entry, at, group.model()));
                     let violations = checker.check_trace_entry(&entry, &settings[index], at);
                     let cross_instance_violation =
                         group.check_cross_instance_invariant(index, &entry, at, &settings[index]);
@@ -247,6 +263,13 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
         }
     }
     check_final_state(seed, &script, &mut group, resolved_since_s, stats);
+    if !declared_downtimes.is_empty() {
+        let comparison = PlayComparison::new(&script, group.model(), &declared_downtimes);
+        if verbose {
+            comparison.print_timeline();
+        }
+        stats.record_comparison(seed, &comparison);
+    }
     stats.seed_count += 1;
     stats.virtual_duration_s += script.duration_secs;
     group.instance_mut(0).journal_write_count

@@ -1,6 +1,6 @@
 //! Aggregates the results of all simulations: statistics, violations, and a final line of JSON.
 //!
-//! The statistics are informational. A run passes if nothing was violated and nothing is left unrepaired.
+//! The statistics are informational. A run passes without violations, regret or unrepaired faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use defib_engine::time::MonotonicTime;
 use serde_json::{Value, json};
 
 use crate::invariants::{INVARIANTS, InvariantViolation};
+use crate::regret::{PlayComparison, Regret};
 use crate::simulated_daemon::TraceEntry;
 use crate::single_fault::SingleFault;
 
@@ -20,9 +21,12 @@ const MAX_PRINTED_VIOLATIONS: usize = 20;
 pub(crate) struct SimulationStats {
     pub(crate) seed_count: u64,
     pub(crate) virtual_duration_s: u64,
-    /// Each entry of these two lists starts with the seed that produced it.
+    /// Each entry of these three lists starts with the seed that produced it.
     pub(crate) violations: Vec<(u64, MonotonicTime, InvariantViolation)>,
     pub(crate) recovery_failures: Vec<(u64, String)>,
+    pub(crate) regrets: Vec<(u64, Regret)>,
+    /// One entry for each seed in which defib acted.
+    pub(crate) downtimes: Vec<SeedDowntime>,
     pub(crate) fault_counts: BTreeMap<&'static str, u64>,
     pub(crate) action_counts: BTreeMap<String, u64>,
     /// Runs by playbook, including read-only ones.
@@ -32,6 +36,12 @@ pub(crate) struct SimulationStats {
     pub(crate) defib_kill_count: u64,
     /// The full trace, if it is collected for comparison.
     pub(crate) trace: Option<Vec<String>>,
+}
+
+/// How long users could not write in each play of one seed.
+pub(crate) struct SeedDowntime {
+    acting: Duration,
+    observing: Duration,
 }
 
 /// Recovery statistics for one kind of single fault.
@@ -63,6 +73,9 @@ impl SimulationStats {
         self.recovery_failures.extend(other.recovery_failures);
         self.violations.sort_by_key(|(seed, at, _)| (*seed, *at));
         self.recovery_failures.sort();
+        self.regrets.extend(other.regrets);
+        self.regrets.sort();
+        self.downtimes.extend(other.downtimes);
         for (name, count) in other.fault_counts {
             *self.fault_counts.entry(name).or_default() += count;
         }
@@ -117,8 +130,40 @@ impl SimulationStats {
         in_time
     }
 
+    pub(crate) fn record_comparison(&mut self, seed: u64, comparison: &PlayComparison<'_>) {
+        self.regrets.extend(comparison.regrets().into_iter().map(|regret| (seed, regret)));
+        self.downtimes
+            .push(SeedDowntime { acting: comparison.acting_downtime(), observing: comparison.observing_downtime() });
+    }
+
+    fn observing_downtime_s(&self) -> f64 {
+        self.downtimes.iter().map(|seed| seed.observing).sum::<Duration>().as_secs_f64()
+    }
+
+    /// Negative if acting caused more downtime than it prevented.
+    fn time_saved_s(&self) -> f64 {
+        self.observing_downtime_s() - self.downtimes.iter().map(|seed| seed.acting).sum::<Duration>().as_secs_f64()
+    }
+
+    fn print_comparison(&self) {
+        for (seed, regret) in self.regrets.iter().take(MAX_PRINTED_VIOLATIONS) {
+            println!("REGRET SEED={seed}: {regret}");
+        }
+        println!(
+            "defib acted in {} seeds and saved {:.0} s of their {:.0} s of downtime; {} regrets",
+            self.downtimes.len(),
+            self.time_saved_s(),
+            self.observing_downtime_s(),
+            self.regrets.len()
+        );
+    }
+
+    pub(crate) fn failure_count(&self) -> usize {
+        self.violations.len() + self.recovery_failures.len() + self.regrets.len()
+    }
+
     pub(crate) fn has_passed(&self) -> bool {
-        self.violations.is_empty() && self.recovery_failures.is_empty()
+        self.failure_count() == 0
     }
 
     fn to_json(&self, wall_s: f64, speedup_per_core: f64) -> Value {
@@ -128,6 +173,8 @@ impl SimulationStats {
             "seeds": self.seed_count, "virtual_s": self.virtual_duration_s, "wall_s": wall_s, "times_real_a_core": speedup_per_core,
             "violations": self.violations.len(), "unrepaired": self.recovery_failures.len(), "kills": self.defib_kill_count,
             "faults": self.fault_counts, "actions": self.action_counts, "runs": self.run_counts_by_playbook, "repairs": recovery,
+            "seeds_with_actions": self.downtimes.len(), "regrets": self.regrets.len(),
+            "observing_downtime_s": self.observing_downtime_s(), "time_saved_s": self.time_saved_s(),
         })
     }
 
@@ -160,6 +207,7 @@ impl SimulationStats {
         for (seed, text) in self.recovery_failures.iter().take(MAX_PRINTED_VIOLATIONS) {
             println!("UNREPAIRED SEED={seed}: {text}");
         }
+        self.print_comparison();
         println!(
             "{} seeds, {} of virtual time in {wall_s:.0} s: {speedup:.0} x real time on {cores} cores, {speedup_per_core:.0} x on each; \
              killed {} times; {} violations, {} unrepaired",
