@@ -3,8 +3,8 @@
 //! A command enters as an event, in order with all other events, and is written to the journal. Its [`CommandReply`] is
 //! sent only after that record is durable. A recovery that an operator starts runs in any operating mode, even if
 //! the configuration does not allow its playbook, and despite a pause that began before the command. On request it also
-//! skips the rate limits and the trigger wait (the playbook's `for`: how long the finding must be open). The operator can
-//! also be the second source that confirms a node's failure, but cannot skip any other safety check.
+//! skips the rate limits and the trigger wait (the playbook's `for`: how long the finding must be open). The operator
+//! can also be the second source that confirms a node's failure, but cannot skip any other safety check.
 //! Authorization is not done here.
 
 use std::time::Duration;
