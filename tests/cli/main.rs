@@ -25,6 +25,7 @@ mod cluster_transfer;
 mod command_routing;
 mod config;
 mod daemon_interfaces;
+mod etcd_recovery;
 mod fake_apiserver;
 mod fake_cluster;
 mod first_run;

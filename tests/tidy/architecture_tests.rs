@@ -62,6 +62,11 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/defib/daemon.rs", "use crate::engine_driver::EngineDriver;"),
     ),
     (
+        architecture::only_recover_command_restores_etcd,
+        ("src/defib/daemon.rs", "use crate::etcd_recovery::execution;"),
+        ("src/defib/cli/recover/guided.rs", "use crate::etcd_recovery::execution;"),
+    ),
+    (
         architecture::cli_does_not_use_web,
         ("src/defib/cli/daemon_client.rs", "use defib_presentation::web::socket;"),
         ("src/defib/cli/daemon_client.rs", "use defib_presentation::api::state;"),

@@ -8,6 +8,7 @@
 
 mod args;
 mod consent;
+mod etcd_repair_hint;
 mod guided;
 pub(super) mod plan_display;
 mod run_progress;
@@ -27,6 +28,7 @@ use defib_presentation::api::{
     ClusterStateJson, OnDemandPlanJson, OperatorCommandRequest, RELOAD_CONFIG_HINT, UnblockCategory,
 };
 use defib_presentation::report::status_screen;
+use etcd_repair_hint::EtcdRepairHint;
 use plan_display::PlanFilter;
 use serde::Serialize;
 
@@ -395,6 +397,13 @@ impl<'a> RecoverSession<'a> {
         if chosen.is_none() && detailed.is_empty() {
             shown = diagnosis.plans.iter().filter(|plan| plan_display::would_help_if_unblocked(plan)).count();
             print_wrapped_lines(plan_display::render_blocked_plans(&diagnosis.plans).into_iter());
+        }
+        if !has_filter
+            && chosen.is_none_or(consent::is_read_only)
+            && let Some(hint) = EtcdRepairHint::for_cluster(&diagnosis.cluster_state)
+        {
+            print_styled_line(&format!("If {}, run:", hint.condition));
+            print_styled_line(&format!("    {} recover {}", self.command_prefix, hint.arguments));
         }
         if self.args.all {
             print_wrapped_lines(

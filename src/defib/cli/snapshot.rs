@@ -27,8 +27,8 @@ use super::{
                   # Save a snapshot from a specific member\n  \
                   defib snapshot --cluster prod --node cp2 prod.db\n\nThe snapshot contains every Secret in the \
                   cluster, so defib makes the file readable only by you. The format is the same as that of `etcdctl \
-                  snapshot save`, including the hash. defib does not restore snapshots, and restoring one with \
-                  `etcdutl` has not been tested.\n\nExit codes:\n  \
+                  snapshot save`, including the hash. On kubeadm, restore it with \
+                  `defib recover --restore-etcd --snapshot FILE`.\n\nExit codes:\n  \
                   0  snapshot saved\n  \
                   2  usage error\n  \
                   4  no etcd member is available, or the snapshot could not be saved")]

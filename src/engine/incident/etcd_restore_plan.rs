@@ -1,5 +1,5 @@
-//! Recommends which node's copy of the etcd data an operator should restore while quorum is lost. defib never restores
-//! it.
+//! Recommends which node's copy of the etcd data an operator should restore while quorum is lost. The engine never
+//! restores it.
 //!
 //! If quorum returns by itself, no data is lost, whereas a restore may lose data. The plan therefore first states what
 //! would bring quorum back. Copies are ranked by raft index, as in etcd's own recovery. The plan recommends no copy if

@@ -160,14 +160,15 @@ fn non_talos_commands(
     let snapshot =
         |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") };
     match environment.etcd_platform() {
-        Platform::Kubeadm if etcd_responds => {
-            vec![snapshot(format!(
-                "Back up the etcd data on {node} (read-only). See docs/kubeadm.md for the next steps"
-            ))]
-        }
         Platform::Kubeadm => {
-            let purpose = format!("As root on {node}, back up the etcd data. See docs/kubeadm.md for the next steps");
-            vec![RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }]
+            let backup = if etcd_responds {
+                snapshot(format!("Back up the etcd data on {node} (read-only)"))
+            } else {
+                let purpose = format!("As root on {node}, back up the etcd data");
+                RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }
+            };
+            let purpose = "Review and confirm the restore. This uses your own SSH login".to_owned();
+            vec![backup, RestoreCommand { purpose, command: "defib recover --restore-etcd".to_owned() }]
         }
         _ if environment.etcd_restore_steps().is_empty() => vec![snapshot(format!(
             "Back up the etcd data on {node}, or copy its data directory if etcd is down. Then follow the restore \
@@ -324,6 +325,7 @@ mod tests {
         assert_eq!(from_file(Platform::Rke2, DatastoreLocation::Stacked)[2], "rke2 server --cluster-reset");
         assert_eq!(from_file(Platform::K0s, DatastoreLocation::Stacked), ["k0s backup --save-path /root"]);
         assert!(from_file(Platform::Kubeadm, DatastoreLocation::Stacked)[0].starts_with("cp /var/lib/etcd/"));
+        assert_eq!(from_file(Platform::Kubeadm, DatastoreLocation::Stacked)[1], "defib recover --restore-etcd");
         assert_eq!(from_file(Platform::Kubeadm, DatastoreLocation::External), [snapshot]);
         assert_eq!(from_file(Platform::Other, DatastoreLocation::Stacked), [snapshot]);
     }

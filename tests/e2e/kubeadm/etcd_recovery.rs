@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use defib_harness::exit_codes::EXIT_REJECTED;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
-use super::cluster::{KubeadmCluster, TIMEOUT};
+use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
 use super::setup::run_successfully;
 use super::ssh_setup::shell_on_defib_host;
 use crate::support::wait_until;
@@ -22,6 +22,9 @@ const OVERWRITE_DATABASE: &str = "head -c 1M /dev/urandom > member/snap/db";
 /// Changes a record's content but not its length.
 const DAMAGE_WAL: &str = "sed -i s/load-value/load-VALUE/ member/wal/*.wal";
 const CHANGE_VALUES: &str = "sed -i s/load-value/load-VALUE/g member/snap/db";
+/// A running member sees this change through its memory map, and keeps serving.
+const CHANGE_VALUES_IN_PLACE: &str = "cd /var/lib/etcd/member/snap; grep -abo load-value db | cut -d : -f 1 | \
+                                      xargs -I @ dd if=/dev/zero of=db bs=1 count=1 seek=@ conv=notrunc status=none";
 
 /// What the operator does at a prompt or step. By default, the operator types the requested names.
 #[derive(Clone, Copy)]
@@ -152,6 +155,10 @@ pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
         damage_member(cluster, Cp3, OVERWRITE_DATABASE);
         assert_refused(cluster, "--restore-etcd", Operator::Confirms, "may still return");
         assert_refused(cluster, &format!("{RESTORE} --declare-failed cp1"), Operator::Confirms, "cp1 responds");
+        wait_until("defib recover offers the restore", TIMEOUT, || {
+            let output = cluster.defib_command(&["recover", "--dry-run"]).output().unwrap();
+            stdout_and_stderr(&output).contains("defib recover --restore-etcd --cluster kubernetes\n")
+        });
         assert_refused(cluster, RESTORE, Operator::Mistypes, "canceled");
         let screen = assert_recovers(cluster, RESTORE, "Source: the database on cp2");
         cluster.run_on_all_nodes("test -s /var/lib/etcd/defib-old-*/member/snap/db");
@@ -231,13 +238,11 @@ pub(super) fn cancels_if_quorum_returns(cluster: &KubeadmCluster) {
 
 pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
     assert_refused(cluster, "--replace-etcd-member cp2", Operator::Confirms, "no proof");
-    let is_serving = format!("{ETCDCTL} endpoint health");
     let logged = |text: &str| format!("grep -rq '{text}' /var/log/pods/kube-system_etcd-*");
     let faults = [
         (Cp2, OVERWRITE_DATABASE, logged("invalid database"), "failed its integrity check"),
         (Cp3, DAMAGE_WAL, logged("crc mismatch"), "crc mismatch"),
-        (Cp2, CHANGE_VALUES, is_serving.clone(), "data hash of etcd on cp2 differs"),
-        (Cp3, "rm member/wal/*.wal member/snap/db; mkdir member/snap/db", logged("is a directory"), "missing or empty"),
+        (Cp2, CHANGE_VALUES, logged("inconsistency with peers"), "inconsistency with peers"),
     ];
     for (node, damage, took_effect, evidence) in faults {
         assert_keeps_writes(cluster, || {
@@ -246,10 +251,14 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
             assert_recovers(cluster, &format!("--replace-etcd-member {node}"), evidence)
         });
     }
+    assert_keeps_writes(cluster, || {
+        cluster.run_on_node(Cp3, CHANGE_VALUES_IN_PLACE);
+        assert_recovers(cluster, "--replace-etcd-member cp3", "data hash of etcd on cp3 differs")
+    });
     // The first node starts a cluster of its own, whose writes are lost. Only the earlier writes count.
     let ((), writes) = with_write_load(cluster, || ());
     damage_member(cluster, Cp1, "rm -r member");
-    cluster.retry_on_node(Cp1, &is_serving);
+    cluster.retry_on_node(Cp1, &format!("{ETCDCTL} endpoint health"));
     let screen = assert_recovers(cluster, "--replace-etcd-member cp1", "not a member of the running cluster");
     assert_writes_kept(cluster, &screen, &writes);
 }

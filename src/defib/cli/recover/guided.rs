@@ -45,7 +45,7 @@ pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig) -> CliExit {
 
 fn validate(args: &RecoverArgs, cluster: &ClusterConfig) -> Result<(), String> {
     let is_stacked = cluster.has_etcd() && cluster.nodes.iter().all(|node| node.roles == NodeRoles::Stacked);
-    if cluster.distribution != Some(Platform::Kubeadm) || !is_stacked {
+    if cluster.platform() != Platform::Kubeadm || !is_stacked {
         return Err(
             "this repair requires `distribution: kubeadm` and stacked etcd; for other clusters, `defib explain` \
                     shows the manual steps"

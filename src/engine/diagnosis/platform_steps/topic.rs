@@ -62,7 +62,7 @@ pub(super) const TOPIC_BY_STEP_SUBSTRING: &[(&str, StepTopic)] = &[
     ("CA first (`/etc/kubernetes/pki/etcd/", StepTopic::EtcdCaExpired),
     ("copy `/etc/kubernetes/pki/etcd/", StepTopic::EtcdCaUnknown),
     ("`--force-new-cluster`", StepTopic::ForceNewCluster),
-    ("member as described in docs/kubeadm.md", StepTopic::ReplaceMember),
+    ("--replace-etcd-member", StepTopic::ReplaceMember),
 ];
 
 impl StepTopic {
