@@ -99,6 +99,11 @@ change_state() {
       [ "$1 $2" != 'restart haproxy.service' ] || limited systemctl kill --signal=KILL "$2"
       limited systemctl reset-failed "$2"
       limited systemctl "$1" --no-block "$2" ;;
+    restart-rke2)
+      # Works without the container runtime. A workload's etcd has other arguments or another network namespace.
+      limited pkill -KILL --ns $$ --nslist net -xf 'etcd --config-file=/var/lib/rancher/rke2/server/db/etcd/config' ||
+        fail $UNAVAILABLE "cannot find RKE2's etcd process" || return
+      change_state restart rke2-server.service ;;
     stop-container)
       is_listed "$2" "$RESTARTABLE_PODS" && requires crictl || return
       id=$(find_container "$2" --state=running) || fail $UNAVAILABLE "$2 is not running" || return
@@ -261,7 +266,8 @@ while request=$(timeout $IDLE_SECONDS head -c 64) && [ ${#request} = 64 ]; do
   { set -f; set -- $request '' '' ''; set +f; }
   printf '\n%s begin\n' "$1"
   case $2 in
-    start | restart | stop-container | announce | renew-certificates | reboot) change_state "$2" "$3" ;;
+    start | restart | restart-rke2 | stop-container | announce | renew-certificates | reboot)
+      change_state "$2" "$3" ;;
     *) read_state "$2" "$3" ;;
   esac < /dev/null 2>&1
   printf '\n%s end %s\n' "$1" $?

@@ -132,6 +132,7 @@ impl StepExecutor {
                 driver?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
             }
             Action::AnnounceVip { .. } => driver?.perform_operation(request(NodeOperation::AnnounceVip)).await,
+            Action::RestartServer { .. } => driver?.perform_operation(request(NodeOperation::RestartServer)).await,
             Action::RenewCertificates { .. } => {
                 driver?.perform_operation(request(NodeOperation::RenewCertificates)).await
             }

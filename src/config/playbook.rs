@@ -35,6 +35,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("start-haproxy", include_str!("../../playbooks/start-haproxy.yaml")),
     ("start-keepalived", include_str!("../../playbooks/start-keepalived.yaml")),
     ("restart-etcd", include_str!("../../playbooks/restart-etcd.yaml")),
+    ("restart-server", include_str!("../../playbooks/restart-server.yaml")),
     ("restart-kubelet", include_str!("../../playbooks/restart-kubelet.yaml")),
     ("restart-apiserver", include_str!("../../playbooks/restart-apiserver.yaml")),
     ("announce-vip", include_str!("../../playbooks/announce-vip.yaml")),

@@ -68,6 +68,11 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
+    /// Restarts the k3s or RKE2 service together with its etcd, which on RKE2 survives a restart of the service.
+    RestartServer {
+        /// Timeout of the call.
+        timeout: Duration,
+    },
     /// Renews the certificates that kubeadm manages on the node, and restarts the components that must reload them.
     RenewCertificates {
         /// Timeout of the whole sequence.
@@ -265,6 +270,7 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RestartServer { .. }
             | Action::RenewCertificates { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
             Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } | Action::PromoteEtcdLearner { .. } => {
@@ -301,9 +307,12 @@ impl Action {
         }
     }
 
-    /// Whether the action restarts the container of etcd's static pod.
+    /// Whether the action restarts etcd in order to repair it: its container, or the k3s process that embeds it.
     pub fn restarts_etcd_container(&self) -> bool {
-        matches!(self, Action::RestartContainer { container: RestartableContainer::Etcd, .. })
+        matches!(
+            self,
+            Action::RestartContainer { container: RestartableContainer::Etcd, .. } | Action::RestartServer { .. }
+        )
     }
 
     /// Whether only nodes that defib reaches over SSH support the action.
@@ -318,6 +327,7 @@ impl Action {
         match self {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
+            Action::RestartServer { .. } => &["server-restart-needed"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
             Action::RenewCertificates { .. } => &["certificates-renewable", "container-restartable"],
             _ => &[],
@@ -341,6 +351,7 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RestartServer { .. }
             | Action::RenewCertificates { .. }
             | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
             Action::CollectDiagnostics
@@ -361,6 +372,7 @@ impl Action {
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
             | Action::AnnounceVip { timeout }
+            | Action::RestartServer { timeout }
             | Action::RenewCertificates { timeout }
             | Action::ReplaceEtcdMember { timeout }
             | Action::OperateVm { timeout, .. }
@@ -395,6 +407,8 @@ impl Action {
             Action::PromoteEtcdLearner { .. } => Duration::from_secs(5),
             // A VIP probe that is already in flight may still time out.
             Action::AnnounceVip { .. } => Duration::from_secs(5),
+            // systemd waits up to 90 s for a hung service to stop.
+            Action::RestartServer { .. } => Duration::from_secs(120),
             // Old latencies stay in the metrics window for a minute.
             Action::MoveEtcdLeader { .. } => Duration::from_secs(60),
             // Covers the next two hypervisor probes.
@@ -424,6 +438,7 @@ pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
         ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
         ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
         ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
+        ["restart-server", .., node] => ("restart", "restarted", format!("the k3s or RKE2 service on {node}")),
         ["announce-vip", .., node] => ("announce", "announced", format!("the VIP from {node}")),
         ["renew-certificates", .., node] => ("renew", "renewed", format!("the certificates on {node}")),
         ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
@@ -451,6 +466,7 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
+            Action::RestartServer { .. } => f.write_str("restart-server"),
             Action::AnnounceVip { .. } => f.write_str("announce-vip"),
             Action::RenewCertificates { .. } => f.write_str("renew-certificates"),
             Action::ReplaceEtcdMember { .. } => f.write_str("replace-member"),

@@ -87,6 +87,11 @@ impl Platform {
         }
     }
 
+    /// Whether one systemd service, `k3s` or `rke2-server`, starts the whole control plane of a node.
+    pub const fn has_server_service(self) -> bool {
+        matches!(self, Platform::K3s | Platform::Rke2)
+    }
+
     /// Returns the systemd unit of a service. `None` if the platform has no such unit.
     pub fn systemd_unit(self, service: RestartableService) -> Option<&'static str> {
         match service {
@@ -107,6 +112,7 @@ impl Platform {
             | Action::MoveEtcdLeader { .. } => Disruption::NONE,
             // The node's API server uses only the local etcd member.
             Action::RestartContainer { container: RestartableContainer::Etcd, .. }
+            | Action::RestartServer { .. }
             | Action::RebootNode { .. }
             | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
             Action::OperateVm { operation, .. } => match operation {

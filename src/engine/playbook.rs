@@ -11,6 +11,7 @@ use crate::action::{Action, ActionRiskLevel, VmOperation};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
+use crate::platform::Platform;
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 use crate::safety::rate_limit::PlaybookLimits;
 use crate::safety_check::SafetyCheck;
@@ -74,8 +75,11 @@ impl Playbook {
         self.required_checks.iter().any(|required| required.check.name == name)
     }
 
-    /// Whether a cluster with or without SSH access can have this playbook at all.
-    pub fn is_available(&self, uses_ssh: bool) -> bool {
+    /// Whether a cluster on this platform, with or without SSH access, can have this playbook at all.
+    pub fn is_available(&self, platform: Platform, uses_ssh: bool) -> bool {
+        if matches!(self.mutating_step(), Some(Action::RestartServer { .. })) && !platform.has_server_service() {
+            return false;
+        }
         let requires_talos = self.steps.iter().any(|step| matches!(step, Action::ReplaceEtcdMember { .. }));
         if uses_ssh { !requires_talos } else { !self.requires_ssh() }
     }

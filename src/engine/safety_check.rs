@@ -34,6 +34,7 @@ mod not_cpu_starved;
 mod one_run_at_a_time;
 mod playbook_permitted;
 mod quorum_preserved;
+mod server_restart_needed;
 mod talos_reachable;
 mod two_sources_confirm_fault;
 mod vip_not_flapping;
@@ -141,6 +142,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &learner_caught_up::CHECK,
     &vip_unannounced::CHECK,
     &certificates_renewable::CHECK,
+    &server_restart_needed::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

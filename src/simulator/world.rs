@@ -342,7 +342,10 @@ impl SimulatedWorld {
                 let reason = "simulated etcd members never lose data and cannot be replaced";
                 (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
             }
-            Action::PromoteEtcdLearner { .. } | Action::AnnounceVip { .. } | Action::RenewCertificates { .. } => {
+            Action::PromoteEtcdLearner { .. }
+            | Action::AnnounceVip { .. }
+            | Action::RestartServer { .. }
+            | Action::RenewCertificates { .. } => {
                 (Duration::from_millis(5), StepOutcome::Failed(format!("{} is not simulated", step.action)))
             }
             _ if rejects_credentials => refused(),

@@ -530,6 +530,7 @@ const SSH_ONLY_PLAYBOOKS: &[&str] = &[
     "restart-containerd",
     "restart-haproxy",
     "restart-keepalived",
+    "restart-server",
     "start-haproxy",
     "start-keepalived",
 ];

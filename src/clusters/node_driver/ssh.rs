@@ -23,6 +23,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
+use defib_engine::action::RestartableService;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, same_host};
 use defib_engine::platform::Platform;
@@ -102,6 +103,8 @@ impl SshDriver {
             NodeOperation::RestartService(service) => format!("restart {}", unit(service)?),
             NodeOperation::StartService(service) => format!("start {}", unit(service)?),
             NodeOperation::RestartContainer(container) => format!("stop-container {}", container.name()),
+            NodeOperation::RestartServer if self.platform == Platform::Rke2 => "restart-rke2".to_owned(),
+            NodeOperation::RestartServer => format!("restart {}", unit(RestartableService::Kubelet)?),
             NodeOperation::AnnounceVip => {
                 format!("announce {}", self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address")?)
             }

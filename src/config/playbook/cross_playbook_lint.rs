@@ -13,7 +13,8 @@ use super::parse::ON_FAILURE_NOTIFY;
 use super::{PlaybookWithSource, is_builtin};
 
 /// One check passes only if a node holds the VIP, and the other only if none does. So their playbooks need no order.
-const MUTUALLY_EXCLUSIVE_CHECKS: (&str, &str) = ("vip-unannounced", "keepalived-stuck");
+const MUTUALLY_EXCLUSIVE_CHECKS: [(&str, &str); 2] =
+    [("vip-unannounced", "keepalived-stuck"), ("container-restartable", "server-restart-needed")];
 
 /// Returns all errors in the set, in its order. Unknown names are errors only if `all_parsed` is set.
 pub(super) fn lint_across_playbooks(
@@ -88,8 +89,9 @@ fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: 
     let escalates_to = |from, to: &Playbook| escalation_chain(playbooks.clone(), from).contains(&to.name.as_str());
     // No escalation can order such a pair, because clusters without SSH have only one of the two.
     let same_finding = a.trigger.rule.name == b.trigger.rule.name && a.requires_ssh() == b.requires_ssh();
-    let (first, second) = MUTUALLY_EXCLUSIVE_CHECKS;
-    let excludes = |a: &Playbook, b: &Playbook| a.requires_check(first) && b.requires_check(second);
+    let excludes = |a: &Playbook, b: &Playbook| {
+        MUTUALLY_EXCLUSIVE_CHECKS.iter().any(|(first, second)| a.requires_check(first) && b.requires_check(second))
+    };
     if excludes(a, b) || excludes(b, a) {
         return false;
     }

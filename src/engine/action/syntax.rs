@@ -116,6 +116,12 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::AnnounceVip { timeout }),
     },
     ActionSpec {
+        name: "restart-server",
+        description: "restarts the `k3s` or `rke2-server` service. On RKE2, it first kills the etcd process, which \
+                      would survive the restart. Requires SSH",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RestartServer { timeout }),
+    },
+    ActionSpec {
         name: "renew-certificates",
         description: "saves the node's certificates in `/etc/kubernetes/tmp`, runs `kubeadm certs renew all`, and \
                       restarts the API server, the controller manager and the scheduler. Requires SSH and kubeadm",

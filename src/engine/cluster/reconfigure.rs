@@ -75,7 +75,7 @@ pub(super) fn available_playbooks(settings: &ClusterSettings, all: &[Arc<Playboo
         let test_evidence = playbook.test_evidence.over_ssh(settings.platform);
         Arc::new(Playbook { test_evidence, ..Playbook::clone(playbook) })
     };
-    all.iter().filter(|playbook| playbook.is_available(uses_ssh)).map(for_platform).collect()
+    all.iter().filter(|playbook| playbook.is_available(settings.platform, uses_ssh)).map(for_platform).collect()
 }
 
 impl ClusterEngine {

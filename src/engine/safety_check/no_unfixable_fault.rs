@@ -128,6 +128,7 @@ fn causes_disk_io(action: &Action) -> bool {
         Action::RestartService { .. }
         | Action::StartService { .. }
         | Action::RestartContainer { .. }
+        | Action::RestartServer { .. }
         | Action::RenewCertificates { .. }
         | Action::ReplaceEtcdMember { .. }
         | Action::RebootNode { .. } => true,
@@ -347,8 +348,9 @@ fn check_etcd_writable(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 
 /// If most kubelets cannot write, a new kubelet cannot write either, nor can kube-vip.
 fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    let is_restart =
-        |action: &Action| matches!(action, Action::RestartService { .. } | Action::RestartContainer { .. });
+    let is_restart = |action: &Action| {
+        matches!(action, Action::RestartService { .. } | Action::RestartContainer { .. } | Action::RestartServer { .. })
+    };
     if !ctx.playbook.steps.iter().any(is_restart) {
         return Ok(());
     }

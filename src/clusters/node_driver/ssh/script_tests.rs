@@ -12,7 +12,7 @@ use super::session::REQUEST_BYTES;
 const RECORDING_FUNCTIONS: &str = r#"
 timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
 record() { echo "$*" >> calls; }
-for program in curl date df find ip journalctl ls tail touch uname; do
+for program in curl date df find ip journalctl ls pkill tail touch uname; do
   eval "$program() { record $program \"\$@\"; }"
 done
 crictl() { record crictl "$@"; echo ID; }
@@ -127,7 +127,8 @@ proptest::proptest! {
 fn only_the_operator_role_changes_the_node() {
     let requests = ["start haproxy.service", "restart k3s.service ssh.service", "stop-container kube-vip", "reboot"];
     let requests = requests.map(str::to_owned);
-    let all_requests = [&requests[..], &["announce 192.0.2.1", "renew-certificates"].map(str::to_owned)].concat();
+    let all_requests =
+        [&requests[..], &["announce 192.0.2.1", "restart-rke2", "renew-certificates"].map(str::to_owned)].concat();
     for role in ["reader", "", "admin"] {
         assert_eq!(run_requests(role, &[], &all_requests), (vec![FORBIDDEN; all_requests.len()], Vec::new()));
     }
@@ -155,6 +156,16 @@ fn only_a_restart_of_haproxy_kills_the_service() {
         "systemctl restart --no-block haproxy.service",
     ];
     assert_eq!(changes, expected);
+}
+
+#[test]
+fn rke2_is_restarted_only_after_its_etcd_was_killed() {
+    let requests = ["restart-rke2".to_owned()];
+    let (statuses, calls) = run_requests("operator", &[], &requests);
+    assert_eq!(statuses, [0]);
+    assert!(calls[0].starts_with("pkill -KILL --ns "), "{calls:?}");
+    assert_eq!(calls.last().unwrap(), "systemctl restart --no-block rke2-server.service");
+    assert_eq!(run_requests("operator", &[("limited pkill", "false")], &requests), (vec![UNAVAILABLE], Vec::new()));
 }
 
 #[test]

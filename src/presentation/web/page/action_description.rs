@@ -30,6 +30,7 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     ),
     ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
     ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member can only be removed."),
+    ("restart-server", "Restart k3s or RKE2 and its etcd on {node}", NOTHING_TO_UNDO),
     ("announce-vip", "Announce the VIP from {node}", NOTHING_TO_UNDO),
     ("renew-certificates", "Renew the certificates on {node}", "Yes. The old ones are saved in /etc/kubernetes/tmp."),
     ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
