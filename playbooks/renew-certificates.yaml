@@ -1,4 +1,4 @@
-# Renew the kubeadm certificates on a node, before or after they expire.
+# Renew the control plane certificates on a node, before or after they expire.
 #
 # Use when: a certificate that kubeadm issued expires within seven days, or has
 # expired. defib renews one node at a time, even without etcd quorum or after
@@ -12,6 +12,10 @@
 # one, an early renewal needs `defib recover`. To undo the renewal, extract the
 # newest `defib-certificates` archive in /etc/kubernetes/tmp into
 # /etc/kubernetes, and restart the same three containers.
+#
+# On k3s and RKE2, defib restarts the service instead, which renews them. That
+# can stop etcd, so the node must be a follower and the other members must keep
+# quorum. It cannot be undone.
 name: renew-certificates
 when: { finding: certificate-file-expiring, for: 30s }
 require: [ certificates-renewable, container-restartable ]

@@ -73,7 +73,7 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
-    /// Renews the certificates that kubeadm manages on the node, and restarts the components that must reload them.
+    /// Renews the certificates that the distribution manages, and restarts the components that must reload them.
     RenewCertificates {
         /// Timeout of the whole sequence.
         timeout: Duration,

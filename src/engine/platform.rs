@@ -133,6 +133,8 @@ impl Platform {
                 // RKE2 replaces the static pods at a start if their configuration or certificates have changed.
                 Platform::K3s | Platform::Rke2 | Platform::K0s | Platform::Other => Disruption::WHOLE_NODE,
             },
+            // k3s and RKE2 renew their certificates when the service starts.
+            Action::RenewCertificates { .. } if self.has_server_service() => Disruption::WHOLE_NODE,
             // etcd is not restarted for a renewal, because it reads its certificates again for each connection.
             Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. }
             | Action::RenewCertificates { .. } => match self {

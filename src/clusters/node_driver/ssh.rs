@@ -108,6 +108,9 @@ impl SshDriver {
             NodeOperation::AnnounceVip => {
                 format!("announce {}", self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address")?)
             }
+            NodeOperation::RenewCertificates if self.platform.has_server_service() => {
+                format!("restart {}", unit(RestartableService::Kubelet)?)
+            }
             NodeOperation::RenewCertificates => "renew-certificates".to_owned(),
             NodeOperation::Reboot(_) => "reboot".to_owned(),
         })
@@ -121,7 +124,8 @@ impl SshDriver {
         if let Err(reason) = log_in_before(&mut session, request.send_before).await {
             return StepOutcome::Failed(format!("request not sent: {reason}"));
         }
-        let is_renewal = matches!(request.operation, NodeOperation::RenewCertificates);
+        let is_renewal =
+            matches!(request.operation, NodeOperation::RenewCertificates) && !self.platform.has_server_service();
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
             Ok(Ok(response)) if response.status == 0 && is_renewal => {
                 StepOutcome::Done(describe_renewal(&response.output))

@@ -124,7 +124,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     ActionSpec {
         name: "renew-certificates",
         description: "saves the node's certificates in `/etc/kubernetes/tmp`, runs `kubeadm certs renew all`, and \
-                      restarts the API server, the controller manager and the scheduler. Requires SSH and kubeadm",
+                      restarts the API server, the controller manager and the scheduler. On k3s and RKE2, it only \
+                      restarts the service, which renews them. Requires SSH",
         syntax: ActionSyntax::WithTimeout(|timeout| Action::RenewCertificates { timeout }),
     },
     ActionSpec {

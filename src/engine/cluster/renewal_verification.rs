@@ -10,6 +10,7 @@ use crate::diagnosis::{DiagnosisRule, tls_endpoints};
 use crate::observation::{
     CONTROLLER_MANAGER_POD_NAME, NodeName, PodContainer, ProbeKind, SCHEDULER_POD_NAME, TlsServer,
 };
+use crate::platform::Platform;
 use crate::state::view::ClusterView;
 
 /// The probes of the target node that the verification reads besides those of the playbook's findings.
@@ -49,6 +50,9 @@ impl ClusterEngine {
         if is_present(&certificate_expiring::RULE) || tls_endpoints::APISERVER.has_expired_certificate(view, node) {
             return Some("still serves an old certificate");
         }
+        if view.platform().has_server_service() && !view.etcd_serves_linearizable_reads(node) {
+            return Some("is still waiting for etcd");
+        }
         let before = &run.pre_step_state;
         let controllers = || {
             let names = [CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME];
@@ -62,7 +66,9 @@ impl ClusterEngine {
             return must_serve.then_some("still has no ready API server");
         }
         let is_lease_stale = is_present(&controller_manager_down::RULE) || is_present(&scheduler_down::RULE);
-        (controllers().count() < 2 || is_lease_stale).then_some("still has no working controller manager or scheduler")
+        // k3s runs both in its own process.
+        let lacks_container = view.platform() != Platform::K3s && controllers().count() < 2;
+        (lacks_container || is_lease_stale).then_some("still has no working controller manager or scheduler")
     }
 }
 

@@ -48,7 +48,7 @@ const KUBEADM_CA_PATHS: [&str; 3] =
 impl CertificateFile {
     /// Whether kubeadm, k3s or RKE2 can renew this certificate. None of them renews a CA.
     pub fn is_renewed_by_distribution(&self) -> bool {
-        if self.path.starts_with("/var/lib/rancher/") {
+        if self.belongs_to_k3s_or_rke2() {
             return !self.path.contains("-ca.");
         }
         self.is_needed_to_serve() || KUBEADM_CLIENT_PATHS.contains(&self.path.as_str())
@@ -63,8 +63,14 @@ impl CertificateFile {
         self.path == KUBEADM_APISERVER_CERTIFICATE_PATH
     }
 
-    pub fn is_kubeadm_ca(&self) -> bool {
+    pub fn belongs_to_k3s_or_rke2(&self) -> bool {
+        self.path.starts_with("/var/lib/rancher/")
+    }
+
+    /// Whether this is one of the CAs of kubeadm, k3s or RKE2.
+    pub fn is_cluster_ca(&self) -> bool {
         KUBEADM_CA_PATHS.contains(&self.path.as_str())
+            || self.belongs_to_k3s_or_rke2() && !self.is_renewed_by_distribution()
     }
 
     /// Whether the kubelet is responsible for this certificate. `kubeadm certs renew` does not renew those.

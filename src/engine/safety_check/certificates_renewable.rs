@@ -1,4 +1,4 @@
-//! Opt-in safety check: kubeadm can issue valid certificates on the node, and the node needs them.
+//! Opt-in safety check: the distribution can issue valid certificates on the node, and the node needs them.
 //!
 //! Also tells the mandatory checks when expired certificates hide the state that they would otherwise require.
 
@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::certificate_file_expiring::{UNMANAGED_RULE, describe_expiry};
-use crate::observation::{CertificateFile, MachineMetrics, ProbeKind, ProbeTarget};
+use crate::observation::{CertificateFile, EtcdStatus, MachineMetrics, ProbeKind, ProbeTarget};
 use crate::platform::Platform;
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "certificates-renewable",
-    description: "the node uses kubeadm, and a certificate that kubeadm issued is due for renewal. No CA is due, and \
+    description: "a certificate that kubeadm, k3s or RKE2 issued on the node is due for renewal. No CA is due, and \
                   the node's clock is within one minute of defib's. Until the last day, an automatic renewal also \
-                  requires that all other API servers are ready",
+                  requires that all other API servers are ready. On k3s and RKE2, the node must be an etcd follower",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -34,20 +34,19 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
-    if ctx.view.platform() != Platform::Kubeadm {
-        let reason = reason!("defib renews certificates only on kubeadm");
-        return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
-    }
     let files = ctx.target_probe_data::<Vec<CertificateFile>>(&CHECK)?;
-    let due_files = || files.iter().filter_map(|file| Some((file, describe_expiry(&ctx.view, file)?)));
-    if let Some((ca, expiry)) = due_files().find(|(file, _)| file.is_kubeadm_ca()) {
+    // A node may still have the files of a distribution that it used earlier.
+    let is_in_use = |file: &&CertificateFile| file.belongs_to_k3s_or_rke2() == ctx.view.platform().has_server_service();
+    let due_files =
+        || files.iter().filter(is_in_use).filter_map(|file| Some((file, describe_expiry(&ctx.view, file)?)));
+    if let Some((ca, expiry)) = due_files().find(|(file, _)| file.is_cluster_ca()) {
         let reason =
             reason!("the CA {file} on {node} {expiry}, and defib never replaces a CA", file = ca.path, node, expiry);
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(UNMANAGED_RULE.name));
     }
     let expiries = due_files().filter(|(file, _)| file.is_renewed_by_distribution()).map(|(file, _)| file.not_after);
     let Some(first_expiry) = expiries.min() else {
-        let reason = reason!("no certificate that kubeadm issued on {node} is due for renewal", node);
+        let reason = reason!("no certificate that the distribution issued on {node} is due for renewal", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     };
     let can_wait = ctx.operator_request.is_none() && first_expiry > ctx.view.wall_clock_now.later_by(URGENT_PERIOD);
@@ -63,12 +62,32 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             reason!("the clock on {node} is not known to be within {limit} of defib's", node, limit = MAX_CLOCK_OFFSET);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
+    check_leader_not_stopped(ctx)?;
     Ok(reason!("certificates on {node} are due for renewal, and their CAs are valid", node))
 }
 
-/// Whether the playbook renews certificates, and one that `is_selected` has already expired on the target node.
+/// Stopping the leader would pause all writes until the next election.
+fn check_leader_not_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    if !ctx.playbook_disruption().stops_etcd {
+        return Ok(());
+    }
+    let status = ctx.target_probe_data::<EtcdStatus>(&CHECK)?;
+    if status.leader_id != status.member_id {
+        return Ok(());
+    }
+    let reason = reason!(
+        "the renewal would stop the etcd leader. Transfer leadership away from {node}, or restart {service} manually",
+        node = ctx.target_node,
+        service = ctx.view.platform().display_name()
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
+}
+
+/// Whether the playbook renews kubeadm's certificates, and one that `is_selected` has expired on the target node.
 pub(super) fn renews_expired(ctx: &SafetyCheckContext<'_>, is_selected: fn(&CertificateFile) -> bool) -> bool {
     let has_expired = |file: &CertificateFile| is_selected(file) && file.not_after <= ctx.view.wall_clock_now;
     let files = ctx.view.node_probe_data::<Vec<CertificateFile>>(ctx.target_node);
-    ctx.playbook.renews_certificates() && files.is_ok_and(|files| files.iter().any(has_expired))
+    ctx.playbook.renews_certificates()
+        && ctx.view.platform() == Platform::Kubeadm
+        && files.is_ok_and(|files| files.iter().any(has_expired))
 }

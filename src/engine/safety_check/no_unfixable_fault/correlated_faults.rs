@@ -26,7 +26,8 @@ const APISERVER_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let is_restart = |step: &Action| matches!(step, Action::RestartService { .. } | Action::RestartContainer { .. });
     let interrupts = ctx.playbook_disruption().stops_etcd || ctx.playbook.steps.iter().any(is_restart);
-    if ctx.operator_request.is_some() || !interrupts {
+    // Certificates that are issued together expire together.
+    if ctx.operator_request.is_some() || !interrupts || ctx.playbook.renews_certificates() {
         return Ok(());
     }
     let requires_back_off = ctx.playbook.requires_check(kubelet_back_off_remaining::CHECK.name);

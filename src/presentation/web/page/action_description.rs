@@ -32,7 +32,11 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member can only be removed."),
     ("restart-server", "Restart k3s or RKE2 and its etcd on {node}", NOTHING_TO_UNDO),
     ("announce-vip", "Announce the VIP from {node}", NOTHING_TO_UNDO),
-    ("renew-certificates", "Renew the certificates on {node}", "Yes. The old ones are saved in /etc/kubernetes/tmp."),
+    (
+        "renew-certificates",
+        "Renew the certificates on {node}",
+        "Only on kubeadm, where the old ones are saved in /etc/kubernetes/tmp.",
+    ),
     ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
     ("reboot-node", "Reboot {node}", REBOOT_UNDO),
     ("start-vm", "Start {node}'s VM", "Yes. You can shut the VM down again."),
