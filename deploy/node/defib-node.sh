@@ -2,9 +2,9 @@
 # The only command that defib's SSH keys can run on a node. sshd starts it through sudo, with the key's role.
 #
 # A request is 64 bytes on stdin: "TAG VERB [NAME]", padded with spaces. NAME must be in one of the lists below,
-# or for "announce", an address of this node.
+# or for "announce" and "remove-vip", an address of this node.
 # The response is the line "TAG begin", the output, and the line "TAG end STATUS".
-# Only change_state and the two functions before it change the node. Lists are unquoted on purpose (SC2086).
+# Only change_state and the three functions before it change the node. Lists are unquoted on purpose (SC2086).
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/var/lib/rancher/rke2/bin
 # Without a trust store, openssl starts faster.
@@ -85,6 +85,17 @@ renew_certificates() (
   echo "saved the old certificates in $backup"
 )
 
+# Removes only a static /32 address that follows a subnet address on its interface, so never a primary address.
+# An address that a server such as etcd binds, or that a route names as its source, also counts as the node's own.
+remove_vip() {
+  added=$(limited ip -4 -o address show scope global |
+    awk '$4 ~ "/" { if (!sub("/32$", "", $4)) subnet[$2] = 1; else if (subnet[$2] && !/ dynamic /) print $2, $4 }')
+  is_listed "$1" "$(echo "$added" | cut -d ' ' -f 2)" > /dev/null &&
+    uses=$(limited ss -Hltn src "$1" && limited ip -4 route show src "$1") && [ -z "$uses" ] ||
+    fail $INVALID "the address is missing, or may be the node's own" || return
+  limited ip address del "$1/32" dev "$(echo "$added" | grep -Fwm 1 "$1" | cut -d ' ' -f 1)"
+}
+
 # systemd completes a job even if the connection breaks.
 change_state() {
   [ "$role" = operator ] || fail $FORBIDDEN "this key is read-only" || return
@@ -114,6 +125,7 @@ change_state() {
       device=$(echo "$addresses" | grep -Fm 1 " inet $2 " | cut -d ' ' -f 2)
       # Some versions exit with 1 because no host replies.
       timeout 10 arping -U -c 3 -I "$device" "$2" || [ $? = 1 ] ;;
+    remove-vip) remove_vip "$2" ;;
     renew-certificates) renew_certificates ;;
     reboot) limited systemctl reboot --no-block ;;
   esac
@@ -266,7 +278,7 @@ while request=$(timeout $IDLE_SECONDS head -c 64) && [ ${#request} = 64 ]; do
   { set -f; set -- $request '' '' ''; set +f; }
   printf '\n%s begin\n' "$1"
   case $2 in
-    start | restart | restart-rke2 | stop-container | announce | renew-certificates | reboot)
+    start | restart | restart-rke2 | stop-container | announce | remove-vip | renew-certificates | reboot)
       change_state "$2" "$3" ;;
     *) read_state "$2" "$3" ;;
   esac < /dev/null 2>&1

@@ -133,6 +133,7 @@ impl StepExecutor {
             }
             Action::AnnounceVip { .. } => driver?.perform_operation(request(NodeOperation::AnnounceVip)).await,
             Action::RestartServer { .. } => driver?.perform_operation(request(NodeOperation::RestartServer)).await,
+            Action::RemoveVip { .. } => driver?.perform_operation(request(NodeOperation::RemoveVip)).await,
             Action::RenewCertificates { .. } => {
                 driver?.perform_operation(request(NodeOperation::RenewCertificates)).await
             }

@@ -51,6 +51,7 @@ pub enum NodeOperation {
     /// Stops the running container of a static pod, so that the kubelet starts a new one.
     RestartContainer(RestartableContainer),
     AnnounceVip,
+    RemoveVip,
     RestartServer,
     RenewCertificates,
     Reboot(RebootMode),

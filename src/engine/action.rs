@@ -73,6 +73,11 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
+    /// Removes the VIP from the network interface of a node that should no longer hold it.
+    RemoveVip {
+        /// Timeout of the call.
+        timeout: Duration,
+    },
     /// Renews the certificates that the distribution manages, and restarts the components that must reload them.
     RenewCertificates {
         /// Timeout of the whole sequence.
@@ -270,6 +275,7 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RemoveVip { .. }
             | Action::RestartServer { .. }
             | Action::RenewCertificates { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
@@ -317,7 +323,7 @@ impl Action {
 
     /// Whether only nodes that defib reaches over SSH support the action.
     pub fn requires_ssh(&self) -> bool {
-        matches!(self, Action::AnnounceVip { .. } | Action::RenewCertificates { .. })
+        matches!(self, Action::AnnounceVip { .. } | Action::RemoveVip { .. } | Action::RenewCertificates { .. })
             || self.restarts_etcd_container()
             || self.service().is_some_and(|service| service != RestartableService::Kubelet)
     }
@@ -328,6 +334,7 @@ impl Action {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
             Action::RestartServer { .. } => &["server-restart-needed"],
+            Action::RemoveVip { .. } => &["vip-stale"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
             Action::RenewCertificates { .. } => &["certificates-renewable", "container-restartable"],
             _ => &[],
@@ -351,6 +358,7 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RemoveVip { .. }
             | Action::RestartServer { .. }
             | Action::RenewCertificates { .. }
             | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
@@ -372,6 +380,7 @@ impl Action {
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
             | Action::AnnounceVip { timeout }
+            | Action::RemoveVip { timeout }
             | Action::RestartServer { timeout }
             | Action::RenewCertificates { timeout }
             | Action::ReplaceEtcdMember { timeout }
@@ -409,6 +418,8 @@ impl Action {
             Action::AnnounceVip { .. } => Duration::from_secs(5),
             // systemd waits up to 90 s for a hung service to stop.
             Action::RestartServer { .. } => Duration::from_secs(120),
+            // Connections that reached the node stay in the window of `vip-split` for 30 s.
+            Action::RemoveVip { .. } => Duration::from_secs(30),
             // Old latencies stay in the metrics window for a minute.
             Action::MoveEtcdLeader { .. } => Duration::from_secs(60),
             // Covers the next two hypervisor probes.
@@ -439,6 +450,7 @@ pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
         ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
         ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
         ["restart-server", .., node] => ("restart", "restarted", format!("the k3s or RKE2 service on {node}")),
+        ["remove-vip", .., node] => ("remove", "removed", format!("the VIP from {node}")),
         ["announce-vip", .., node] => ("announce", "announced", format!("the VIP from {node}")),
         ["renew-certificates", .., node] => ("renew", "renewed", format!("the certificates on {node}")),
         ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
@@ -467,6 +479,7 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
             Action::RestartServer { .. } => f.write_str("restart-server"),
+            Action::RemoveVip { .. } => f.write_str("remove-vip"),
             Action::AnnounceVip { .. } => f.write_str("announce-vip"),
             Action::RenewCertificates { .. } => f.write_str("renew-certificates"),
             Action::ReplaceEtcdMember { .. } => f.write_str("replace-member"),

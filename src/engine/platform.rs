@@ -124,6 +124,7 @@ impl Platform {
             Action::RestartService {
                 service: RestartableService::Haproxy | RestartableService::Keepalived, ..
             }
+            | Action::RemoveVip { .. }
             | Action::RestartContainer { container: RestartableContainer::KubeVip, .. } => {
                 Disruption { releases_vip: true, ..Disruption::NONE }
             }

@@ -39,6 +39,7 @@ mod talos_reachable;
 mod two_sources_confirm_fault;
 mod vip_not_flapping;
 mod vip_service_stuck;
+mod vip_stale;
 mod vip_unannounced;
 mod vm_cpu_starved;
 mod vm_hangs;
@@ -143,6 +144,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &vip_unannounced::CHECK,
     &certificates_renewable::CHECK,
     &server_restart_needed::CHECK,
+    &vip_stale::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

@@ -344,6 +344,7 @@ impl SimulatedWorld {
             }
             Action::PromoteEtcdLearner { .. }
             | Action::AnnounceVip { .. }
+            | Action::RemoveVip { .. }
             | Action::RestartServer { .. }
             | Action::RenewCertificates { .. } => {
                 (Duration::from_millis(5), StepOutcome::Failed(format!("{} is not simulated", step.action)))

@@ -531,6 +531,7 @@ const SSH_ONLY_PLAYBOOKS: &[&str] = &[
     "restart-haproxy",
     "restart-keepalived",
     "restart-server",
+    "remove-stale-vip",
     "start-haproxy",
     "start-keepalived",
 ];

@@ -99,6 +99,7 @@ impl SshDriver {
             let unit = self.platform.systemd_unit(service);
             unit.ok_or_else(|| format!("{} has no such service", self.platform.display_name()))
         };
+        let vip = self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address");
         Ok(match operation {
             NodeOperation::RestartService(service) => format!("restart {}", unit(service)?),
             NodeOperation::StartService(service) => format!("start {}", unit(service)?),
@@ -106,8 +107,12 @@ impl SshDriver {
             NodeOperation::RestartServer if self.platform == Platform::Rke2 => "restart-rke2".to_owned(),
             NodeOperation::RestartServer => format!("restart {}", unit(RestartableService::Kubelet)?),
             NodeOperation::AnnounceVip => {
-                format!("announce {}", self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address")?)
+                format!("announce {}", vip?)
             }
+            NodeOperation::RemoveVip if vip == Ok(self.node.address) => {
+                return Err("the VIP is the node's own address".to_owned());
+            }
+            NodeOperation::RemoveVip => format!("remove-vip {}", vip?),
             NodeOperation::RenewCertificates if self.platform.has_server_service() => {
                 format!("restart {}", unit(RestartableService::Kubelet)?)
             }

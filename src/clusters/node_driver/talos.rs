@@ -57,7 +57,10 @@ async fn send_request(talos: &TalosClient, request: NodeOperationRequest) -> Res
         NodeOperation::RestartContainer(container) => {
             return restart_container(talos, container, send_before, timeout).await;
         }
-        NodeOperation::AnnounceVip | NodeOperation::RestartServer | NodeOperation::RenewCertificates => {
+        NodeOperation::AnnounceVip
+        | NodeOperation::RemoveVip
+        | NodeOperation::RestartServer
+        | NodeOperation::RenewCertificates => {
             return Ok(StepOutcome::Refused("this action requires SSH".to_owned()));
         }
         NodeOperation::Reboot(mode) => talos.reboot(mode, send_before, timeout).await?,

@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{
-    ControlPlaneObjects, NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
+    ControlPlaneObjects, NodeAccessLevel, NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
+    TimeoutStage,
 };
 use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use tokio::sync::{Mutex, watch};
@@ -54,10 +55,12 @@ impl ControlPlaneObjectsProbe {
             let client = cluster.nodes.get(&node.name)?.apiserver.clone()?;
             Some(ApiServerNode { name: node.name.clone(), address: node.address, client })
         };
+        let ssh_access = cluster.config.ssh.as_ref().map(defib_config::SshConfig::access_level);
+        let can_remove_vip = cluster.config.vip.is_some() && ssh_access > Some(NodeAccessLevel::Read);
         ControlPlaneObjectsProbe {
             apiservers: cluster.config.nodes.iter().filter_map(with_client).collect(),
             readiness: watch::Sender::new(BTreeMap::new()),
-            state: Mutex::new((ObjectPoller::new(cluster.etcd_credential.is_some()), 0)),
+            state: Mutex::new((ObjectPoller::new(cluster.etcd_credential.is_some(), can_remove_vip), 0)),
         }
     }
 

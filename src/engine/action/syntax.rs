@@ -122,6 +122,12 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::RestartServer { timeout }),
     },
     ActionSpec {
+        name: "remove-vip",
+        description: "removes the VIP from the node's network interface. The node refuses to remove its own address. \
+                      Requires SSH and an IPv4 VIP with the prefix length 32",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RemoveVip { timeout }),
+    },
+    ActionSpec {
         name: "renew-certificates",
         description: "saves the node's certificates in `/etc/kubernetes/tmp`, runs `kubeadm certs renew all`, and \
                       restarts the API server, the controller manager and the scheduler. On k3s and RKE2, it only \

@@ -214,6 +214,12 @@ impl ClusterEngine {
 /// Returns why the node is not serving although the run's findings may have cleared, as text to append to the node's
 /// name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server itself.
 fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
+    // `vip-split` also clears if all of defib's connections happen to reach the same holder.
+    if matches!(run.playbook.mutating_step(), Some(Action::RemoveVip { .. }))
+        && view.reports_holding_vip(&run.target_node) != Some(false)
+    {
+        return Some("may still hold the VIP");
+    }
     let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
     if run.playbook.only_raises_cpu_weight()
         || !has_quorum && run.playbook.trigger.rule.layer() != StackLayer::Apiserver

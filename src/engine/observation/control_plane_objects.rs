@@ -1,7 +1,8 @@
 //! What the Kubernetes API says about the control plane itself: its leases, Node conditions and mirror pods.
 //!
 //! These objects show the state of a node without access to it. They describe the past once their writer has stopped,
-//! so no safety check passes because of them. They are read only in clusters without Talos.
+//! so no safety check passes because of them, except for a lease that is still being renewed. They are read only in
+//! clusters without Talos.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub struct KubeletReport {
     pub lease_age: Option<Duration>,
     /// How long ago the API server on the same node renewed its identity lease.
     pub apiserver_lease_age: Option<Duration>,
+    /// Whether kube-vip on this node holds an unexpired lease for the VIP. Read only if defib can repair over SSH.
+    pub holds_vip_lease: bool,
     /// The static pods of etcd, the API server, the controller manager and the scheduler.
     pub mirror_pods: Vec<MirrorPod>,
 }

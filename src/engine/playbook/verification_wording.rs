@@ -44,6 +44,7 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
     ),
     ("vip-lost", "the VIP is reachable again", "the VIP is still unreachable"),
     ("vip-on-sick-node", "the VIP is no longer stuck on an unhealthy node", "the VIP is still on an unhealthy node"),
+    ("vip-split", "the VIP no longer alternates between nodes", "more than one node still holds the VIP"),
     ("vm-paused", "{node}'s VM is running again", "{node}'s VM is still paused"),
     ("vm-stopped", "{node}'s VM is running again", "{node}'s VM is still stopped"),
     (

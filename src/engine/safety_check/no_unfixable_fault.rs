@@ -135,6 +135,7 @@ fn causes_disk_io(action: &Action) -> bool {
         Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
         Action::CollectDiagnostics
         | Action::AnnounceVip { .. }
+        | Action::RemoveVip { .. }
         | Action::PromoteEtcdLearner { .. }
         | Action::ReclaimEtcdSpace { .. }
         | Action::MoveEtcdLeader { .. } => false,

@@ -154,6 +154,7 @@ fields! {
         not_ready_message: "not_ready_message",
         lease_age: "lease_age",
         apiserver_lease_age: "apiserver_lease_age",
+        holds_vip_lease: "holds_vip_lease" or false,
         mirror_pods: "mirror_pods",
     }
     MirrorPod {

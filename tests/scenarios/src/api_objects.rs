@@ -32,6 +32,8 @@ const INITIAL_UPTIME: Duration = Duration::from_secs(3_600);
 pub(super) struct SimApiObjects {
     /// Whether defib has the permissions that `defib init` grants.
     pub(super) is_readable: bool,
+    /// The node on which kube-vip renews its lease.
+    pub(super) vip_lease_holder: Option<NodeName>,
     /// When each node's kubelet and API server stopped renewing their leases.
     kubelet_stopped_at: BTreeMap<NodeName, MonotonicTime>,
     apiserver_stopped_at: BTreeMap<NodeName, MonotonicTime>,
@@ -163,6 +165,7 @@ impl SimApiObjects {
                 not_ready_message: (lacks_runtime && !is_marked_lost).then(|| "container runtime is down".to_owned()),
                 lease_age: Some(lease_age),
                 apiserver_lease_age: Some(age(&self.apiserver_stopped_at)),
+                holds_vip_lease: self.vip_lease_holder.as_ref() == Some(name),
                 mirror_pods: COMPONENTS.into_iter().filter_map(mirror_pod).collect(),
             };
             kubelets.insert(name.clone(), report);

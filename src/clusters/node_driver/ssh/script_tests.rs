@@ -127,8 +127,11 @@ proptest::proptest! {
 fn only_the_operator_role_changes_the_node() {
     let requests = ["start haproxy.service", "restart k3s.service ssh.service", "stop-container kube-vip", "reboot"];
     let requests = requests.map(str::to_owned);
-    let all_requests =
-        [&requests[..], &["announce 192.0.2.1", "restart-rke2", "renew-certificates"].map(str::to_owned)].concat();
+    let all_requests = [
+        &requests[..],
+        &["announce 192.0.2.1", "remove-vip 192.0.2.1", "restart-rke2", "renew-certificates"].map(str::to_owned),
+    ]
+    .concat();
     for role in ["reader", "", "admin"] {
         assert_eq!(run_requests(role, &[], &all_requests), (vec![FORBIDDEN; all_requests.len()], Vec::new()));
     }
@@ -308,6 +311,28 @@ fn announces_only_an_address_of_the_node() {
     let stdout = run_with_script_functions(dir.path(), commands);
     assert!(stdout.starts_with("-U -c 3 -I eth1 192.0.2.1\nstatus 0\n"), "{stdout}");
     assert_eq!((stdout.matches("-U").count(), stdout.matches("status 64").count()), (1, 5), "{stdout}");
+}
+
+#[test]
+fn never_removes_an_address_that_may_be_the_nodes_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let commands = r#"role=operator
+        limited() {
+          case $* in
+            *'address show'*) printf '2: %s inet 192.0.2.%s scope global %s forever\n' eth0 10/24 '' eth0 2/24 '' \
+              eth0 3/32 dynamic eth0 4/32 '' eth0 5/32 '' eth0 6/32 '' eth1 7/32 '' eth1 8/32 '' \
+              eth2 9/32 '' eth2 11/24 '' eth2 1/32 '' ;;
+            ss*.4 | *route*.5) echo used ;;
+            ss*.6) return 1 ;;
+            *' del '*) echo "$*" ;;
+          esac
+        }
+        for name in $(seq -f 192.0.2.%g 12) '192.0.2.*' eth0 -h ''; do
+          change_state remove-vip "$name"; echo "status $?"
+        done"#;
+    let stdout = run_with_script_functions(dir.path(), commands);
+    assert!(stdout.starts_with("ip address del 192.0.2.1/32 dev eth2\nstatus 0\n"), "{stdout}");
+    assert_eq!((stdout.matches(" del ").count(), stdout.matches("status 64").count()), (1, 15), "{stdout}");
 }
 
 /// Runs the renewal in a directory like `/etc/kubernetes`, after `setup`. Prints the status, the calls and the backup.

@@ -91,6 +91,13 @@ impl LeaseAgeTracker {
         Some(if is_long && lease.age < lease.lease_duration { Duration::ZERO } else { lease.age })
     }
 
+    /// Whether the node holds the leader lease with this name, and the lease has not expired.
+    pub(super) fn is_leader(&self, leases: &ControlPlaneLeases, name: &str, node: &str) -> bool {
+        let tracked = self.leases.get(&(LeaseKind::Leader, name.to_owned()));
+        tracked.is_some_and(|lease| lease.age < lease.lease_duration)
+            && leases.leaders.iter().any(|lease| lease.metadata.name == name && lease.is_written_by(node))
+    }
+
     /// Returns the current time on a node's clock, up to 10 s too early.
     pub(super) fn time_on_node(&self, node: &str) -> Option<SystemTime> {
         let lease = self.leases.get(&(LeaseKind::Kubelet, node.to_owned()))?;
@@ -147,6 +154,17 @@ mod tests {
         assert_eq!(tracker.time_on_node("cp2"), humantime::parse_rfc3339("2026-01-01T00:10:50Z").ok());
         tracker.observe(&ControlPlaneLeases::default(), &[], start + Duration::from_secs(60));
         assert_eq!(ages(&tracker), [None, None]);
+    }
+
+    #[test]
+    fn holder_is_the_leader_until_its_lease_expires() {
+        let leases = leases("10:00", "10:00");
+        let mut tracker = LeaseAgeTracker::default();
+        let start = Instant::now();
+        for (elapsed_s, expected) in [(0, [false, true]), (15, [false, false])] {
+            tracker.observe(&leases, &["cp2"], start + Duration::from_secs(elapsed_s));
+            assert_eq!(["cp1", "cp2"].map(|node| tracker.is_leader(&leases, "kube-scheduler", node)), expected);
+        }
     }
 
     #[test]

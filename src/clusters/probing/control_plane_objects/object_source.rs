@@ -22,6 +22,8 @@ const NODE_LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-nod
 const NODES_PATH: &str = "/api/v1/nodes";
 const PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods";
 const EVENTS_PATH: &str = "/api/v1/namespaces/kube-system/events";
+/// The default name of kube-vip's lease for the control plane VIP.
+const VIP_LEASE_NAME: &str = "plndr-cp-lock";
 
 // With `resourceVersion=0`, the API server responds from its watch cache, without a request to etcd.
 const APISERVER_LEASES_QUERY: &str =
@@ -59,6 +61,7 @@ struct MatchedNode<'a> {
 pub(super) struct ObjectPoller {
     /// The etcd probes report the leader leases and the leases of all nodes.
     has_etcd_credential: bool,
+    reads_vip_lease: bool,
     /// When each denied collection may be requested again.
     denied_until: BTreeMap<&'static str, Instant>,
     lease_ages: LeaseAgeTracker,
@@ -67,8 +70,8 @@ pub(super) struct ObjectPoller {
 }
 
 impl ObjectPoller {
-    pub(super) fn new(has_etcd_credential: bool) -> ObjectPoller {
-        ObjectPoller { has_etcd_credential, ..ObjectPoller::default() }
+    pub(super) fn new(has_etcd_credential: bool, reads_vip_lease: bool) -> ObjectPoller {
+        ObjectPoller { has_etcd_credential, reads_vip_lease, ..ObjectPoller::default() }
     }
 
     /// Whether the first request was denied recently. No other request is sent then.
@@ -95,6 +98,10 @@ impl ObjectPoller {
         let nodes: Vec<_> = configured.iter().filter_map(|node| match_node(node, &node_objects)).collect();
         for node in &nodes {
             leases.kubelets.extend(self.get_lease(reader, NODE_LEASES_PATH, node.name).await?);
+        }
+        if self.reads_vip_lease {
+            let lease = self.get_lease(reader, KUBE_SYSTEM_LEASES_PATH, VIP_LEASE_NAME).await?;
+            leases.leaders.extend(lease.filter(|lease| nodes.iter().any(|node| lease.is_written_by(node.name))));
         }
         let ready: Vec<&str> =
             nodes.iter().filter(|node| node.configured.is_apiserver_ready).map(|node| node.name).collect();
@@ -124,6 +131,7 @@ impl ObjectPoller {
             not_ready_message: node.object.not_ready_message(),
             lease_age: self.lease_ages.age(LeaseKind::Kubelet, node.name),
             apiserver_lease_age: apiserver_lease.and_then(|name| self.lease_ages.age(LeaseKind::Apiserver, name)),
+            holds_vip_lease: self.lease_ages.is_leader(leases, VIP_LEASE_NAME, node.name),
             mirror_pods: Vec::new(),
         }
     }

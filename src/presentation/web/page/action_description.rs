@@ -31,6 +31,11 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
     ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member can only be removed."),
     ("restart-server", "Restart k3s or RKE2 and its etcd on {node}", NOTHING_TO_UNDO),
+    (
+        "remove-vip",
+        "Remove the stale VIP from {node}",
+        "Not needed. kube-vip adds it again if the node gets the lease.",
+    ),
     ("announce-vip", "Announce the VIP from {node}", NOTHING_TO_UNDO),
     (
         "renew-certificates",
