@@ -15,8 +15,8 @@ IDLE_SECONDS=120 POLL_SECONDS=5
 RESTARTABLE_UNITS='kubelet.service k3s.service rke2-server.service containerd.service
   haproxy.service keepalived.service'
 UNITS="$RESTARTABLE_UNITS crio.service etcd.service"
-RESTARTABLE_PODS='etcd kube-apiserver kube-vip'
 PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
+RESTARTABLE_PODS="$PODS kube-vip"
 COMPONENTS="$PODS kube-vip kubelet k3s rke2-server containerd crio haproxy keepalived"
 KUBERNETES=/etc/kubernetes
 MANIFESTS=$KUBERNETES/manifests

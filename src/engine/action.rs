@@ -192,13 +192,21 @@ pub enum RestartableContainer {
     KubeVip,
     /// Talos runs etcd as a service, and rejects requests to restart it.
     Etcd,
+    KubeControllerManager,
+    KubeScheduler,
 }
 
 impl RestartableContainer {
     fn from_name(value: &str) -> Option<RestartableContainer> {
-        [RestartableContainer::KubeApiserver, RestartableContainer::KubeVip, RestartableContainer::Etcd]
-            .into_iter()
-            .find(|container| container.name() == value)
+        [
+            RestartableContainer::KubeApiserver,
+            RestartableContainer::KubeVip,
+            RestartableContainer::Etcd,
+            RestartableContainer::KubeControllerManager,
+            RestartableContainer::KubeScheduler,
+        ]
+        .into_iter()
+        .find(|container| container.name() == value)
     }
 
     /// Returns the container's name within its pod.
@@ -207,6 +215,8 @@ impl RestartableContainer {
             RestartableContainer::KubeApiserver => "kube-apiserver",
             RestartableContainer::KubeVip => "kube-vip",
             RestartableContainer::Etcd => "etcd",
+            RestartableContainer::KubeControllerManager => "kube-controller-manager",
+            RestartableContainer::KubeScheduler => "kube-scheduler",
         }
     }
 }
@@ -321,10 +331,22 @@ impl Action {
         )
     }
 
+    /// Whether the action restarts the container of the controller manager or the scheduler.
+    pub fn restarts_controller(&self) -> bool {
+        matches!(
+            self,
+            Action::RestartContainer {
+                container: RestartableContainer::KubeControllerManager | RestartableContainer::KubeScheduler,
+                ..
+            }
+        )
+    }
+
     /// Whether only nodes that defib reaches over SSH support the action.
     pub fn requires_ssh(&self) -> bool {
         matches!(self, Action::AnnounceVip { .. } | Action::RemoveVip { .. } | Action::RenewCertificates { .. })
             || self.restarts_etcd_container()
+            || self.restarts_controller()
             || self.service().is_some_and(|service| service != RestartableService::Kubelet)
     }
 
@@ -337,6 +359,7 @@ impl Action {
             Action::RemoveVip { .. } => &["vip-stale"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
             Action::RenewCertificates { .. } => &["certificates-renewable", "container-restartable"],
+            _ if self.restarts_controller() => &["controller-stuck", "container-restartable"],
             _ => &[],
         }
     }

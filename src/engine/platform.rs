@@ -108,6 +108,10 @@ impl Platform {
             Action::CollectDiagnostics
             | Action::AnnounceVip { .. }
             | Action::PromoteEtcdLearner { .. }
+            | Action::RestartContainer {
+                container: RestartableContainer::KubeControllerManager | RestartableContainer::KubeScheduler,
+                ..
+            }
             | Action::StartService { .. }
             | Action::MoveEtcdLeader { .. } => Disruption::NONE,
             // The node's API server uses only the local etcd member.

@@ -80,6 +80,9 @@ impl Playbook {
         if matches!(self.mutating_step(), Some(Action::RestartServer { .. })) && !platform.has_server_service() {
             return false;
         }
+        if platform == Platform::K3s && self.steps.iter().any(Action::restarts_controller) {
+            return false;
+        }
         let requires_talos = self.steps.iter().any(|step| matches!(step, Action::ReplaceEtcdMember { .. }));
         if uses_ssh { !requires_talos } else { !self.requires_ssh() }
     }

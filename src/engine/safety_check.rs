@@ -12,6 +12,7 @@ mod apiserver_pod_unchanged;
 mod apiserver_ready;
 mod certificates_renewable;
 mod container_restartable;
+mod controller_stuck;
 mod defib_not_isolated;
 mod etcd_member_lost;
 mod etcd_member_serving;
@@ -145,6 +146,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &certificates_renewable::CHECK,
     &server_restart_needed::CHECK,
     &vip_stale::CHECK,
+    &controller_stuck::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

@@ -532,6 +532,8 @@ const SSH_ONLY_PLAYBOOKS: &[&str] = &[
     "restart-keepalived",
     "restart-server",
     "remove-stale-vip",
+    "restart-scheduler",
+    "restart-controller-manager",
     "start-haproxy",
     "start-keepalived",
 ];

@@ -65,11 +65,11 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-container",
-        description: "stops the container with a 10s grace period; the kubelet then starts a new one. `etcd` \
-                      requires SSH",
+        description: "stops the container with a 10s grace period; the kubelet then starts a new one. `etcd`, \
+                      `kube-controller-manager` and `kube-scheduler` require SSH",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
-            allowed_values: &["kube-apiserver", "kube-vip", "etcd"],
+            allowed_values: &["kube-apiserver", "kube-vip", "etcd", "kube-controller-manager", "kube-scheduler"],
             build_action: |value, timeout| {
                 Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, timeout })
             },

@@ -98,7 +98,7 @@ fn unlisted_verbs_and_names_run_nothing() {
     ];
     let verbs = [""].iter().chain(&READING_VERBS).chain(&CHANGING_VERBS);
     let mut requests = Vec::from_iter(verbs.flat_map(|verb| words.map(|word| format!("{verb} {word}"))));
-    requests.extend(["restart etcd.service", "stop-container kube-scheduler"].map(str::to_owned));
+    requests.extend(["restart etcd.service", "stop-container kube-proxy"].map(str::to_owned));
     let (statuses, calls) = run_requests("operator", &[], &requests);
     assert_eq!((BTreeSet::from_iter(statuses), calls), ([INVALID].into(), Vec::new()));
 }

@@ -22,6 +22,8 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
     ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
     ("restart-container etcd", "Restart etcd on {node}", NOTHING_TO_UNDO),
+    ("restart-container kube-scheduler", "Restart kube-scheduler on {node}", NOTHING_TO_UNDO),
+    ("restart-container kube-controller-manager", "Restart kube-controller-manager on {node}", NOTHING_TO_UNDO),
     ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
     (
         "reclaim-space",
