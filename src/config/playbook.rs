@@ -48,6 +48,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("prioritise-control-plane", include_str!("../../playbooks/prioritise-control-plane.yaml")),
     ("renew-certificates", include_str!("../../playbooks/renew-certificates.yaml")),
     ("restart-stale-apiserver", include_str!("../../playbooks/restart-stale-apiserver.yaml")),
+    ("stop-old-apiserver", include_str!("../../playbooks/stop-old-apiserver.yaml")),
     ("remove-stale-vip", include_str!("../../playbooks/remove-stale-vip.yaml")),
     ("reclaim-space", include_str!("../../playbooks/reclaim-space.yaml")),
     ("promote-learner", include_str!("../../playbooks/promote-learner.yaml")),

@@ -32,7 +32,9 @@ mod no_repeated_oom_kills;
 pub(crate) mod no_unfixable_fault;
 mod no_vm_maintenance;
 mod not_cpu_starved;
+mod old_apiserver_running;
 mod one_run_at_a_time;
+mod operator_confirmed;
 mod playbook_permitted;
 mod quorum_preserved;
 mod server_restart_needed;
@@ -147,6 +149,8 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &server_restart_needed::CHECK,
     &vip_stale::CHECK,
     &controller_stuck::CHECK,
+    &old_apiserver_running::CHECK,
+    &operator_confirmed::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,

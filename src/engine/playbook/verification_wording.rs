@@ -18,6 +18,11 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
         "the API server on {node} has reloaded its cache",
         "the API server on {node} still has a stale cache",
     ),
+    (
+        "apiserver-port-taken",
+        "the port conflict on {node} is resolved",
+        "the API server port on {node} is still in use by another process",
+    ),
     ("etcd-learner-stuck", "etcd on {node} is now a voting member", "etcd on {node} is still a learner"),
     (
         "certificate-file-expiring",

@@ -57,7 +57,8 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
 ];
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.
-const PLAYBOOK_PURPOSES: [(&str, &str); 8] = [
+const PLAYBOOK_PURPOSES: [(&str, &str); 9] = [
+    ("stop-old-apiserver", " to free its port for the new pod"),
     ("restart-stale-apiserver", " to reload its cache"),
     ("unwedge-kubelet", " so that it starts static pods again"),
     ("restart-kubelet", " to bring the API server back"),
