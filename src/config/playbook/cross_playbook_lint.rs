@@ -12,7 +12,7 @@ use defib_formats::yaml::{SourcePosition, YamlError, quote_value, unknown_value_
 use super::parse::ON_FAILURE_NOTIFY;
 use super::{PlaybookWithSource, is_builtin};
 
-/// One check passes only if a node holds the VIP, and the other only if none does. So their playbooks need no order.
+/// Pairs of checks that never both pass for the same fault, so their playbooks need no order.
 const MUTUALLY_EXCLUSIVE_CHECKS: [(&str, &str); 2] =
     [("vip-unannounced", "keepalived-stuck"), ("container-restartable", "server-restart-needed")];
 

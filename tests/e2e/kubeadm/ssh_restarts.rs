@@ -1,0 +1,102 @@
+//! The daemon repairs what a failover, a renewal or a changed manifest left behind on a node.
+
+use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
+use defib_lab::layout::{HAPROXY_PORT, NETWORK_DEVICE, VIP};
+
+use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
+use super::faults::edit_manifest;
+use super::ssh_repairs::{BACKDATE_MANIFESTS, await_blocker, await_verified_runs};
+use super::ssh_setup::{edit_config, send_request};
+use crate::support::{DaemonProcess, wait_until};
+
+/// Renews kube-vip's lease for cp1.
+const RENEW_VIP_LEASE: &str = r#"while sleep 3; do
+kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://cp1:6443 apply --server-side --validate=false -f - <<E
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata: {name: plndr-cp-lock, namespace: kube-system}
+spec: {holderIdentity: cp1, leaseDurationSeconds: 15, renewTime: "$(date -u +%FT%T.%6NZ)"}
+E
+done"#;
+
+/// The lab has no kube-vip. Instead, cp1 holds the VIP and the lease, and defib bypasses HAProxy.
+pub(super) fn imitate_kube_vip(cluster: &KubeadmCluster) {
+    cluster.run_on_all_nodes("systemctl disable --now keepalived");
+    cluster.run_on_node(Cp1, &format!("ip address replace {VIP}/32 dev {NETWORK_DEVICE}"));
+    cluster.run_on_node(Cp1, &format!("echo '{RENEW_VIP_LEASE}' > /run/renew-lease; systemd-run sh /run/renew-lease"));
+    // The nodes announce the VIP in turn, every 3 s. arping fails on a node without the address.
+    for (node, second) in [(Cp1, 0), (Cp2, 3)] {
+        let announce = format!("[ $(($(date +%s) % 6)) != {second} ] || arping -U -c 1 -I {NETWORK_DEVICE} {VIP}");
+        cluster.run_on_node(node, &format!("echo 'while sleep 0.5; do {announce}; done' > /run/announce"));
+        cluster.run_on_node(node, "systemd-run sh /run/announce");
+    }
+    let endpoint = format!("{VIP}:6443\"\n    vip-provider: kube-vip");
+    edit_config(cluster, |config| config.replace(&format!("{VIP}:{HAPROXY_PORT}\""), &endpoint));
+}
+
+fn addresses(cluster: &KubeadmCluster, node: LabNode) -> String {
+    cluster.run_on_node(node, &format!("ip -4 -o address show dev {NETWORK_DEVICE} | awk '{{print $4}}'"))
+}
+
+pub(super) fn two_nodes_hold_vip(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    let before = [Cp1, Cp2].map(|node| addresses(cluster, node));
+    cluster.run_on_node(Cp2, &format!("ip address add {VIP}/32 dev {NETWORK_DEVICE}"));
+    let (own_address, _) = before[1].split_once('/').unwrap();
+    let response = send_request(cluster, "operator", Cp2, &format!("remove-vip {own_address}"));
+    assert!(response.contains("may be the node's own"), "{response}");
+    await_verified_runs(cluster, daemon, &["remove-stale-vip cp2".to_owned()]);
+    assert_eq!([Cp1, Cp2].map(|node| addresses(cluster, node)), before);
+}
+
+/// Creates a kubeconfig with which a controller can start, but not take its lease.
+pub(super) fn create_locked_out_kubeconfig(cluster: &KubeadmCluster) {
+    let role = "extension-apiserver-authentication-reader";
+    cluster.run_on_node(Cp1, &format!("kubectl -n kube-system create rolebinding old --user old --role {role}"));
+    cluster.run_on_all_nodes("kubeadm kubeconfig user --client-name old > old.conf");
+}
+
+/// Every instance keeps running with a credential that has been replaced on disk. `name` lacks the prefix `kube-`.
+pub(super) fn controller_keeps_old_credential(cluster: &KubeadmCluster, name: &str) {
+    let kubeconfig = format!("/etc/kubernetes/{name}.conf");
+    let containers = format!("crictl ps -q --name '^kube-{name}$'");
+    for node in LabNode::CONTROL_PLANES {
+        cluster.run_on_node(node, &format!("cp {kubeconfig} new.conf; cp old.conf {kubeconfig}"));
+        // A changed manifest is a new pod, which has no restart backoff from earlier rounds.
+        let label = "/^    round: /d; /^  labels:/a\\    round: r'$(date +%s)'";
+        let old_id = cluster.run_on_node(node, &containers);
+        edit_manifest(cluster, node, &format!("kube-{name}"), label);
+        let new_id = format!("$({containers} | grep -v {})", old_id.trim());
+        cluster.retry_on_node(node, &format!("crictl logs {new_id} 2>&1 | grep 'leases.* is forbidden'"));
+        cluster.run_on_node(node, &format!("cp new.conf {kubeconfig}"));
+    }
+    cluster.run_on_all_nodes(BACKDATE_MANIFESTS);
+    cluster.with_new_daemon_during_fault(|daemon| {
+        wait_until("defib restarts one instance", TIMEOUT, || !daemon.journaled_actions().is_empty());
+        let action = daemon.journaled_actions().remove(0);
+        assert!(action.starts_with(&format!("restart-{name} ")), "{action}");
+        await_verified_runs(cluster, daemon, &[action]);
+    });
+}
+
+/// Makes the API server on cp3 keep its port for an hour after SIGTERM.
+pub(super) fn delay_apiserver_shutdown(cluster: &KubeadmCluster) {
+    let edit = "s/^spec:/&\\n  terminationGracePeriodSeconds: 3600/; \
+                s/^    - kube-apiserver$/&\\n    - --shutdown-delay-duration=1h/";
+    edit_manifest(cluster, Cp3, "kube-apiserver", edit);
+    cluster.retry_on_node(Cp3, "pgrep -ax kube-apiserver | grep shutdown-delay && curl -skf https://cp3:6443/readyz");
+}
+
+/// Renames the pod, because the kubelet waits for an old pod only if it has the same name.
+pub(super) fn old_apiserver_keeps_port(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    let old_pid = cluster.run_on_node(Cp3, "pgrep -x kube-apiserver");
+    edit_manifest(cluster, Cp3, "kube-apiserver", "s/^  name: kube-apiserver/&-new/");
+    await_blocker(cluster, "this repair needs a confirmation");
+    let recover = ["recover", "--playbook", "stop-old-apiserver", "--waive-for", "--yes"];
+    // The checks block while the new container runs, which is briefly after each restart.
+    wait_until("defib stops the old container", TIMEOUT, || {
+        cluster.log(&stdout_and_stderr(&cluster.defib_command(&recover).output().unwrap()));
+        !daemon.journaled_actions().is_empty()
+    });
+    await_verified_runs(cluster, daemon, &["stop-old-apiserver cp3".to_owned()]);
+    assert_ne!(cluster.run_on_node(Cp3, "pgrep -x kube-apiserver"), old_pid);
+}
