@@ -7,8 +7,9 @@
 # Requires SSH.
 #
 # Why it is safe: no instance is active, and neither etcd nor any API server is
-# affected. The playbook does not run if the container keeps crashing. A restart
-# cannot be undone.
+# affected. The playbook does not run if the container keeps crashing, or if an
+# instance has already restarted with the same certificates and took no lease.
+# A restart cannot be undone.
 name: restart-scheduler
 when: { finding: scheduler-down, for: 90s }
 require: [ controller-stuck, container-restartable, apiserver-ready,

@@ -308,7 +308,7 @@ impl Action {
             Action::OperateVm { operation: VmOperation::Start, .. } => Some("This starts the VM."),
             Action::OperateVm { operation: VmOperation::Resume, .. } => Some("This resumes the VM."),
             Action::RenewCertificates { .. } => {
-                Some("This restarts the node's API server, controller manager and scheduler.")
+                Some("This restarts the node's API server, controller manager and scheduler, or all of k3s or RKE2.")
             }
             Action::RebootNode { .. } => Some("This reboots the node."),
             _ => None,
@@ -323,8 +323,8 @@ impl Action {
         }
     }
 
-    /// Whether the action restarts etcd in order to repair it: its container, or the k3s process that embeds it.
-    pub fn restarts_etcd_container(&self) -> bool {
+    /// Whether the action restarts etcd in order to repair it: its container, or the k3s or RKE2 service.
+    pub fn restarts_etcd_member(&self) -> bool {
         matches!(
             self,
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } | Action::RestartServer { .. }
@@ -345,7 +345,7 @@ impl Action {
     /// Whether only nodes that defib reaches over SSH support the action.
     pub fn requires_ssh(&self) -> bool {
         matches!(self, Action::AnnounceVip { .. } | Action::RemoveVip { .. } | Action::RenewCertificates { .. })
-            || self.restarts_etcd_container()
+            || self.restarts_etcd_member()
             || self.restarts_controller()
             || self.service().is_some_and(|service| service != RestartableService::Kubelet)
     }

@@ -34,6 +34,10 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
+    if ctx.view.platform() != Platform::Kubeadm && !ctx.view.platform().has_server_service() {
+        let reason = reason!("defib renews certificates only on kubeadm, k3s and RKE2");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
+    }
     let files = ctx.target_probe_data::<Vec<CertificateFile>>(&CHECK)?;
     // A node may still have the files of a distribution that it used earlier.
     let is_in_use = |file: &&CertificateFile| file.belongs_to_k3s_or_rke2() == ctx.view.platform().has_server_service();

@@ -11,7 +11,9 @@ use crate::reason::{ReasonMessage, reason};
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "controller-stuck",
     description: "the controller manager or scheduler that the playbook restarts is running and was not seen starting \
-                  in the last 2 minutes, and etcd shows that its leader lease was not renewed in that time",
+                  in the last 2 minutes, and etcd shows that its leader lease was not renewed in that time. An \
+                  automatic restart is blocked if a new instance has also failed to take the lease, unless the \
+                  node's certificates have changed",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -44,8 +46,27 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     match ctx.target_probe_data::<LeaderElectionLeases>(&CHECK)?.renewal_age(container) {
         Some(age) if age >= limit => {
+            check_restart_not_yet_tried(ctx, container, age)?;
             Ok(reason!("{container} is running on {node}, but its lease is {age} old", container, node, age))
         }
         _ => block(reason!("the lease of {container} may have been renewed in the last {limit}", container, limit)),
     }
+}
+
+/// An instance that started after the last renewal has read the current kubeconfig. If it takes no lease either, the
+/// cause is outside the process, such as an admission webhook. An operator may know of a change that defib cannot see.
+fn check_restart_not_yet_tried(ctx: &SafetyCheckContext<'_>, container: &str, lease_age: Duration) -> Result<(), Blocker> {
+    let history = &ctx.view.observations.sample_windows;
+    let renewed_at = ctx.view.now - lease_age;
+    let may_have_new_certificates = history.certificates_unchanged_since(ctx.target_node).is_none_or(|since| since > renewed_at);
+    if ctx.operator_request.is_some() || may_have_new_certificates {
+        return Ok(());
+    }
+    for node in ctx.view.nodes() {
+        if history.static_pod_starts_since(node, container, renewed_at).next().is_some() {
+            let reason = reason!("{container} on {node} has already restarted without taking the lease", container, node);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+        }
+    }
+    Ok(())
 }

@@ -36,9 +36,9 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: TWO_SOURCES_CHECK_NAME,
-    description: "before a disruptive repair or a restart of etcd's container, two independent sources confirm that \
+    description: "before a disruptive repair or a restart of an etcd member, two independent sources confirm that \
                   the node has failed, and the node is not a healthy etcd leader. The sources are defib's probes, the \
-                  node itself, the other etcd members and the hypervisor. For etcd's container, only the probes and \
+                  node itself, the other etcd members and the hypervisor. For an etcd restart, only the probes and \
                   the other members count. An operator can be the second source with `--declare-failed`. If the VIP is \
                   unreachable and the node that held it does not respond, its lease, etcd or the hypervisor must \
                   confirm that the node is down",
@@ -47,12 +47,12 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn restarts_etcd_container(ctx: &SafetyCheckContext<'_>) -> bool {
-    ctx.playbook.steps.iter().any(Action::restarts_etcd_container)
+fn restarts_etcd_member(ctx: &SafetyCheckContext<'_>) -> bool {
+    ctx.playbook.steps.iter().any(Action::restarts_etcd_member)
 }
 
 fn needs_two_sources(ctx: &SafetyCheckContext<'_>) -> bool {
-    ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine || restarts_etcd_container(ctx)
+    ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine || restarts_etcd_member(ctx)
 }
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
@@ -115,7 +115,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     // Only the peers can tell a hung member from one that is busy with a defragmentation.
-    let verdicts = if restarts_etcd_container(ctx) {
+    let verdicts = if restarts_etcd_member(ctx) {
         vec![probe_verdict(ctx), etcd_peer_verdict(ctx)]
     } else {
         [probe_verdict(ctx), node_verdict(ctx), etcd_peer_verdict(ctx)]

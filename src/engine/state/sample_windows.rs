@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::observation::{
+use crate::observation::{CertificateFile, 
     APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CpuTimes, EtcdMetrics, EtcdStatus, HistogramSample,
     MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind,
     ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
@@ -45,6 +45,8 @@ pub struct SampleWindows {
     etcd: NodeMap<ProcessSamples<EtcdMetrics>>,
     machines: NodeMap<ProcessSamples<MachineMetrics>>,
     elections: ElectionTracker,
+    /// Each node's certificate files, and when defib first saw them in this state.
+    certificate_files: NodeMap<(Vec<CertificateFile>, MonotonicTime)>,
     boots: NodeMap<VecDeque<MonotonicTime>>,
     /// When each machine's clock last jumped against defib's.
     clock_jumps: NodeMap<MonotonicTime>,
@@ -380,6 +382,17 @@ impl SampleWindows {
         }
         let share = steal(earlier, later)? / highest_rate;
         Some(samples.0.back()?.0 - duration.mul_f64(share.clamp(0.0, 1.0)))
+    }
+
+    fn observe_certificate_files(&mut self, node: &NodeName, at: MonotonicTime, files: &[CertificateFile]) {
+        if self.certificate_files.get(node).is_none_or(|(known, _)| known != files) {
+            self.certificate_files.insert(node.clone(), (files.to_vec(), at));
+        }
+    }
+
+    /// Since when defib has seen the same certificate files on a node.
+    pub(crate) fn certificates_unchanged_since(&self, node: &NodeName) -> Option<MonotonicTime> {
+        self.certificate_files.get(node).map(|(_, since)| *since)
     }
 
     /// When a node's clock last jumped against defib's.
