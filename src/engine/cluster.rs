@@ -22,6 +22,7 @@ mod finding_context;
 mod finding_recurrence;
 mod finding_table;
 mod journal_outbox;
+mod leadership_transfer;
 mod node_metrics;
 mod observation_significance;
 mod operator_commands;

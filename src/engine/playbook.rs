@@ -14,7 +14,7 @@ use crate::observation::NodeName;
 use crate::platform::Platform;
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 use crate::safety::rate_limit::PlaybookLimits;
-use crate::safety_check::SafetyCheck;
+use crate::safety_check::{SafetyCheck, leadership_blocks_repair};
 
 /// One recovery: when it applies, what it requires, what it does, and how defib verifies it.
 #[derive(Clone, Debug)]
@@ -95,6 +95,12 @@ impl Playbook {
     /// Whether it renews a node's certificates. Some safety checks make an exception for such a playbook.
     pub fn renews_certificates(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::RenewCertificates { .. }))
+    }
+
+    /// Whether it transfers etcd leadership so that another playbook can repair its finding.
+    pub fn prepares_repair(&self) -> bool {
+        matches!(self.mutating_step(), Some(Action::MoveEtcdLeader { .. }))
+            && self.requires_check(leadership_blocks_repair::CHECK.name)
     }
 
     /// Whether it does no more than start a service that has stopped.

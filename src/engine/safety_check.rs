@@ -22,6 +22,7 @@ mod holds_vip;
 mod hypervisor_reachable;
 mod kube_vip;
 mod kubelet_back_off_remaining;
+pub(crate) mod leadership_blocks_repair;
 mod learner_caught_up;
 mod machine_identity_matches;
 mod no_corruption_or_full_storage;
@@ -151,6 +152,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &controller_stuck::CHECK,
     &old_apiserver_running::CHECK,
     &operator_confirmed::CHECK,
+    &leadership_blocks_repair::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,
@@ -216,6 +218,12 @@ pub struct SafetyCheckContext<'a> {
     pub unacknowledged_regression: Option<&'a PostRepairRegression>,
     /// Another run that is still in progress.
     pub other_active_run: Option<OtherActiveRun<'a>>,
+    /// If the playbook transfers etcd leadership to prepare a repair, the repairs that are due on the node.
+    pub due_repairs: &'a [&'a Playbook],
+    /// Whether this run already counts against the rate limits.
+    pub has_reservation: bool,
+    /// Evaluates a repair as if leadership had left the node. Such a result never starts that repair.
+    pub assumes_follower: bool,
     pub now: ClockReading,
     /// The check's duration argument, if it takes one.
     pub check_duration_argument: Duration,

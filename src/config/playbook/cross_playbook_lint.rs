@@ -92,7 +92,8 @@ fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: 
     let excludes = |a: &Playbook, b: &Playbook| {
         MUTUALLY_EXCLUSIVE_CHECKS.iter().any(|(first, second)| a.requires_check(first) && b.requires_check(second))
     };
-    if excludes(a, b) || excludes(b, a) {
+    // A leadership transfer runs only while the repair that it prepares is blocked.
+    if excludes(a, b) || excludes(b, a) || a.prepares_repair() != b.prepares_repair() {
         return false;
     }
     same_finding && !a.is_manual_only() && !b.is_manual_only() && !escalates_to(a, b) && !escalates_to(b, a)

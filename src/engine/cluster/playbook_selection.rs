@@ -71,6 +71,7 @@ impl ClusterEngine {
             for &(key, tracked) in &open_findings {
                 if std::ptr::eq(tracked.rule, playbook.trigger.rule)
                     && let Some(evaluation) = self.evaluate_for_finding(view, playbook, key, tracked, now)
+                    && !self.is_unused_transfer(&evaluation)
                 {
                     evaluations.push(evaluation);
                 }
@@ -136,7 +137,7 @@ impl ClusterEngine {
     }
 
     /// Returns the current run if it is the run of this playbook on this node.
-    fn current_run_of(&self, playbook: &Playbook, node: &NodeName) -> Option<&ActiveRun> {
+    pub(super) fn current_run_of(&self, playbook: &Playbook, node: &NodeName) -> Option<&ActiveRun> {
         self.run_state.active_run.as_ref().filter(|run| run.matches_playbook_and_node(&playbook.name, node))
     }
 
@@ -160,7 +161,7 @@ impl ClusterEngine {
         playbooks
     }
 
-    fn escalation_position(&self, playbook: &Playbook, node: &NodeName) -> EscalationPosition {
+    pub(super) fn escalation_position(&self, playbook: &Playbook, node: &NodeName) -> EscalationPosition {
         self.past_runs.escalations.playbook_position(&self.action_policy.playbooks, playbook, node, |name| {
             self.settings.allowed_playbooks.contains(name)
         })
@@ -197,13 +198,16 @@ impl ClusterEngine {
             is_journal_available: self.journal_outbox.is_journal_available(),
             unacknowledged_regression: self.past_runs.circuit_breaker.unacknowledged_regression(),
             other_active_run,
+            due_repairs: &self.due_repairs(playbook, node, operator_request, now),
+            has_reservation: self.current_run_of(playbook, node).is_some_and(ActiveRun::has_reserved_rate_limit),
+            assumes_follower: false,
             now,
             check_duration_argument: Duration::ZERO,
             required_probes: &[],
         };
         let mut probes = ctx.collect_required_probes();
         let mut check_results = SafetyCheckContext { required_probes: &probes, ..ctx }.evaluate_all_checks();
-        if self.current_run_of(playbook, node).is_some_and(ActiveRun::has_reserved_rate_limit) {
+        if ctx.has_reservation {
             // A run is not blocked by its own reservation, but it is by an unresponsive journal.
             check_results.blockers.retain(|blocker| {
                 blocker.check_name != RATE_LIMIT_CHECK_NAME
@@ -246,7 +250,7 @@ impl ClusterEngine {
     }
 
     /// Returns a blocker if the playbook's trigger is not met: its finding is unknown or has not been open long enough.
-    fn trigger_blocker(
+    pub(super) fn trigger_blocker(
         &self,
         playbook: &Playbook,
         tracked: &TrackedFinding,
@@ -515,7 +519,8 @@ impl ClusterEngine {
                 if let Some((tracked, _)) = open {
                     self.block_if_clearing(&mut evaluation.check_results, tracked, now);
                 }
-                let plan = self.build_plan(&evaluation, open.map(|_| key), poll);
+                let is_triggered = open.is_some() && !evaluation.is_needless_transfer();
+                let plan = self.build_plan(&evaluation, is_triggered.then_some(key), poll);
                 candidates.push(RecoveryCandidate { evaluation, plan });
             }
         }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::active_run::{ActiveRun, INFREQUENT_PROBE_INTERVAL, RunPhase, require_probe_results_since};
+use super::leadership_transfer::remaining_transfer_problem;
 use super::renewal_verification::RENEWAL_PROBE_KINDS;
 use super::{ClusterEngine, PollContext};
 use crate::action::Action;
@@ -188,6 +189,9 @@ impl ClusterEngine {
     fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
         let verification = &run.playbook.verification;
         let mut text = verification.describe_resolved_state(&run.target_node);
+        if run.playbook.prepares_repair() {
+            return format!("{} is now an etcd follower, and can be repaired after its cooldown", run.target_node);
+        }
         if elapsed >= MIN_REPORTED_RECOVERY_TIME {
             let elapsed = HumanDuration(elapsed);
             let steady_for = HumanDuration(verification.stay_clear_duration);
@@ -214,6 +218,9 @@ impl ClusterEngine {
 /// Returns why the node is not serving although the run's findings may have cleared, as text to append to the node's
 /// name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server itself.
 fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
+    if run.playbook.prepares_repair() {
+        return remaining_transfer_problem(view, &run.target_node);
+    }
     // `vip-split` also clears if all of defib's connections happen to reach the same holder.
     if matches!(run.playbook.mutating_step(), Some(Action::RemoveVip { .. }))
         && view.reports_holding_vip(&run.target_node) != Some(false)

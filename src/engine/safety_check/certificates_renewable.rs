@@ -76,11 +76,11 @@ fn check_leader_not_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
         return Ok(());
     }
     let status = ctx.target_probe_data::<EtcdStatus>(&CHECK)?;
-    if status.leader_id != status.member_id {
+    if status.leader_id != status.member_id || ctx.assumes_follower {
         return Ok(());
     }
     let reason = reason!(
-        "the renewal would stop the etcd leader. Transfer leadership away from {node}, or restart {service} manually",
+        "the renewal would stop the etcd leader. Allow move-leader-for-renewal, or restart {service} on {node} manually",
         node = ctx.target_node,
         service = ctx.view.platform().display_name()
     );

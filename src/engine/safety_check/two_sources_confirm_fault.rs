@@ -177,6 +177,9 @@ fn describe_missing_confirmation(
 
 /// Whether a serving peer follows the target node's member as its leader.
 fn is_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
+    if ctx.assumes_follower {
+        return false;
+    }
     let view = &ctx.view;
     let Some(target_id) = view.observations.etcd_membership.member_id(ctx.target_node) else { return false };
     let follows_target =

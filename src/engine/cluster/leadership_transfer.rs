@@ -1,0 +1,55 @@
+//! Supports the playbooks that transfer etcd leadership before another playbook repairs the leader's node.
+
+use super::ClusterEngine;
+use super::escalation::EscalationPosition;
+use super::playbook_selection::PlaybookEvaluation;
+use crate::interface::command::ManualRunOptions;
+use crate::observation::{EtcdStatus, NodeName};
+use crate::playbook::Playbook;
+use crate::safety::blocker::Blocker;
+use crate::state::view::ClusterView;
+use crate::time::ClockReading;
+
+impl ClusterEngine {
+    /// Returns the playbooks for the finding of `transfer` whose trigger is met and whose escalation level is reached.
+    pub(super) fn due_repairs(&self, transfer: &Playbook, node: &NodeName, request: Option<&ManualRunOptions>, now: ClockReading) -> Vec<&Playbook> {
+        if !transfer.prepares_repair() {
+            return Vec::new();
+        }
+        let Some(tracked) = self.tracked_findings.get(&transfer.trigger.rule.finding_key(node)) else { return Vec::new() };
+        let Some(since) = tracked.debouncer().confirmed_open_since() else { return Vec::new() };
+        let skips_escalation = request.is_some_and(|request| request.skip_trigger_wait);
+        let is_due = |repair: &&Playbook| {
+            repair.trigger.rule.name == transfer.trigger.rule.name
+                && !repair.prepares_repair()
+                && !repair.is_manual_only()
+                && self.trigger_blocker(repair, tracked, since, request, now).is_none()
+                && (skips_escalation || matches!(self.escalation_position(repair, node), EscalationPosition::Eligible))
+        };
+        self.action_policy.playbooks.iter().map(|playbook| &**playbook).filter(is_due).collect()
+    }
+
+    /// Whether the evaluation is of a transfer that cannot start automatically. The blocked repair is reported instead.
+    pub(super) fn is_unused_transfer(&self, evaluation: &PlaybookEvaluation) -> bool {
+        let PlaybookEvaluation { playbook, node, .. } = evaluation;
+        playbook.prepares_repair()
+            && self.current_run_of(playbook, node).is_none()
+            && (evaluation.is_needless_transfer() || !self.settings.allowed_playbooks.contains(&playbook.name))
+    }
+}
+
+impl PlaybookEvaluation {
+    /// Whether the playbook prepares a repair, but etcd leadership blocks none on this node.
+    pub(super) fn is_needless_transfer(&self) -> bool {
+        self.playbook.prepares_repair() && self.check_results.blockers.iter().any(Blocker::is_not_applicable)
+    }
+}
+
+/// Returns why the transfer is not verified, as text to append to the node's name.
+pub(super) fn remaining_transfer_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<&'static str> {
+    let is_follower = |status: &EtcdStatus| status.leader_id != 0 && status.leader_id != status.member_id;
+    if view.node_probe_data::<EtcdStatus>(node).is_ok_and(is_follower) && view.etcd_serves_linearizable_reads(node) {
+        return None;
+    }
+    Some("is still not a healthy etcd follower")
+}

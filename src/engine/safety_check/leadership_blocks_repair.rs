@@ -1,0 +1,48 @@
+//! Opt-in safety check: another playbook would run on the node if the node were not the etcd leader.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+use crate::safety::blocker::RATE_LIMIT_CHECK_NAME;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "leadership-blocks-repair",
+    description: "another playbook for the same finding is due on the node, and is blocked only because the node is \
+                  the etcd leader",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+fn repair_contexts<'a>(ctx: SafetyCheckContext<'a>) -> impl Iterator<Item = SafetyCheckContext<'a>> {
+    ctx.due_repairs.iter().map(move |&playbook| SafetyCheckContext { playbook, due_repairs: &[], ..ctx })
+}
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    repair_contexts(*ctx).flat_map(|repair| repair.collect_required_probes()).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let node = ctx.target_node;
+    let no_repair = reason!("etcd leadership blocks no repair on {node}", node);
+    let mut result = CHECK.fail_with_blocker(no_repair, UnblockCondition::NotApplicableToNode);
+    for repair in repair_contexts(*ctx) {
+        let as_follower = SafetyCheckContext { assumes_follower: true, ..repair }.evaluate_all_checks().blockers;
+        if as_follower == repair.evaluate_all_checks().blockers {
+            continue;
+        }
+        let playbook = &repair.playbook.name;
+        let Some(blocker) = as_follower.into_iter().find(|blocker| !is_expected(ctx, blocker)) else {
+            return Ok(reason!("{playbook} is blocked only because {node} is the etcd leader", playbook, node));
+        };
+        let reason = reason!("{playbook} would still be blocked; {why}", playbook, why = blocker.reason);
+        result = CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+    }
+    result
+}
+
+/// The repair gets its own approval later, and the transfer's reservation starts the node's cooldown.
+fn is_expected(ctx: &SafetyCheckContext<'_>, blocker: &Blocker) -> bool {
+    blocker.unblock_condition == UnblockCondition::OperatorApproval
+        || ctx.has_reservation && blocker.check_name == RATE_LIMIT_CHECK_NAME
+}
