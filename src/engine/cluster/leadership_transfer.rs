@@ -12,11 +12,19 @@ use crate::time::ClockReading;
 
 impl ClusterEngine {
     /// Returns the playbooks for the finding of `transfer` whose trigger is met and whose escalation level is reached.
-    pub(super) fn due_repairs(&self, transfer: &Playbook, node: &NodeName, request: Option<&ManualRunOptions>, now: ClockReading) -> Vec<&Playbook> {
+    pub(super) fn due_repairs(
+        &self,
+        transfer: &Playbook,
+        node: &NodeName,
+        request: Option<&ManualRunOptions>,
+        now: ClockReading,
+    ) -> Vec<&Playbook> {
         if !transfer.prepares_repair() {
             return Vec::new();
         }
-        let Some(tracked) = self.tracked_findings.get(&transfer.trigger.rule.finding_key(node)) else { return Vec::new() };
+        let Some(tracked) = self.tracked_findings.get(&transfer.trigger.rule.finding_key(node)) else {
+            return Vec::new();
+        };
         let Some(since) = tracked.debouncer().confirmed_open_since() else { return Vec::new() };
         let skips_escalation = request.is_some_and(|request| request.skip_trigger_wait);
         let is_due = |repair: &&Playbook| {

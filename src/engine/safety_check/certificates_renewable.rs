@@ -80,7 +80,8 @@ fn check_leader_not_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
         return Ok(());
     }
     let reason = reason!(
-        "the renewal would stop the etcd leader. Allow move-leader-for-renewal, or restart {service} on {node} manually",
+        "the renewal would stop the etcd leader. Allow move-leader-for-renewal, or restart {service} on {node} \
+         manually",
         node = ctx.target_node,
         service = ctx.view.platform().display_name()
     );

@@ -7,6 +7,7 @@ use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::Action;
 use crate::observation::{LeaderElectionLeases, PodContainer, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
+use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "controller-stuck",
@@ -55,16 +56,27 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 
 /// An instance that started after the last renewal has read the current kubeconfig. If it takes no lease either, the
 /// cause is outside the process, such as an admission webhook. An operator may know of a change that defib cannot see.
-fn check_restart_not_yet_tried(ctx: &SafetyCheckContext<'_>, container: &str, lease_age: Duration) -> Result<(), Blocker> {
+fn check_restart_not_yet_tried(
+    ctx: &SafetyCheckContext<'_>,
+    container: &str,
+    lease_age: Duration,
+) -> Result<(), Blocker> {
     let history = &ctx.view.observations.sample_windows;
-    let renewed_at = ctx.view.now - lease_age;
-    let may_have_new_certificates = history.certificates_unchanged_since(ctx.target_node).is_none_or(|since| since > renewed_at);
+    // The age was measured by the probe, so the current time would make the result vary between two probes.
+    let probed_at = match ctx.view.lookup_node_probe(ctx.target_node, ProbeKind::LeaderLeasesFromEtcd) {
+        ProbeLookup::Fresh(observation) => observation.sent_at,
+        _ => ctx.view.now,
+    };
+    let renewed_at = probed_at - lease_age;
+    let may_have_new_certificates =
+        history.certificates_unchanged_since(ctx.target_node).is_none_or(|since| since > renewed_at);
     if ctx.operator_request.is_some() || may_have_new_certificates {
         return Ok(());
     }
     for node in ctx.view.nodes() {
         if history.static_pod_starts_since(node, container, renewed_at).next().is_some() {
-            let reason = reason!("{container} on {node} has already restarted without taking the lease", container, node);
+            let reason =
+                reason!("{container} on {node} has already restarted without taking the lease", container, node);
             return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
         }
     }

@@ -19,7 +19,8 @@ fn repair_contexts<'a>(ctx: SafetyCheckContext<'a>) -> impl Iterator<Item = Safe
 }
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    repair_contexts(*ctx).flat_map(|repair| repair.collect_required_probes()).collect()
+    let repair_probes = repair_contexts(*ctx).flat_map(|repair| repair.collect_required_probes());
+    ctx.probes_on_all_nodes(ProbeKind::EtcdStatus).chain(repair_probes).collect()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

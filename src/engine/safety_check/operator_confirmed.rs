@@ -1,13 +1,15 @@
 //! Opt-in safety check: an operator requested the run, so the playbook never starts automatically.
 
-use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::observation::ProbeKind;
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "operator-confirmed",
     description: "an operator started the run, for example with `defib recover`",
     takes_duration_argument: false,
-    required_probes: no_required_probes,
+    // The confirmation is for one machine, so the preflight must identify it again.
+    required_probes: |ctx| vec![(ctx.target_node_probe_target(), ProbeKind::MachineIdentity)],
     evaluate,
 };
 

@@ -9,10 +9,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::observation::{CertificateFile, 
-    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CpuTimes, EtcdMetrics, EtcdStatus, HistogramSample,
-    MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind,
-    ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
+use crate::observation::{
+    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CertificateFile, CpuTimes, EtcdMetrics, EtcdStatus,
+    HistogramSample, MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure,
+    ProbeKind, ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
 };
 use crate::state::node_map::NodeMap;
 use crate::state::quantile::histogram_quantile;
@@ -213,6 +213,9 @@ impl SampleWindows {
             }
             (ProbeTarget::Node(_, node), ProbeData::MachineMetrics(machine)) => self.observe_machine(node, machine, at),
             (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
+            (ProbeTarget::Node(_, node), ProbeData::CertificateFiles(files)) => {
+                self.observe_certificate_files(node, at, files);
+            }
             (ProbeTarget::Node(_, node), ProbeData::NodeContainers(containers)) => {
                 let starts = self.pod_starts.get_or_default(node);
                 for (pod_starts, name) in starts.iter_mut().zip(TRACKED_PODS) {
