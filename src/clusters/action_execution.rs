@@ -10,6 +10,7 @@ mod move_leader;
 mod pending_calls;
 mod promote_learner;
 mod reclaim_space;
+mod remove_learner;
 mod replace_member;
 pub(crate) mod step_outcome;
 
@@ -115,6 +116,10 @@ impl StepExecutor {
             }
             Action::PromoteEtcdLearner { timeout } => {
                 promote_learner::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), *timeout).await
+            }
+            Action::RemoveEtcdLearner { member_id, timeout } => {
+                let id = member_id.ok_or_else(|| StepOutcome::Failed("no learner was selected".to_owned()))?;
+                remove_learner::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), id, *timeout).await
             }
             Action::ReplaceEtcdMember { timeout } => {
                 let members = self.clients.etcd_member_clients(step.cluster());

@@ -54,6 +54,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("reclaim-space", include_str!("../../playbooks/reclaim-space.yaml")),
     ("move-leader-for-renewal", include_str!("../../playbooks/move-leader-for-renewal.yaml")),
     ("promote-learner", include_str!("../../playbooks/promote-learner.yaml")),
+    ("remove-stale-learner", include_str!("../../playbooks/remove-stale-learner.yaml")),
     ("move-leader", include_str!("../../playbooks/move-leader.yaml")),
     ("revive-vm", include_str!("../../playbooks/revive-vm.yaml")),
     ("resume-vm", include_str!("../../playbooks/resume-vm.yaml")),

@@ -63,6 +63,13 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
+    /// Removes the node's etcd learner from the member list, so that the node can join again.
+    RemoveEtcdLearner {
+        /// The learner's ID. `None` until the step starts.
+        member_id: Option<u64>,
+        /// Timeout of the whole sequence.
+        timeout: Duration,
+    },
     /// Sends gratuitous ARP for the VIP from the node that holds it.
     AnnounceVip {
         /// Timeout of the call.
@@ -289,9 +296,10 @@ impl Action {
             | Action::RestartServer { .. }
             | Action::RenewCertificates { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
-            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } | Action::PromoteEtcdLearner { .. } => {
-                ActionRiskLevel::ModifiesEtcdData
-            }
+            Action::ReclaimEtcdSpace { .. }
+            | Action::MoveEtcdLeader { .. }
+            | Action::PromoteEtcdLearner { .. }
+            | Action::RemoveEtcdLearner { .. } => ActionRiskLevel::ModifiesEtcdData,
             // Starting or resuming a machine is announced and counted like a reboot.
             Action::OperateVm { .. } | Action::RebootNode { .. } => ActionRiskLevel::InterruptsMachine,
             Action::ReplaceEtcdMember { .. } => ActionRiskLevel::ErasesMachine,
@@ -355,6 +363,7 @@ impl Action {
         match self {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
+            Action::RemoveEtcdLearner { .. } => &["learner-stalled", "all-voters-serving", "operator-confirmed"],
             Action::RestartServer { .. } => &["server-restart-needed"],
             Action::RemoveVip { .. } => &["vip-stale"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
@@ -389,6 +398,7 @@ impl Action {
             | Action::ReclaimEtcdSpace { .. }
             | Action::MoveEtcdLeader { .. }
             | Action::PromoteEtcdLearner { .. }
+            | Action::RemoveEtcdLearner { .. }
             | Action::OperateVm { .. } => None,
         }
     }
@@ -402,6 +412,7 @@ impl Action {
             | Action::ReclaimEtcdSpace { timeout }
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
+            | Action::RemoveEtcdLearner { timeout, .. }
             | Action::AnnounceVip { timeout }
             | Action::RemoveVip { timeout }
             | Action::RestartServer { timeout }
@@ -437,6 +448,8 @@ impl Action {
             Action::ReclaimEtcdSpace { .. } => Duration::from_secs(5),
             // The member reports its new role as soon as it has applied the change.
             Action::PromoteEtcdLearner { .. } => Duration::from_secs(5),
+            // The node joins again and copies all data before it votes.
+            Action::RemoveEtcdLearner { .. } => Duration::from_secs(3 * 60),
             // A VIP probe that is already in flight may still time out.
             Action::AnnounceVip { .. } => Duration::from_secs(5),
             // systemd waits up to 90 s for a hung service to stop.
@@ -472,6 +485,7 @@ pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
         ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
         ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
         ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
+        ["remove-learner", .., node] => ("remove", "removed", format!("the etcd learner on {node}")),
         ["restart-server", .., node] => ("restart", "restarted", format!("the k3s or RKE2 service on {node}")),
         ["remove-vip", .., node] => ("remove", "removed", format!("the VIP from {node}")),
         ["announce-vip", .., node] => ("announce", "announced", format!("the VIP from {node}")),
@@ -501,6 +515,7 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
+            Action::RemoveEtcdLearner { .. } => f.write_str("remove-learner"),
             Action::RestartServer { .. } => f.write_str("restart-server"),
             Action::RemoveVip { .. } => f.write_str("remove-vip"),
             Action::AnnounceVip { .. } => f.write_str("announce-vip"),

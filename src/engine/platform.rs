@@ -108,6 +108,7 @@ impl Platform {
             Action::CollectDiagnostics
             | Action::AnnounceVip { .. }
             | Action::PromoteEtcdLearner { .. }
+            | Action::RemoveEtcdLearner { .. }
             | Action::RestartContainer {
                 container: RestartableContainer::KubeControllerManager | RestartableContainer::KubeScheduler,
                 ..

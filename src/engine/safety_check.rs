@@ -24,6 +24,7 @@ mod kube_vip;
 mod kubelet_back_off_remaining;
 pub(crate) mod leadership_blocks_repair;
 mod learner_caught_up;
+pub(crate) mod learner_stalled;
 mod machine_identity_matches;
 mod no_corruption_or_full_storage;
 pub(crate) mod no_maintenance_in_progress;
@@ -145,6 +146,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &container_restartable::CHECK,
     &all_voters_serving::CHECK,
     &learner_caught_up::CHECK,
+    &learner_stalled::CHECK,
     &vip_unannounced::CHECK,
     &certificates_renewable::CHECK,
     &server_restart_needed::CHECK,

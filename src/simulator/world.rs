@@ -343,6 +343,7 @@ impl SimulatedWorld {
                 (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
             }
             Action::PromoteEtcdLearner { .. }
+            | Action::RemoveEtcdLearner { .. }
             | Action::AnnounceVip { .. }
             | Action::RemoveVip { .. }
             | Action::RestartServer { .. }

@@ -141,6 +141,11 @@ impl EtcdMemberClient {
         .await
     }
 
+    /// Returns the address of the member's host.
+    pub(crate) fn host(&self) -> String {
+        self.connection.host()
+    }
+
     /// Reads one key.
     ///
     /// # Errors

@@ -13,8 +13,11 @@ use super::parse::ON_FAILURE_NOTIFY;
 use super::{PlaybookWithSource, is_builtin};
 
 /// Pairs of checks that never both pass for the same fault, so their playbooks need no order.
-const MUTUALLY_EXCLUSIVE_CHECKS: [(&str, &str); 2] =
-    [("vip-unannounced", "keepalived-stuck"), ("container-restartable", "server-restart-needed")];
+const MUTUALLY_EXCLUSIVE_CHECKS: [(&str, &str); 3] = [
+    ("vip-unannounced", "keepalived-stuck"),
+    ("container-restartable", "server-restart-needed"),
+    ("learner-caught-up", "learner-stalled"),
+];
 
 /// Returns all errors in the set, in its order. Unknown names are errors only if `all_parsed` is set.
 pub(super) fn lint_across_playbooks(

@@ -110,6 +110,12 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::PromoteEtcdLearner { timeout }),
     },
     ActionSpec {
+        name: "remove-learner",
+        description: "removes the node's etcd learner from the member list, and erases no data. Fails unless the \
+                      leader still lists that member as a learner. Requires an `etcd` credential",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RemoveEtcdLearner { member_id: None, timeout }),
+    },
+    ActionSpec {
         name: "announce-vip",
         description: "sends three gratuitous ARP packets for the VIP, which the node must hold. Requires SSH, an IPv4 \
                       VIP and `arping` on the node",

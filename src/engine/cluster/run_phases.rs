@@ -23,6 +23,7 @@ use crate::reason::reason;
 use crate::safety::action_ledger::{RepairStatus, StepReservation, UNVERIFIED_DISRUPTION_TIMEOUT, UnconfirmedRestart};
 use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::safety_check::another_voter_can_lead::choose_next_etcd_leader;
+use crate::safety_check::learner_stalled::find_learner_id;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// After a preflight that did not pass, no playbook is selected for this long.
@@ -352,12 +353,15 @@ impl ClusterEngine {
         ));
     }
 
-    /// Fills in the parameters that are only known at dispatch: the next leader, or the VM's host and ID.
+    /// Fills in the parameters that are only known at dispatch: the next leader, the learner, or the VM's host and ID.
     fn resolve_action(&self, action: Action, target_node: &NodeName, poll: &PollContext) -> Action {
         match action {
             Action::MoveEtcdLeader { new_leader: None, timeout } => {
                 let new_leader = choose_next_etcd_leader(&self.cluster_view(poll), target_node).ok().cloned();
                 Action::MoveEtcdLeader { new_leader, timeout }
+            }
+            Action::RemoveEtcdLearner { member_id: None, timeout } => {
+                Action::RemoveEtcdLearner { member_id: find_learner_id(&self.cluster_view(poll), target_node), timeout }
             }
             Action::OperateVm { operation, location: None, timeout } => {
                 let view = self.cluster_view(poll);

@@ -136,16 +136,20 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     Ok(reason!("no maintenance is in progress {place} (defib does not monitor {probes})", place = scope, probes))
 }
 
-/// Whether the playbook promotes this node's learner. Talos, k3s and RKE2 do not finish starting until that happens.
-fn awaits_promotion(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
-    node == ctx.target_node && matches!(ctx.playbook.mutating_step(), Some(Action::PromoteEtcdLearner { .. }))
+/// Whether the playbook promotes or removes this node's learner, which keeps Talos, k3s and RKE2 from starting.
+fn repairs_learner(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
+    node == ctx.target_node
+        && matches!(
+            ctx.playbook.mutating_step(),
+            Some(Action::PromoteEtcdLearner { .. } | Action::RemoveEtcdLearner { .. })
+        )
 }
 
 /// Checks that no service on the node is starting or stopping.
 fn check_no_service_transition(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let Ok(reported) = ctx.view.node_probe_data::<NodeServices>(node) else { return Ok(()) };
     for service in &reported.services {
-        let is_exempt = awaits_promotion(ctx, node) && service.state != ServiceState::Stopping;
+        let is_exempt = repairs_learner(ctx, node) && service.state != ServiceState::Stopping;
         if service.is_starting_or_stopping() && !is_exempt {
             return CHECK.fail_with_blocker(describe_transition(node, service), UnblockCondition::ClusterStateChange);
         }
@@ -214,7 +218,7 @@ fn check_stage_and_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName, is
         // A node stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
         // kubelet lets the boot finish (seen on Talos 1.13.9).
         Ok(LifecycleStage::Booting) if ctx.playbook.only_starts_service() && !ctx.view.uses_ssh() => {}
-        Ok(LifecycleStage::Booting) if awaits_promotion(ctx, node) => {}
+        Ok(LifecycleStage::Booting) if repairs_learner(ctx, node) => {}
         // Not a real stage: over SSH, it means that kubeadm or a package manager is running, or that a static pod
         // manifest changed. `check_no_manual_change` has handled that already, and lets an operator's own request pass.
         Ok(LifecycleStage::ManualChange(_)) => {}

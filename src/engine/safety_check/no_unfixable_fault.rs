@@ -137,6 +137,7 @@ fn causes_disk_io(action: &Action) -> bool {
         | Action::AnnounceVip { .. }
         | Action::RemoveVip { .. }
         | Action::PromoteEtcdLearner { .. }
+        | Action::RemoveEtcdLearner { .. }
         | Action::ReclaimEtcdSpace { .. }
         | Action::MoveEtcdLeader { .. } => false,
     }

@@ -4,7 +4,7 @@
 //! Bounded to one report and one list per configured node. The first list does not count as a change. `diagnosis`
 //! detects members that report different lists at the same time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observation::{EtcdMembers, NodeName, Observation, ProbeData};
 use crate::state::node_map::NodeMap;
@@ -40,6 +40,8 @@ pub struct EtcdMembership {
     /// The members in the last list, as `(id, is_learner)`.
     listed: BTreeSet<(u64, bool)>,
     changed_at: Option<MonotonicTime>,
+    /// For each listed learner, its applied index if it has reported one, and since when that is unchanged.
+    learner_progress: BTreeMap<u64, (Option<u64>, MonotonicTime)>,
     /// The last list that each node's member returned.
     lists: NodeMap<EtcdMembers>,
     /// The name of the voter that last left a list, and when defib saw that.
@@ -62,6 +64,12 @@ impl EtcdMembership {
                     is_corrupt: status.corrupt_members().next().is_some(),
                     reported_at: observation.finished_at,
                 };
+                if let Some((index, since)) = self.learner_progress.get_mut(&status.member_id)
+                    && *index != Some(status.raft_applied_index)
+                {
+                    *index = Some(status.raft_applied_index);
+                    *since = observation.finished_at;
+                }
                 self.detect_rollback(node, report);
                 match self.reports.get_mut(node) {
                     Some(stored) => *stored = report,
@@ -76,6 +84,10 @@ impl EtcdMembership {
                     self.changed_at = Some(observation.finished_at);
                 }
                 self.listed = listed;
+                self.learner_progress.retain(|id, _| self.listed.contains(&(*id, true)));
+                for learner in list.members.iter().filter(|member| member.is_learner) {
+                    self.learner_progress.entry(learner.id).or_insert((None, observation.finished_at));
+                }
                 self.record_list(node, list, observation.finished_at);
             }
             _ => {}
@@ -141,6 +153,11 @@ impl EtcdMembership {
     /// The last known ID of a node's member.
     pub fn member_id(&self, node: &NodeName) -> Option<u64> {
         Some(self.last_report(node)?.id)
+    }
+
+    /// When defib last saw this learner apply an entry, or else when it first saw the learner.
+    pub(crate) fn learner_last_progress_at(&self, member_id: u64) -> Option<MonotonicTime> {
+        self.learner_progress.get(&member_id).map(|(_, since)| *since)
     }
 
     /// When the member list last changed, as far as defib saw it.

@@ -1,13 +1,15 @@
 //! The daemon repairs etcd members, and the API servers after a restore.
 
+use std::process::Stdio;
+
 use defib_lab::LabNode::{self, Cp1, Cp3};
 
-use super::cluster::KubeadmCluster;
+use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
 use super::faults::container_pid;
 use super::setup::run_successfully;
-use super::ssh_repairs::await_verified_runs;
+use super::ssh_repairs::{await_blocker, await_verified_runs};
 use super::ssh_setup::edit_config;
-use crate::support::DaemonProcess;
+use crate::support::{DaemonProcess, wait_until};
 
 /// Defines `etcdctl` for the node's own member, as in the manual.
 const DEFINE_ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
@@ -74,28 +76,83 @@ pub(super) fn shorten_wait_for_learners(cluster: &KubeadmCluster) {
     let playbook = include_str!("../../../playbooks/promote-learner.yaml").replace("for: 15m", "for: 10s");
     std::fs::create_dir(cluster.home.join("playbooks")).unwrap();
     std::fs::write(cluster.home.join("playbooks/promote-learner.yaml"), playbook).unwrap();
+    let playbook = include_str!("../../../playbooks/remove-stale-learner.yaml").replace(": 15m", ": 10s");
+    std::fs::write(cluster.home.join("playbooks/remove-stale-learner.yaml"), playbook).unwrap();
     edit_config(cluster, |config| {
         let config = config.replace("thresholds: { ", "thresholds: { etcd-learner-stuck: { opens-after: 5s }, ");
         format!("playbooks: playbooks\n{config}")
     });
 }
 
+fn etcdctl(arguments: &str) -> String {
+    format!("{DEFINE_ETCDCTL}; etcdctl {arguments}")
+}
+
+/// Returns cp3's row of the member list. The last column is `IS LEARNER`.
+fn cp3_member(cluster: &KubeadmCluster) -> String {
+    cluster.run_on_node(Cp1, &etcdctl("member list | grep ', cp3, '"))
+}
+
+/// cp3's member must have been removed, and its kubelet stopped.
+fn join_cp3(cluster: &KubeadmCluster, flags: &str) {
+    cluster.retry_on_node(Cp3, "! pgrep -x etcd && rm -r /var/lib/etcd/member");
+    cluster.retry_on_node(Cp1, &etcdctl(&format!("member add cp3 {flags} --peer-urls https://{}:2380", Cp3.address())));
+    cluster.run_on_node(Cp3, "systemctl start kubelet");
+}
+
+fn rejoin_cp3_as_learner(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp3, "systemctl stop kubelet");
+    cluster.retry_on_node(Cp1, &etcdctl(&format!("member remove {}", cp3_member(cluster).split(',').next().unwrap())));
+    join_cp3(cluster, "--learner");
+    cluster.retry_on_node(Cp1, &etcdctl("member list | grep ', cp3, .*, true$'"));
+}
+
 /// cp3 joins again as a learner. The daemon starts afterwards, because it would wait ten minutes after a change of the
 /// member list.
 pub(super) fn learner_is_never_promoted(cluster: &KubeadmCluster) {
-    let etcdctl = |arguments: &str| format!("{DEFINE_ETCDCTL}; etcdctl {arguments}");
-    // The last column is `IS LEARNER`.
-    let member = || cluster.run_on_node(Cp1, &etcdctl("member list | grep ', cp3, '"));
-    cluster.run_on_node(Cp3, "systemctl stop kubelet");
-    cluster.retry_on_node(Cp1, &etcdctl(&format!("member remove {}", member().split(',').next().unwrap())));
-    cluster.retry_on_node(Cp3, "! pgrep -x etcd && rm -r /var/lib/etcd/member");
-    cluster
-        .retry_on_node(Cp1, &etcdctl(&format!("member add cp3 --learner --peer-urls https://{}:2380", Cp3.address())));
-    cluster.run_on_node(Cp3, "systemctl start kubelet");
-    cluster.retry_on_node(Cp1, &etcdctl("member list | grep ', cp3, .*, true$'"));
+    rejoin_cp3_as_learner(cluster);
     cluster.with_new_daemon_during_fault(|daemon| {
         await_verified_runs(cluster, daemon, &["promote-learner cp3".to_owned()]);
-        assert!(member().ends_with(", false\n"), "{}", member());
+        assert!(cp3_member(cluster).ends_with(", false\n"), "{}", cp3_member(cluster));
+        cluster.await_recovery();
+    });
+}
+
+/// cp3's learner loses its peers and falls behind. After the removal, the test joins cp3 again, as an operator would.
+pub(super) fn learner_makes_no_progress(cluster: &KubeadmCluster) {
+    rejoin_cp3_as_learner(cluster);
+    cluster.retry_on_node(Cp3, &etcdctl("endpoint status"));
+    let change_blackhole_routes = |verb: &str| {
+        for peer in [Cp1, LabNode::Cp2] {
+            cluster.run_on_node(Cp3, &format!("ip route {verb} blackhole {}/32", peer.address()));
+        }
+    };
+    change_blackhole_routes("add");
+    let write_entries = "cd /etc/kubernetes/pki/etcd; curl -sSf --cacert ca.crt --cert server.crt --key server.key \
+                         -d '{\"key\": \"bGFi\"}' 'https://127.0.0.1:2379/v3/kv/put?[1-1100]' > /dev/null";
+    cluster.run_on_node(Cp1, write_entries);
+    let voters = cluster.run_on_node(Cp1, &etcdctl("member list | grep ', false$'"));
+    cluster.with_new_daemon_during_fault(|daemon| {
+        await_blocker(cluster, "this repair needs a confirmation");
+        assert!(daemon.journaled_actions().is_empty());
+        let recover = || {
+            let arguments = ["recover", "--playbook", "remove-stale-learner", "--node", "cp3", "--yes"];
+            cluster.defib_command(&arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+        };
+        // The command exits at once while a check blocks. Otherwise, it runs until cp3 has rejoined.
+        let mut command = recover();
+        wait_until("defib removes only the learner", TIMEOUT, || {
+            if command.try_wait().unwrap().is_some() {
+                let blocked = std::mem::replace(&mut command, recover());
+                cluster.log(&stdout_and_stderr(&blocked.wait_with_output().unwrap()));
+            }
+            cluster.run_on_node(Cp1, &etcdctl("member list")) == voters
+        });
+        cluster.run_on_node(Cp3, "systemctl stop kubelet; crictl stop $(crictl ps -q --name '^etcd$')");
+        change_blackhole_routes("del");
+        join_cp3(cluster, "");
+        await_verified_runs(cluster, daemon, &["remove-stale-learner cp3".to_owned()]);
+        cluster.log(&stdout_and_stderr(&command.wait_with_output().unwrap()));
         cluster.await_recovery();
     });
 }

@@ -3,7 +3,7 @@
 //! A sign on any node blocks automatic repairs on all nodes, because an upgrade or an etcd restore involves all of
 //! them. An operator's own request is not blocked.
 
-use super::{CHECK, awaits_promotion};
+use super::{CHECK, repairs_learner};
 use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety_check::{Blocker, SafetyCheckContext, UnblockCondition};
@@ -22,7 +22,7 @@ pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(),
     }
     // A promotion ignores an unfinished start, so a cordon may be the only sign of an upgrade.
     let kind = ProbeKind::ControlPlaneObjects;
-    if awaits_promotion(ctx, ctx.target_node) && !ctx.view.settings.enabled_probes.contains(&kind) {
+    if repairs_learner(ctx, ctx.target_node) && !ctx.view.settings.enabled_probes.contains(&kind) {
         let reason = reason!("defib cannot tell whether {node} is cordoned", node = ctx.target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeConfigured(kind));
     }

@@ -32,6 +32,7 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     ),
     ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
     ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member can only be removed."),
+    ("remove-learner", "Remove the etcd learner on {node}", "No. The node must join etcd again."),
     ("restart-server", "Restart k3s or RKE2 and its etcd on {node}", NOTHING_TO_UNDO),
     (
         "remove-vip",
