@@ -10,6 +10,7 @@ mod move_leader;
 mod pending_calls;
 mod promote_learner;
 mod reclaim_space;
+mod remove_learner;
 mod replace_member;
 pub(crate) mod step_outcome;
 
@@ -116,6 +117,10 @@ impl StepExecutor {
             Action::PromoteEtcdLearner { timeout } => {
                 promote_learner::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), *timeout).await
             }
+            Action::RemoveEtcdLearner { member_id, timeout } => {
+                let id = member_id.ok_or_else(|| StepOutcome::Failed("no learner was selected".to_owned()))?;
+                remove_learner::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), id, *timeout).await
+            }
             Action::ReplaceEtcdMember { timeout } => {
                 let members = self.clients.etcd_member_clients(step.cluster());
                 let talos = self.clients.talos_client(step.cluster(), step.node()).ok_or_else(no_driver)?;
@@ -132,6 +137,8 @@ impl StepExecutor {
                 driver?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
             }
             Action::AnnounceVip { .. } => driver?.perform_operation(request(NodeOperation::AnnounceVip)).await,
+            Action::RestartServer { .. } => driver?.perform_operation(request(NodeOperation::RestartServer)).await,
+            Action::RemoveVip { .. } => driver?.perform_operation(request(NodeOperation::RemoveVip)).await,
             Action::RenewCertificates { .. } => {
                 driver?.perform_operation(request(NodeOperation::RenewCertificates)).await
             }

@@ -63,12 +63,29 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
+    /// Removes the node's etcd learner from the member list, so that the node can join again.
+    RemoveEtcdLearner {
+        /// The learner's ID. `None` until the step starts.
+        member_id: Option<u64>,
+        /// Timeout of the whole sequence.
+        timeout: Duration,
+    },
     /// Sends gratuitous ARP for the VIP from the node that holds it.
     AnnounceVip {
         /// Timeout of the call.
         timeout: Duration,
     },
-    /// Renews the certificates that kubeadm manages on the node, and restarts the components that must reload them.
+    /// Restarts the k3s or RKE2 service together with its etcd, which on RKE2 survives a restart of the service.
+    RestartServer {
+        /// Timeout of the call.
+        timeout: Duration,
+    },
+    /// Removes the VIP from the network interface of a node that should no longer hold it.
+    RemoveVip {
+        /// Timeout of the call.
+        timeout: Duration,
+    },
+    /// Renews the certificates that the distribution manages, and restarts the components that must reload them.
     RenewCertificates {
         /// Timeout of the whole sequence.
         timeout: Duration,
@@ -182,13 +199,21 @@ pub enum RestartableContainer {
     KubeVip,
     /// Talos runs etcd as a service, and rejects requests to restart it.
     Etcd,
+    KubeControllerManager,
+    KubeScheduler,
 }
 
 impl RestartableContainer {
     fn from_name(value: &str) -> Option<RestartableContainer> {
-        [RestartableContainer::KubeApiserver, RestartableContainer::KubeVip, RestartableContainer::Etcd]
-            .into_iter()
-            .find(|container| container.name() == value)
+        [
+            RestartableContainer::KubeApiserver,
+            RestartableContainer::KubeVip,
+            RestartableContainer::Etcd,
+            RestartableContainer::KubeControllerManager,
+            RestartableContainer::KubeScheduler,
+        ]
+        .into_iter()
+        .find(|container| container.name() == value)
     }
 
     /// Returns the container's name within its pod.
@@ -197,6 +222,8 @@ impl RestartableContainer {
             RestartableContainer::KubeApiserver => "kube-apiserver",
             RestartableContainer::KubeVip => "kube-vip",
             RestartableContainer::Etcd => "etcd",
+            RestartableContainer::KubeControllerManager => "kube-controller-manager",
+            RestartableContainer::KubeScheduler => "kube-scheduler",
         }
     }
 }
@@ -265,11 +292,14 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RemoveVip { .. }
+            | Action::RestartServer { .. }
             | Action::RenewCertificates { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
-            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } | Action::PromoteEtcdLearner { .. } => {
-                ActionRiskLevel::ModifiesEtcdData
-            }
+            Action::ReclaimEtcdSpace { .. }
+            | Action::MoveEtcdLeader { .. }
+            | Action::PromoteEtcdLearner { .. }
+            | Action::RemoveEtcdLearner { .. } => ActionRiskLevel::ModifiesEtcdData,
             // Starting or resuming a machine is announced and counted like a reboot.
             Action::OperateVm { .. } | Action::RebootNode { .. } => ActionRiskLevel::InterruptsMachine,
             Action::ReplaceEtcdMember { .. } => ActionRiskLevel::ErasesMachine,
@@ -286,7 +316,7 @@ impl Action {
             Action::OperateVm { operation: VmOperation::Start, .. } => Some("This starts the VM."),
             Action::OperateVm { operation: VmOperation::Resume, .. } => Some("This resumes the VM."),
             Action::RenewCertificates { .. } => {
-                Some("This restarts the node's API server, controller manager and scheduler.")
+                Some("This restarts the node's API server, controller manager and scheduler, or all of k3s or RKE2.")
             }
             Action::RebootNode { .. } => Some("This reboots the node."),
             _ => None,
@@ -301,15 +331,30 @@ impl Action {
         }
     }
 
-    /// Whether the action restarts the container of etcd's static pod.
-    pub fn restarts_etcd_container(&self) -> bool {
-        matches!(self, Action::RestartContainer { container: RestartableContainer::Etcd, .. })
+    /// Whether the action restarts etcd in order to repair it: its container, or the k3s or RKE2 service.
+    pub fn restarts_etcd_member(&self) -> bool {
+        matches!(
+            self,
+            Action::RestartContainer { container: RestartableContainer::Etcd, .. } | Action::RestartServer { .. }
+        )
+    }
+
+    /// Whether the action restarts the container of the controller manager or the scheduler.
+    pub fn restarts_controller(&self) -> bool {
+        matches!(
+            self,
+            Action::RestartContainer {
+                container: RestartableContainer::KubeControllerManager | RestartableContainer::KubeScheduler,
+                ..
+            }
+        )
     }
 
     /// Whether only nodes that defib reaches over SSH support the action.
     pub fn requires_ssh(&self) -> bool {
-        matches!(self, Action::AnnounceVip { .. } | Action::RenewCertificates { .. })
-            || self.restarts_etcd_container()
+        matches!(self, Action::AnnounceVip { .. } | Action::RemoveVip { .. } | Action::RenewCertificates { .. })
+            || self.restarts_etcd_member()
+            || self.restarts_controller()
             || self.service().is_some_and(|service| service != RestartableService::Kubelet)
     }
 
@@ -318,8 +363,12 @@ impl Action {
         match self {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
+            Action::RemoveEtcdLearner { .. } => &["learner-stalled", "all-voters-serving", "operator-confirmed"],
+            Action::RestartServer { .. } => &["server-restart-needed"],
+            Action::RemoveVip { .. } => &["vip-stale"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
             Action::RenewCertificates { .. } => &["certificates-renewable", "container-restartable"],
+            _ if self.restarts_controller() => &["controller-stuck", "container-restartable"],
             _ => &[],
         }
     }
@@ -341,12 +390,15 @@ impl Action {
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
+            | Action::RemoveVip { .. }
+            | Action::RestartServer { .. }
             | Action::RenewCertificates { .. }
             | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
             Action::CollectDiagnostics
             | Action::ReclaimEtcdSpace { .. }
             | Action::MoveEtcdLeader { .. }
             | Action::PromoteEtcdLearner { .. }
+            | Action::RemoveEtcdLearner { .. }
             | Action::OperateVm { .. } => None,
         }
     }
@@ -360,7 +412,10 @@ impl Action {
             | Action::ReclaimEtcdSpace { timeout }
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
+            | Action::RemoveEtcdLearner { timeout, .. }
             | Action::AnnounceVip { timeout }
+            | Action::RemoveVip { timeout }
+            | Action::RestartServer { timeout }
             | Action::RenewCertificates { timeout }
             | Action::ReplaceEtcdMember { timeout }
             | Action::OperateVm { timeout, .. }
@@ -393,8 +448,14 @@ impl Action {
             Action::ReclaimEtcdSpace { .. } => Duration::from_secs(5),
             // The member reports its new role as soon as it has applied the change.
             Action::PromoteEtcdLearner { .. } => Duration::from_secs(5),
+            // The node joins again and copies all data before it votes.
+            Action::RemoveEtcdLearner { .. } => Duration::from_secs(3 * 60),
             // A VIP probe that is already in flight may still time out.
             Action::AnnounceVip { .. } => Duration::from_secs(5),
+            // systemd waits up to 90 s for a hung service to stop.
+            Action::RestartServer { .. } => Duration::from_secs(120),
+            // Connections that reached the node stay in the window of `vip-split` for 30 s.
+            Action::RemoveVip { .. } => Duration::from_secs(30),
             // Old latencies stay in the metrics window for a minute.
             Action::MoveEtcdLeader { .. } => Duration::from_secs(60),
             // Covers the next two hypervisor probes.
@@ -424,6 +485,9 @@ pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
         ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
         ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
         ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
+        ["remove-learner", .., node] => ("remove", "removed", format!("the etcd learner on {node}")),
+        ["restart-server", .., node] => ("restart", "restarted", format!("the k3s or RKE2 service on {node}")),
+        ["remove-vip", .., node] => ("remove", "removed", format!("the VIP from {node}")),
         ["announce-vip", .., node] => ("announce", "announced", format!("the VIP from {node}")),
         ["renew-certificates", .., node] => ("renew", "renewed", format!("the certificates on {node}")),
         ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
@@ -451,6 +515,9 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
+            Action::RemoveEtcdLearner { .. } => f.write_str("remove-learner"),
+            Action::RestartServer { .. } => f.write_str("restart-server"),
+            Action::RemoveVip { .. } => f.write_str("remove-vip"),
             Action::AnnounceVip { .. } => f.write_str("announce-vip"),
             Action::RenewCertificates { .. } => f.write_str("renew-certificates"),
             Action::ReplaceEtcdMember { .. } => f.write_str("replace-member"),

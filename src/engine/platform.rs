@@ -87,6 +87,11 @@ impl Platform {
         }
     }
 
+    /// Whether one systemd service, `k3s` or `rke2-server`, starts the whole control plane of a node.
+    pub const fn has_server_service(self) -> bool {
+        matches!(self, Platform::K3s | Platform::Rke2)
+    }
+
     /// Returns the systemd unit of a service. `None` if the platform has no such unit.
     pub fn systemd_unit(self, service: RestartableService) -> Option<&'static str> {
         match service {
@@ -103,10 +108,16 @@ impl Platform {
             Action::CollectDiagnostics
             | Action::AnnounceVip { .. }
             | Action::PromoteEtcdLearner { .. }
+            | Action::RemoveEtcdLearner { .. }
+            | Action::RestartContainer {
+                container: RestartableContainer::KubeControllerManager | RestartableContainer::KubeScheduler,
+                ..
+            }
             | Action::StartService { .. }
             | Action::MoveEtcdLeader { .. } => Disruption::NONE,
             // The node's API server uses only the local etcd member.
             Action::RestartContainer { container: RestartableContainer::Etcd, .. }
+            | Action::RestartServer { .. }
             | Action::RebootNode { .. }
             | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
             Action::OperateVm { operation, .. } => match operation {
@@ -118,6 +129,7 @@ impl Platform {
             Action::RestartService {
                 service: RestartableService::Haproxy | RestartableService::Keepalived, ..
             }
+            | Action::RemoveVip { .. }
             | Action::RestartContainer { container: RestartableContainer::KubeVip, .. } => {
                 Disruption { releases_vip: true, ..Disruption::NONE }
             }
@@ -127,6 +139,8 @@ impl Platform {
                 // RKE2 replaces the static pods at a start if their configuration or certificates have changed.
                 Platform::K3s | Platform::Rke2 | Platform::K0s | Platform::Other => Disruption::WHOLE_NODE,
             },
+            // k3s and RKE2 renew their certificates when the service starts.
+            Action::RenewCertificates { .. } if self.has_server_service() => Disruption::WHOLE_NODE,
             // etcd is not restarted for a renewal, because it reads its certificates again for each connection.
             Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. }
             | Action::RenewCertificates { .. } => match self {

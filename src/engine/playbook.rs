@@ -11,9 +11,10 @@ use crate::action::{Action, ActionRiskLevel, VmOperation};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
+use crate::platform::Platform;
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 use crate::safety::rate_limit::PlaybookLimits;
-use crate::safety_check::SafetyCheck;
+use crate::safety_check::{SafetyCheck, leadership_blocks_repair};
 
 /// One recovery: when it applies, what it requires, what it does, and how defib verifies it.
 #[derive(Clone, Debug)]
@@ -74,8 +75,14 @@ impl Playbook {
         self.required_checks.iter().any(|required| required.check.name == name)
     }
 
-    /// Whether a cluster with or without SSH access can have this playbook at all.
-    pub fn is_available(&self, uses_ssh: bool) -> bool {
+    /// Whether a cluster on this platform, with or without SSH access, can have this playbook at all.
+    pub fn is_available(&self, platform: Platform, uses_ssh: bool) -> bool {
+        if matches!(self.mutating_step(), Some(Action::RestartServer { .. })) && !platform.has_server_service() {
+            return false;
+        }
+        if platform == Platform::K3s && self.steps.iter().any(Action::restarts_controller) {
+            return false;
+        }
         let requires_talos = self.steps.iter().any(|step| matches!(step, Action::ReplaceEtcdMember { .. }));
         if uses_ssh { !requires_talos } else { !self.requires_ssh() }
     }
@@ -88,6 +95,12 @@ impl Playbook {
     /// Whether it renews a node's certificates. Some safety checks make an exception for such a playbook.
     pub fn renews_certificates(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::RenewCertificates { .. }))
+    }
+
+    /// Whether it transfers etcd leadership so that another playbook can repair its finding.
+    pub fn prepares_repair(&self) -> bool {
+        matches!(self.mutating_step(), Some(Action::MoveEtcdLeader { .. }))
+            && self.requires_check(leadership_blocks_repair::CHECK.name)
     }
 
     /// Whether it does no more than start a service that has stopped.

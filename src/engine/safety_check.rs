@@ -12,6 +12,7 @@ mod apiserver_pod_unchanged;
 mod apiserver_ready;
 mod certificates_renewable;
 mod container_restartable;
+mod controller_stuck;
 mod defib_not_isolated;
 mod etcd_member_lost;
 mod etcd_member_serving;
@@ -21,7 +22,9 @@ mod holds_vip;
 mod hypervisor_reachable;
 mod kube_vip;
 mod kubelet_back_off_remaining;
+pub(crate) mod leadership_blocks_repair;
 mod learner_caught_up;
+pub(crate) mod learner_stalled;
 mod machine_identity_matches;
 mod no_corruption_or_full_storage;
 pub(crate) mod no_maintenance_in_progress;
@@ -31,13 +34,17 @@ mod no_repeated_oom_kills;
 pub(crate) mod no_unfixable_fault;
 mod no_vm_maintenance;
 mod not_cpu_starved;
+mod old_apiserver_running;
 mod one_run_at_a_time;
+mod operator_confirmed;
 mod playbook_permitted;
 mod quorum_preserved;
+mod server_restart_needed;
 mod talos_reachable;
 mod two_sources_confirm_fault;
 mod vip_not_flapping;
 mod vip_service_stuck;
+mod vip_stale;
 mod vip_unannounced;
 mod vm_cpu_starved;
 mod vm_hangs;
@@ -139,8 +146,15 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &container_restartable::CHECK,
     &all_voters_serving::CHECK,
     &learner_caught_up::CHECK,
+    &learner_stalled::CHECK,
     &vip_unannounced::CHECK,
     &certificates_renewable::CHECK,
+    &server_restart_needed::CHECK,
+    &vip_stale::CHECK,
+    &controller_stuck::CHECK,
+    &old_apiserver_running::CHECK,
+    &operator_confirmed::CHECK,
+    &leadership_blocks_repair::CHECK,
     &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,
@@ -206,6 +220,12 @@ pub struct SafetyCheckContext<'a> {
     pub unacknowledged_regression: Option<&'a PostRepairRegression>,
     /// Another run that is still in progress.
     pub other_active_run: Option<OtherActiveRun<'a>>,
+    /// If the playbook transfers etcd leadership to prepare a repair, the repairs that are due on the node.
+    pub due_repairs: &'a [&'a Playbook],
+    /// Whether this run already counts against the rate limits.
+    pub has_reservation: bool,
+    /// Evaluates a repair as if leadership had left the node. Such a result never starts that repair.
+    pub assumes_follower: bool,
     pub now: ClockReading,
     /// The check's duration argument, if it takes one.
     pub check_duration_argument: Duration,

@@ -531,6 +531,10 @@ const SSH_ONLY_PLAYBOOKS: &[&str] = &[
     "restart-containerd",
     "restart-haproxy",
     "restart-keepalived",
+    "restart-server",
+    "remove-stale-vip",
+    "restart-scheduler",
+    "restart-controller-manager",
     "start-haproxy",
     "start-keepalived",
 ];

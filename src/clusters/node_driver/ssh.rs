@@ -23,6 +23,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
+use defib_engine::action::RestartableService;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, same_host};
 use defib_engine::platform::Platform;
@@ -98,12 +99,22 @@ impl SshDriver {
             let unit = self.platform.systemd_unit(service);
             unit.ok_or_else(|| format!("{} has no such service", self.platform.display_name()))
         };
+        let vip = self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address");
         Ok(match operation {
             NodeOperation::RestartService(service) => format!("restart {}", unit(service)?),
             NodeOperation::StartService(service) => format!("start {}", unit(service)?),
             NodeOperation::RestartContainer(container) => format!("stop-container {}", container.name()),
+            NodeOperation::RestartServer if self.platform == Platform::Rke2 => "restart-rke2".to_owned(),
+            NodeOperation::RestartServer => format!("restart {}", unit(RestartableService::Kubelet)?),
             NodeOperation::AnnounceVip => {
-                format!("announce {}", self.vip.filter(IpAddr::is_ipv4).ok_or("the VIP is not an IPv4 address")?)
+                format!("announce {}", vip?)
+            }
+            NodeOperation::RemoveVip if vip == Ok(self.node.address) => {
+                return Err("the VIP is the node's own address".to_owned());
+            }
+            NodeOperation::RemoveVip => format!("remove-vip {}", vip?),
+            NodeOperation::RenewCertificates if self.platform.has_server_service() => {
+                format!("restart {}", unit(RestartableService::Kubelet)?)
             }
             NodeOperation::RenewCertificates => "renew-certificates".to_owned(),
             NodeOperation::Reboot(_) => "reboot".to_owned(),
@@ -118,7 +129,8 @@ impl SshDriver {
         if let Err(reason) = log_in_before(&mut session, request.send_before).await {
             return StepOutcome::Failed(format!("request not sent: {reason}"));
         }
-        let is_renewal = matches!(request.operation, NodeOperation::RenewCertificates);
+        let is_renewal =
+            matches!(request.operation, NodeOperation::RenewCertificates) && !self.platform.has_server_service();
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
             Ok(Ok(response)) if response.status == 0 && is_renewal => {
                 StepOutcome::Done(describe_renewal(&response.output))

@@ -65,11 +65,11 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-container",
-        description: "stops the container with a 10s grace period; the kubelet then starts a new one. `etcd` \
-                      requires SSH",
+        description: "stops the container with a 10s grace period; the kubelet then starts a new one. `etcd`, \
+                      `kube-controller-manager` and `kube-scheduler` require SSH",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
-            allowed_values: &["kube-apiserver", "kube-vip", "etcd"],
+            allowed_values: &["kube-apiserver", "kube-vip", "etcd", "kube-controller-manager", "kube-scheduler"],
             build_action: |value, timeout| {
                 Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, timeout })
             },
@@ -110,15 +110,34 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::PromoteEtcdLearner { timeout }),
     },
     ActionSpec {
+        name: "remove-learner",
+        description: "removes the node's etcd learner from the member list, and erases no data. Fails unless the \
+                      leader still lists that member as a learner. Requires an `etcd` credential",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RemoveEtcdLearner { member_id: None, timeout }),
+    },
+    ActionSpec {
         name: "announce-vip",
         description: "sends three gratuitous ARP packets for the VIP, which the node must hold. Requires SSH, an IPv4 \
                       VIP and `arping` on the node",
         syntax: ActionSyntax::WithTimeout(|timeout| Action::AnnounceVip { timeout }),
     },
     ActionSpec {
+        name: "restart-server",
+        description: "restarts the `k3s` or `rke2-server` service. On RKE2, it first kills the etcd process, which \
+                      would survive the restart. Requires SSH",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RestartServer { timeout }),
+    },
+    ActionSpec {
+        name: "remove-vip",
+        description: "removes the VIP from the node's network interface. The node refuses to remove its own address. \
+                      Requires SSH and an IPv4 VIP with the prefix length 32",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RemoveVip { timeout }),
+    },
+    ActionSpec {
         name: "renew-certificates",
         description: "saves the node's certificates in `/etc/kubernetes/tmp`, runs `kubeadm certs renew all`, and \
-                      restarts the API server, the controller manager and the scheduler. Requires SSH and kubeadm",
+                      restarts the API server, the controller manager and the scheduler. On k3s and RKE2, it only \
+                      restarts the service, which renews them. Requires SSH",
         syntax: ActionSyntax::WithTimeout(|timeout| Action::RenewCertificates { timeout }),
     },
     ActionSpec {

@@ -18,12 +18,20 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
         "the API server on {node} has reloaded its cache",
         "the API server on {node} still has a stale cache",
     ),
+    (
+        "apiserver-port-taken",
+        "the port conflict on {node} is resolved",
+        "the API server port on {node} is still in use by another process",
+    ),
     ("etcd-learner-stuck", "etcd on {node} is now a voting member", "etcd on {node} is still a learner"),
     (
         "certificate-file-expiring",
         "the certificates on {node} are renewed",
         "certificates on {node} are still due for renewal",
     ),
+    ("scheduler-down", "kube-scheduler is working again", "kube-scheduler is still down"),
+    ("controller-manager-down", "kube-controller-manager is working again", "kube-controller-manager is still down"),
+    ("etcd-no-leader", "etcd has a leader", "etcd still has no leader"),
     ("etcd-corrupt", "etcd's CORRUPT alarm is cleared", "etcd still has a CORRUPT alarm"),
     ("etcd-member-down", "etcd on {node} is running again", "etcd on {node} is still down"),
     ("etcd-member-hung", "etcd on {node} no longer hangs", "etcd on {node} is still unresponsive"),
@@ -44,6 +52,7 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
     ),
     ("vip-lost", "the VIP is reachable again", "the VIP is still unreachable"),
     ("vip-on-sick-node", "the VIP is no longer stuck on an unhealthy node", "the VIP is still on an unhealthy node"),
+    ("vip-split", "the VIP no longer alternates between nodes", "more than one node still holds the VIP"),
     ("vm-paused", "{node}'s VM is running again", "{node}'s VM is still paused"),
     ("vm-stopped", "{node}'s VM is running again", "{node}'s VM is still stopped"),
     (

@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::observation::{
-    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CpuTimes, EtcdMetrics, EtcdStatus, HistogramSample,
-    MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind,
-    ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
+    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CertificateFile, CpuTimes, EtcdMetrics, EtcdStatus,
+    HistogramSample, MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure,
+    ProbeKind, ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
 };
 use crate::state::node_map::NodeMap;
 use crate::state::quantile::histogram_quantile;
@@ -45,6 +45,8 @@ pub struct SampleWindows {
     etcd: NodeMap<ProcessSamples<EtcdMetrics>>,
     machines: NodeMap<ProcessSamples<MachineMetrics>>,
     elections: ElectionTracker,
+    /// Each node's certificate files, and when defib first saw them in this state.
+    certificate_files: NodeMap<(Vec<CertificateFile>, MonotonicTime)>,
     boots: NodeMap<VecDeque<MonotonicTime>>,
     /// When each machine's clock last jumped against defib's.
     clock_jumps: NodeMap<MonotonicTime>,
@@ -211,6 +213,9 @@ impl SampleWindows {
             }
             (ProbeTarget::Node(_, node), ProbeData::MachineMetrics(machine)) => self.observe_machine(node, machine, at),
             (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
+            (ProbeTarget::Node(_, node), ProbeData::CertificateFiles(files)) => {
+                self.observe_certificate_files(node, at, files);
+            }
             (ProbeTarget::Node(_, node), ProbeData::NodeContainers(containers)) => {
                 let starts = self.pod_starts.get_or_default(node);
                 for (pod_starts, name) in starts.iter_mut().zip(TRACKED_PODS) {
@@ -380,6 +385,17 @@ impl SampleWindows {
         }
         let share = steal(earlier, later)? / highest_rate;
         Some(samples.0.back()?.0 - duration.mul_f64(share.clamp(0.0, 1.0)))
+    }
+
+    fn observe_certificate_files(&mut self, node: &NodeName, at: MonotonicTime, files: &[CertificateFile]) {
+        if self.certificate_files.get(node).is_none_or(|(known, _)| known != files) {
+            self.certificate_files.insert(node.clone(), (files.to_vec(), at));
+        }
+    }
+
+    /// Since when defib has seen the same certificate files on a node.
+    pub(crate) fn certificates_unchanged_since(&self, node: &NodeName) -> Option<MonotonicTime> {
+        self.certificate_files.get(node).map(|(_, since)| *since)
     }
 
     /// When a node's clock last jumped against defib's.

@@ -12,7 +12,7 @@ use super::session::REQUEST_BYTES;
 const RECORDING_FUNCTIONS: &str = r#"
 timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
 record() { echo "$*" >> calls; }
-for program in curl date df find ip journalctl ls tail touch uname; do
+for program in curl date df find ip journalctl ls pkill tail touch uname; do
   eval "$program() { record $program \"\$@\"; }"
 done
 crictl() { record crictl "$@"; echo ID; }
@@ -98,7 +98,7 @@ fn unlisted_verbs_and_names_run_nothing() {
     ];
     let verbs = [""].iter().chain(&READING_VERBS).chain(&CHANGING_VERBS);
     let mut requests = Vec::from_iter(verbs.flat_map(|verb| words.map(|word| format!("{verb} {word}"))));
-    requests.extend(["restart etcd.service", "stop-container kube-scheduler"].map(str::to_owned));
+    requests.extend(["restart etcd.service", "stop-container kube-proxy"].map(str::to_owned));
     let (statuses, calls) = run_requests("operator", &[], &requests);
     assert_eq!((BTreeSet::from_iter(statuses), calls), ([INVALID].into(), Vec::new()));
 }
@@ -127,7 +127,11 @@ proptest::proptest! {
 fn only_the_operator_role_changes_the_node() {
     let requests = ["start haproxy.service", "restart k3s.service ssh.service", "stop-container kube-vip", "reboot"];
     let requests = requests.map(str::to_owned);
-    let all_requests = [&requests[..], &["announce 192.0.2.1", "renew-certificates"].map(str::to_owned)].concat();
+    let all_requests = [
+        &requests[..],
+        &["announce 192.0.2.1", "remove-vip 192.0.2.1", "restart-rke2", "renew-certificates"].map(str::to_owned),
+    ]
+    .concat();
     for role in ["reader", "", "admin"] {
         assert_eq!(run_requests(role, &[], &all_requests), (vec![FORBIDDEN; all_requests.len()], Vec::new()));
     }
@@ -155,6 +159,16 @@ fn only_a_restart_of_haproxy_kills_the_service() {
         "systemctl restart --no-block haproxy.service",
     ];
     assert_eq!(changes, expected);
+}
+
+#[test]
+fn rke2_is_restarted_only_after_its_etcd_was_killed() {
+    let requests = ["restart-rke2".to_owned()];
+    let (statuses, calls) = run_requests("operator", &[], &requests);
+    assert_eq!(statuses, [0]);
+    assert!(calls[0].starts_with("pkill -KILL --ns "), "{calls:?}");
+    assert_eq!(calls.last().unwrap(), "systemctl restart --no-block rke2-server.service");
+    assert_eq!(run_requests("operator", &[("limited pkill", "false")], &requests), (vec![UNAVAILABLE], Vec::new()));
 }
 
 #[test]
@@ -297,6 +311,28 @@ fn announces_only_an_address_of_the_node() {
     let stdout = run_with_script_functions(dir.path(), commands);
     assert!(stdout.starts_with("-U -c 3 -I eth1 192.0.2.1\nstatus 0\n"), "{stdout}");
     assert_eq!((stdout.matches("-U").count(), stdout.matches("status 64").count()), (1, 5), "{stdout}");
+}
+
+#[test]
+fn never_removes_an_address_that_may_be_the_nodes_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let commands = r#"role=operator
+        limited() {
+          case $* in
+            *'address show'*) printf '2: %s inet 192.0.2.%s scope global %s forever\n' eth0 10/24 '' eth0 2/24 '' \
+              eth0 3/32 dynamic eth0 4/32 '' eth0 5/32 '' eth0 6/32 '' eth1 7/32 '' eth1 8/32 '' \
+              eth2 9/32 '' eth2 11/24 '' eth2 1/32 '' ;;
+            ss*.4 | *route*.5) echo used ;;
+            ss*.6) return 1 ;;
+            *' del '*) echo "$*" ;;
+          esac
+        }
+        for name in $(seq -f 192.0.2.%g 12) '192.0.2.*' eth0 -h ''; do
+          change_state remove-vip "$name"; echo "status $?"
+        done"#;
+    let stdout = run_with_script_functions(dir.path(), commands);
+    assert!(stdout.starts_with("ip address del 192.0.2.1/32 dev eth2\nstatus 0\n"), "{stdout}");
+    assert_eq!((stdout.matches(" del ").count(), stdout.matches("status 64").count()), (1, 15), "{stdout}");
 }
 
 /// Runs the renewal in a directory like `/etc/kubernetes`, after `setup`. Prints the status, the calls and the backup.

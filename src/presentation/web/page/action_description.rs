@@ -22,6 +22,8 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
     ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
     ("restart-container etcd", "Restart etcd on {node}", NOTHING_TO_UNDO),
+    ("restart-container kube-scheduler", "Restart kube-scheduler on {node}", NOTHING_TO_UNDO),
+    ("restart-container kube-controller-manager", "Restart kube-controller-manager on {node}", NOTHING_TO_UNDO),
     ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
     (
         "reclaim-space",
@@ -30,8 +32,19 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
     ),
     ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
     ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member can only be removed."),
+    ("remove-learner", "Remove the etcd learner on {node}", "No. The node must join etcd again."),
+    ("restart-server", "Restart k3s or RKE2 and its etcd on {node}", NOTHING_TO_UNDO),
+    (
+        "remove-vip",
+        "Remove the stale VIP from {node}",
+        "Not needed. kube-vip adds it again if the node gets the lease.",
+    ),
     ("announce-vip", "Announce the VIP from {node}", NOTHING_TO_UNDO),
-    ("renew-certificates", "Renew the certificates on {node}", "Yes. The old ones are saved in /etc/kubernetes/tmp."),
+    (
+        "renew-certificates",
+        "Renew the certificates on {node}",
+        "Only on kubeadm, where the old ones are saved in /etc/kubernetes/tmp.",
+    ),
     ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
     ("reboot-node", "Reboot {node}", REBOOT_UNDO),
     ("start-vm", "Start {node}'s VM", "Yes. You can shut the VM down again."),
@@ -45,7 +58,10 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
 ];
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.
-const PLAYBOOK_PURPOSES: [(&str, &str); 8] = [
+const PLAYBOOK_PURPOSES: [(&str, &str); 11] = [
+    ("move-leader-for-reboot", " to allow a reboot"),
+    ("move-leader-for-renewal", " to allow a certificate renewal"),
+    ("stop-old-apiserver", " to free its port for the new pod"),
     ("restart-stale-apiserver", " to reload its cache"),
     ("unwedge-kubelet", " so that it starts static pods again"),
     ("restart-kubelet", " to bring the API server back"),
