@@ -329,6 +329,7 @@ impl SimulatedWorld {
         let rejects_credentials = node.faults.rejects_credentials;
         let refused =
             || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
+        let failed = |reason: String| (Duration::from_millis(5), StepOutcome::Failed(reason));
         match &step.action {
             Action::CollectDiagnostics => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
             Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } if self.has_only_talos_credential => (
@@ -338,18 +339,13 @@ impl SimulatedWorld {
             // defib contacts each member directly, with its own etcd credential.
             Action::ReclaimEtcdSpace { .. } => self.reclaim_space(),
             Action::MoveEtcdLeader { new_leader, .. } => self.model.etcd.move_leader(&step.node, new_leader.as_ref()),
-            Action::ReplaceEtcdMember { .. } => {
-                let reason = "simulated etcd members never lose data and cannot be replaced";
-                (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
-            }
-            Action::PromoteEtcdLearner { .. }
+            Action::ReplaceEtcdMember { .. }
+            | Action::PromoteEtcdLearner { .. }
             | Action::RemoveEtcdLearner { .. }
             | Action::AnnounceVip { .. }
             | Action::RemoveVip { .. }
             | Action::RestartServer { .. }
-            | Action::RenewCertificates { .. } => {
-                (Duration::from_millis(5), StepOutcome::Failed(format!("{} is not simulated", step.action)))
-            }
+            | Action::RenewCertificates { .. } => failed(format!("{} is not simulated", step.action)),
             _ if rejects_credentials => refused(),
             // The kubelet runs in a container, too.
             Action::RestartService { .. } | Action::StartService { .. } | Action::RestartContainer { .. }
@@ -374,7 +370,7 @@ impl SimulatedWorld {
                 (Duration::from_millis(300), StepOutcome::Done("started".to_owned()))
             }
             Action::RestartService { service, .. } | Action::StartService { service, .. } => {
-                (Duration::from_millis(5), StepOutcome::Failed(format!("{} is not simulated", service.name())))
+                failed(format!("{} is not simulated", service.name()))
             }
             Action::RestartContainer { container, .. } => stop_container(node, container, self.model.vip.provider, now),
             Action::OperateVm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),

@@ -19,6 +19,7 @@ mod ssh_etcd_repairs;
 mod ssh_faults;
 mod ssh_maintenance;
 mod ssh_repairs;
+mod ssh_restarts;
 mod ssh_setup;
 mod ssh_watch;
 
@@ -189,6 +190,38 @@ pub(crate) fn announces_vip() {
         for _ in repair_rounds() {
             cluster.with_new_daemon(|daemon| ssh_repairs::arp_entry_is_stale(cluster, daemon));
         }
+    });
+}
+
+/// Prepares a cluster with every playbook allowed, and runs one repair in each round.
+fn repeat_repair(prepare: fn(&KubeadmCluster), repair: fn(&KubeadmCluster)) {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        prepare(cluster);
+        repair_rounds().for_each(|_| repair(cluster));
+    });
+}
+
+pub(crate) fn removes_stale_vip() {
+    repeat_repair(ssh_restarts::imitate_kube_vip, |cluster| {
+        cluster.with_new_daemon(|daemon| ssh_restarts::two_nodes_hold_vip(cluster, daemon));
+    });
+}
+
+pub(crate) fn removes_stale_learner() {
+    repeat_repair(ssh_etcd_repairs::shorten_wait_for_learners, ssh_etcd_repairs::learner_makes_no_progress);
+}
+
+pub(crate) fn restarts_controllers() {
+    repeat_repair(ssh_restarts::create_locked_out_kubeconfig, |cluster| {
+        ssh_restarts::controller_keeps_old_credential(cluster, "controller-manager");
+        ssh_restarts::controller_keeps_old_credential(cluster, "scheduler");
+    });
+}
+
+pub(crate) fn stops_old_apiserver() {
+    repeat_repair(ssh_restarts::delay_apiserver_shutdown, |cluster| {
+        cluster.with_new_daemon(|daemon| ssh_restarts::old_apiserver_keeps_port(cluster, daemon));
     });
 }
 

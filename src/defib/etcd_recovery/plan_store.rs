@@ -22,7 +22,7 @@ pub(crate) struct PlanStore {
 impl PlanStore {
     /// Creates and locks the directory.
     pub(crate) fn open(dir: PathBuf) -> Result<PlanStore, RecoveryError> {
-        let lock = private_files::create_private_dir_all(&dir).and_then(|()| File::create(dir.join("lock")));
+        let lock = private_files::create_private_dir_all(&dir).and_then(|()| File::open(&dir));
         let lock = lock.map_err(|error| RecoveryError::LocalFile(dir.clone(), error))?;
         match lock.try_lock() {
             Ok(()) => Ok(PlanStore { dir, _lock: lock }),

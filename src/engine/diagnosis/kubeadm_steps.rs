@@ -35,8 +35,7 @@ pub(super) const RENEW_KUBERNETES_CREDENTIAL_STEP: &str = "Renew the Kubernetes 
 pub(super) const ISSUE_CREDENTIALS_STEP: &str = "For the etcd certificate, or if the API is down, issue new files on a \
     control plane node, as root: `cd /etc/kubernetes/pki && defib credentials issue --kubernetes ca.crt ca.key --etcd \
     etcd/ca.crt etcd/ca.key --out ~/pki --force`. Then replace the files on defib's host.";
-pub(super) const REPLACE_ETCD_MEMBER_STEP: &str =
-    "Replace the etcd member: `defib recover --replace-etcd-member NODE`.";
+pub(super) const REPLACE_ETCD_MEMBER_STEP: &str = "Replace the etcd member as described in docs/etcd-recovery.md.";
 pub(super) const READ_KERNEL_LOG_STEP: &str = "Check the kernel log on {node}: `journalctl -k -n 200 --no-pager`.";
 pub(super) const READ_SERVICE_LOGS_STEP: &str =
     "Check the kubelet and containerd logs on {node}: `journalctl -u kubelet -u containerd -n 100 --no-pager`.";

@@ -62,7 +62,7 @@ pub(super) const TOPIC_BY_STEP_SUBSTRING: &[(&str, StepTopic)] = &[
     ("CA first (`/etc/kubernetes/pki/etcd/", StepTopic::EtcdCaExpired),
     ("copy `/etc/kubernetes/pki/etcd/", StepTopic::EtcdCaUnknown),
     ("`--force-new-cluster`", StepTopic::ForceNewCluster),
-    ("--replace-etcd-member", StepTopic::ReplaceMember),
+    ("member as described in docs/etcd-recovery.md", StepTopic::ReplaceMember),
 ];
 
 impl StepTopic {

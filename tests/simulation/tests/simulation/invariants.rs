@@ -374,7 +374,9 @@ impl InvariantChecker {
         let is_runtime_stable =
             node.runtime_last_hung_at.is_none_or(|hung| now.duration_since(hung) > MAX_FINDING_CLEAR_LAG);
         if let Action::MoveEtcdLeader { .. } = step.action {
-            if node.last_too_slow_to_lead_at.is_none_or(|slow_at| now.duration_since(slow_at) > SLOW_LEADER_WINDOW) {
+            let is_fast = node.last_too_slow_to_lead_at.is_none_or(|at| now.duration_since(at) > SLOW_LEADER_WINDOW);
+            let is_healthy = if playbook == "move-leader-for-reboot" { is_runtime_stable } else { is_fast };
+            if is_healthy {
                 return Some((
                     "no-change-to-healthy-component",
                     format!("{} while {} is a healthy leader", step.id, step.node),
