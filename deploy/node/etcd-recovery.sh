@@ -48,25 +48,24 @@ snapshot_tool() {
 
 # Copies the tools out of etcd's image, so that their version matches. Without containerd, they must be installed.
 extract_tools() {
-  image=$(manifest_value etcd 'image: ')
   mount_point=/run/defib-etcd-image
-  rm -rf $WORK/bin.new
-  mkdir -p $WORK/bin.new $mount_point
+  rm -rf "${WORK:?}/bin" $WORK/image
+  mkdir -p $WORK/bin $mount_point
   if ctr -n k8s.io images mount "$image" $mount_point > /dev/null 2>&1; then
     status=0
-    find $mount_point '(' -name etcdctl -o -name etcdutl ')' -exec cp -Lt $WORK/bin.new '{}' + || status=$?
+    find $mount_point '(' -name etcdctl -o -name etcdutl ')' -exec cp -Lt $WORK/bin '{}' + || status=$?
     ctr -n k8s.io images unmount --rm $mount_point > /dev/null
     [ $status = 0 ] || fail "cannot copy etcdctl to $WORK"
   fi
   rmdir $mount_point
-  mv $WORK/bin.new $WORK/bin
+  echo "$image" > $WORK/image
 }
 
 check_requirements() {
   for program in crictl curl kubectl sha256sum systemctl; do has $program || fail "$program is not installed"; done
   snapshot_tool restore --help 2>&1 | grep -q bump-revision ||
     fail "install etcdctl and etcdutl in etcd's version, which must be 3.5.10 or later"
-  minor=$(manifest_value etcd 'image: ' | sed -nE 's/.*:v?([0-9]+\.[0-9]+)\..*/\1/p')
+  minor=$(echo "$image" | sed -nE 's/.*:v?([0-9]+\.[0-9]+)\..*/\1/p')
   [ -x $WORK/bin/etcdctl ] || { etcdutl version || etcdctl version; } | grep -qF "tl version: $minor." ||
     fail "the installed etcdutl does not match etcd $minor"
   for pod in $PODS; do
@@ -237,11 +236,13 @@ remove_temporary_files() { rm -rf $WORK; }
 exec 9> /run/defib-recovery.lock
 flock -w 300 9 || fail 'another defib recover is using this node'
 [ -f "$(manifest_of etcd)" ] || fail "$MANIFESTS/etcd.yaml is missing"
+image=$(manifest_value etcd 'image: ')
 name=$(manifest_value etcd --name=)
 peer_url=$(manifest_value etcd --initial-advertise-peer-urls=)
 client_urls=$(manifest_value etcd --listen-client-urls=)
 data_dir=$(manifest_value etcd --data-dir=)
 database=$data_dir/member/snap/db
 if grep -q -e --wal-dir "$(manifest_of etcd)"; then fail 'a separate --wal-dir is not supported'; fi
-[ -d $WORK/bin ] || extract_tools
+# An interrupted run may have left the tools of an older etcd.
+grep -qsFx "$image" $WORK/image || extract_tools
 "$@"

@@ -24,7 +24,7 @@ pub(crate) struct PlanExecution<'a> {
 }
 
 impl PlanExecution<'_> {
-    /// Calls `on_step` before each step. After an error, the store has an unfinished plan if any node is still changed.
+    /// Calls `on_step` before each step. After an error, the store has an unfinished plan if the recovery can resume.
     pub(crate) fn run(&mut self, mut on_step: impl FnMut(&RecoveryPlan, &RecoveryStep)) -> Result<()> {
         self.check_restore_can_resume()?;
         while let Some(step) = self.plan.steps.get(self.plan.completed_steps) {
