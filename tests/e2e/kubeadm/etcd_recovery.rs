@@ -257,7 +257,11 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
     });
     // The first node starts a cluster of its own, whose writes are lost. Only the earlier writes count.
     let ((), writes) = with_write_load(cluster, || ());
-    damage_member(cluster, Cp1, "rm -r member");
+    // Without the removal, a new leader would send cp1 the missing data.
+    let member_id = format!("$({ETCDCTL} member list | grep ', cp1, ' | cut -d , -f 1)");
+    cluster.run_on_node(Cp1, "systemctl stop kubelet");
+    cluster.retry_on_node(Cp2, &format!("{ETCDCTL} member remove {member_id}"));
+    cluster.retry_on_node(Cp1, "! pgrep -x etcd && rm -r /var/lib/etcd/member && systemctl start kubelet");
     cluster.retry_on_node(Cp1, &format!("{ETCDCTL} endpoint health"));
     let screen = assert_recovers(cluster, "--replace-etcd-member cp1", "not a member of the running cluster");
     assert_writes_kept(cluster, &screen, &writes);
