@@ -578,7 +578,7 @@ groups:
             Find out who or what removed NODE from etcd, and why. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
             On kubeadm:
             Find out why NODE was removed from etcd. Back up its etcd data, which may hold writes that the others lack.
-            Replace the etcd member as described in docs/kubeadm.md.
+            Replace the etcd member as described in docs/etcd-recovery.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-removed
 
       - alert: ControlPlaneEtcdMemberDown
@@ -715,7 +715,7 @@ groups:
             Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role.
             On kubeadm:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
-            Replace the etcd member as described in docs/kubeadm.md.
+            Replace the etcd member as described in docs/etcd-recovery.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-corrupt
 
       - alert: ControlPlaneEtcdNoLeader
