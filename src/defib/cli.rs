@@ -131,7 +131,7 @@ enum CliCommand {
     /// The plan lists the playbook and the node. Playbooks can restart a kubelet, an API server or kube-vip, transfer
     /// etcd leadership, reclaim etcd space or reboot a node. Run `defib playbook list` to see them all.
     ///
-    /// If the daemon is running, it performs the repair; otherwise this command does. Without a terminal, --yes or
+    /// If the daemon is running, it runs the playbook; otherwise this command does. Without a terminal, --yes or
     /// --dry-run is required.
     Recover(recover::RecoverArgs),
     /// Show the full diagnosis and why each playbook can or cannot run

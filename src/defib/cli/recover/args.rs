@@ -42,7 +42,7 @@ const PLAYBOOK_ONLY_ARGS: [&str; 8] =
                   3  blocked\n  \
                   4  the cluster state or the result of the action could not be determined\n\n\
                   In interactive mode and with --until-well, the exit code reflects the cluster \
-                  state once an action has run (0 healthy or at risk, 1 outage, 4 state unknown, 5 degraded). \
+                  state once a playbook has run (0 healthy or at risk, 1 outage, 4 state unknown, 5 degraded). \
                   With --dry-run, 0 means that the plan is not blocked or that there is nothing to do.")]
 pub(in crate::cli) struct RecoverArgs {
     /// Cluster name (required if multiple clusters are configured)
