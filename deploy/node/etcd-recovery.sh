@@ -2,25 +2,12 @@
 # The node's part of `defib recover --restore-etcd` and `--replace-etcd-member` on kubeadm.
 #
 # This script is never installed. defib sends it through the operator's own SSH login, to call one function each time.
-# Every function can be repeated after an interruption. None deletes a member's data.
-set -eu
-umask 077
+# Every function can be repeated after an interruption. None deletes a member's data. Follows common.sh.
 WORK=/var/lib/defib-recovery
-MANIFESTS=/etc/kubernetes/manifests
-STOPPED=/etc/kubernetes/defib-stopped
 PKI=/etc/kubernetes/pki/etcd
-PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
-export PATH="$WORK/bin:$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin" LC_ALL=C no_proxy='*' NO_PROXY='*'
+PATH=$WORK/bin:$PATH
 # etcdctl exits if a variable repeats one of its flags.
 for variable in $(env | grep -oE '^ETCDCTL_[A-Z0-9_]+'); do unset "$variable"; done
-
-fail() { echo "$1" >&2; exit 1; }
-has() { command -v "$1" > /dev/null; }
-manifest_of() { if [ -f "$MANIFESTS/$1.yaml" ]; then echo "$MANIFESTS/$1.yaml"; else echo "$STOPPED/$1.yaml"; fi; }
-manifest_value() {
-  sed -n "s|^[ -]*[\"']*$2||p" "$(manifest_of "$1")" | tr -d "\"'\r" | grep -m 1 . || fail "$1.yaml does not contain $2"
-}
-containers() { crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name "^$1\$" "$2"; }
 
 # The lock on the database also reveals an etcd that the container runtime does not list.
 is_etcd_running() {
@@ -29,7 +16,7 @@ is_etcd_running() {
 }
 
 require_etcd_stopped() {
-  if [ -e $MANIFESTS/etcd.yaml ] || is_etcd_running; then fail 'etcd was started again after defib stopped it'; fi
+  if [ -e "$MANIFESTS/etcd.yaml" ] || is_etcd_running; then fail 'etcd was started again after defib stopped it'; fi
 }
 
 local_etcdctl() {
@@ -62,7 +49,7 @@ extract_tools() {
 }
 
 check_requirements() {
-  for program in crictl curl kubectl sha256sum systemctl; do has $program || fail "$program is not installed"; done
+  require_programs crictl curl kubectl sha256sum systemctl
   snapshot_tool restore --help 2>&1 | grep -q bump-revision ||
     fail "install etcdctl and etcdutl in etcd's version, which must be 3.5.10 or later"
   minor=$(echo "$image" | sed -nE 's/.*:v?([0-9]+\.[0-9]+)\..*/\1/p')
@@ -70,9 +57,7 @@ check_requirements() {
     fail "the installed etcdutl does not match etcd $minor"
   for pod in $PODS; do
     [ -f "$(manifest_of "$pod")" ] || fail "$MANIFESTS/$pod.yaml is missing"
-    if grep -slE "^ *name: $pod\$" $MANIFESTS/* | grep -qvFx "$MANIFESTS/$pod.yaml"; then
-      fail "$MANIFESTS contains a second manifest for $pod"
-    fi
+    if has_second_manifest "$pod"; then fail "$MANIFESTS contains a second manifest for $pod"; fi
   done
   manifest_value etcd --initial-cluster= > /dev/null
   grep -qE "^ *path: \"?$data_dir/?\"?\$" "$(manifest_of etcd)" || fail "etcd's --data-dir differs from its hostPath"
@@ -119,7 +104,7 @@ inspect() {
   if $quorum; then return; fi
   log=$(ls -t /var/log/pods/kube-system_etcd-*/etcd/*.log 2> /dev/null | head -n 1)
   [ -z "$log" ] || tail -n 200 "$log" | grep -E '"level":"(fatal|panic)"' | cut -c 1-2000 | sed 's/^/fatal=/'
-  if [ -d $STOPPED ] && [ ! -e "$data_dir/member" ] && ls -d "$data_dir"/defib-old-*/member > /dev/null 2>&1; then
+  if [ -d "$STOPPED" ] && [ ! -e "$data_dir/member" ] && ls -d "$data_dir"/defib-old-*/member > /dev/null 2>&1; then
     echo moved_aside=true
   fi
   rm -f $WORK/member.db
@@ -163,9 +148,9 @@ discard_prepared_restore() { rm -rf "$data_dir/defib-restored"; }
 
 # Without their manifests, the pods also stay stopped after a reboot.
 stop_control_plane() {
-  mkdir -p $STOPPED
-  for pod in $PODS; do [ ! -f "$MANIFESTS/$pod.yaml" ] || mv "$MANIFESTS/$pod.yaml" $STOPPED/; done
-  sync -f $STOPPED
+  mkdir -p "$STOPPED"
+  for pod in $PODS; do [ ! -f "$MANIFESTS/$pod.yaml" ] || mv "$MANIFESTS/$pod.yaml" "$STOPPED/"; done
+  sync -f "$STOPPED"
   # The old kubelet process might still be starting a container.
   systemctl restart kubelet
   ids=$(containers "($(echo "$PODS" | tr ' ' '|'))" --state=running)
@@ -182,13 +167,13 @@ stop_control_plane() {
 move_data_aside() {
   require_etcd_stopped
   mkdir -p "$data_dir/$1"
-  cp $STOPPED/etcd.yaml "$data_dir/$1/"
+  cp "$STOPPED/etcd.yaml" "$data_dir/$1/"
   [ ! -e "$data_dir/member" ] || mv -T "$data_dir/member" "$data_dir/$1/member"
   sync -f "$data_dir"
 }
 
 # Keeps a manifest that an administrator has put in place.
-start_pod() { [ -e "$MANIFESTS/$1.yaml" ] || mv "$STOPPED/$1.yaml" $MANIFESTS/; }
+start_pod() { [ -e "$MANIFESTS/$1.yaml" ] || mv "$STOPPED/$1.yaml" "$MANIFESTS/"; }
 
 start_restored_etcd() {
   if [ -d "$data_dir/defib-restored/member" ]; then
@@ -204,37 +189,27 @@ start_restored_etcd() {
 # Sets the two flags as `kubeadm join` does. Otherwise, the first node would start a cluster of its own.
 # Argument: INITIAL_CLUSTER.
 start_joining_etcd() {
-  [ ! -e $MANIFESTS/etcd.yaml ] || return 0
+  [ ! -e "$MANIFESTS/etcd.yaml" ] || return 0
   case $1 in *[!][:alnum:].,:/=_[-]*) fail 'the member list contains an unexpected character' ;; esac
   sed -i -e '/--initial-cluster-state=/d' \
     -e "s|^\( *- \)[\"']*--initial-cluster=.*|\1--initial-cluster=$1\n\1--initial-cluster-state=existing|" \
-    $STOPPED/etcd.yaml
+    "$STOPPED/etcd.yaml"
   start_pod etcd
 }
 
 # Also cancels a recovery that has not moved any data yet. The restart clears the kubelet's caches and backoffs.
 start_control_plane() {
-  [ -d $STOPPED ] || return 0
+  [ -d "$STOPPED" ] || return 0
   # Without data, the first node would start an empty cluster.
   [ -e "$data_dir/member" ] || return 0
   for pod in $PODS; do start_pod "$pod"; done
   systemctl restart kubelet
-  rmdir --ignore-fail-on-non-empty $STOPPED
-}
-
-# Prints when the kubelet last renewed its lease, according to this node's API server, which must be ready.
-print_lease_time() {
-  server=$(manifest_value kube-apiserver 'kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: ')
-  set -- --kubeconfig /etc/kubernetes/admin.conf --server "https://$server" --request-timeout 5s --cache-dir $WORK/cache
-  kubectl "$@" get --raw /readyz > /dev/null
-  kubectl "$@" -n kube-node-lease get lease "$name" -o 'jsonpath={"\n"}renewed={.spec.renewTime}'
+  rmdir --ignore-fail-on-non-empty "$STOPPED"
 }
 
 remove_temporary_files() { rm -rf $WORK; }
 
-# A function of an interrupted run may still be running.
-exec 9> /run/defib-recovery.lock
-flock -w 300 9 || fail 'another defib recover is using this node'
+lock_node
 [ -f "$(manifest_of etcd)" ] || fail "$MANIFESTS/etcd.yaml is missing"
 image=$(manifest_value etcd 'image: ')
 name=$(manifest_value etcd --name=)

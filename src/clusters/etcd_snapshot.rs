@@ -87,7 +87,7 @@ pub async fn save_snapshot(member: &EtcdMemberClient, file: &Path) -> Result<Sav
 }
 
 /// Deletes the partial file on drop: after success, an error, or cancellation.
-struct PartialFileGuard(PathBuf);
+pub(crate) struct PartialFileGuard(pub(crate) PathBuf);
 
 impl Drop for PartialFileGuard {
     fn drop(&mut self) {
@@ -120,7 +120,7 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
 
 /// Syncs the file, links it to its final name, and syncs the directory. Unlike a rename, a link never replaces a file
 /// that appeared in the meantime.
-fn persist(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
+pub(crate) fn persist(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
     output.sync_all()?;
     std::fs::hard_link(partial, file)?;
     let dir = match file.parent() {

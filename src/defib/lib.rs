@@ -8,4 +8,4 @@ pub mod config_file_checks;
 pub mod daemon;
 pub mod engine_driver;
 pub mod engine_settings_from_config;
-mod etcd_recovery;
+mod guided_recovery;

@@ -4,11 +4,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_harness::exit_codes::EXIT_USAGE;
+use defib_harness::exit_codes::{EXIT_REJECTED, EXIT_USAGE};
+use defib_lab::fault::LabFault;
+use defib_lab::{LabComponent, LabNode};
 use ring::digest::{SHA256, digest};
 
 use crate::daemon::http_get;
-use crate::support::{E2eContext, wait_until};
+use crate::support::{DEFIB_BIN, E2eContext, wait_until};
 
 pub(crate) fn contains_cluster_data(e2e: &E2eContext) {
     let config = e2e.write_config("snapshot", &[]);
@@ -30,6 +32,41 @@ pub(crate) fn contains_cluster_data(e2e: &E2eContext) {
     assert_eq!(again.status.code(), Some(EXIT_USAGE), "an existing file is not overwritten");
     assert_eq!(std::fs::read(&file).unwrap(), bytes);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no partial file is left");
+    assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before);
+}
+
+pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
+    let config = e2e.write_config("restore", &[]);
+    let dir = tempfile::tempdir().unwrap();
+    let recover = |arguments: &[&str]| {
+        let mut command = e2e.lab.command_on_defib_host(Path::new(DEFIB_BIN)).unwrap();
+        command.arg("--config").arg(&config.config_file).arg("recover").args(arguments).current_dir(&dir);
+        let output = command.output().unwrap();
+        assert_eq!(output.status.code(), Some(EXIT_REJECTED), "{output:?}");
+        let screen = String::from_utf8(output.stdout).unwrap();
+        println!("{screen}");
+        screen
+    };
+    let mutating_calls_before = e2e.mutating_talos_call_count();
+    assert!(recover(&["--restore-etcd"]).contains("Do not restore etcd"));
+    let daemon = e2e.spawn_daemon(&config);
+    wait_until("defib has seen the healthy cluster", Duration::from_secs(120), || {
+        daemon.has_started() && e2e.run_defib(&config, &["status"]).status.success()
+    });
+    assert!(recover(&["--revert-config", "cp2"]).contains(&format!("-e {} apply-config", LabNode::Cp2.address())));
+    for node in [LabNode::Cp2, LabNode::Cp3] {
+        e2e.lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd))).unwrap();
+    }
+    wait_until("defib selects the survivor", Duration::from_secs(120), || {
+        recover(&["--restore-etcd", "--dry-run"]).contains("--recover-from=./etcd-cp1.db\n")
+    });
+    assert_eq!(list_files(dir.path()).len(), 0);
+
+    let screen = recover(&["--restore-etcd"]);
+    assert!(screen.contains("--recover-from=./etcd-cp1.db\n") && !screen.contains("etcd snapshot ./etcd-cp1.db"));
+    let bytes = std::fs::read(dir.path().join("etcd-cp1.db")).unwrap();
+    let (database, hash) = bytes.split_at(bytes.len() - 32);
+    assert_eq!(digest(&SHA256, database).as_ref(), hash, "the trailing hash matches");
     assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before);
 }
 

@@ -4,10 +4,13 @@
 //! `faults` and `slow_faults` break the cluster and check the diagnosis. The latter take longer to run. The `ssh_`
 //! modules add node access.
 
+mod certificate_reissue;
 mod cluster;
+mod config_revert;
 mod etcd_credential;
 mod etcd_recovery;
 mod faults;
+mod guided;
 mod host_state;
 mod log_quotes;
 mod setup;
@@ -162,12 +165,14 @@ pub(crate) fn restores_etcd() {
         etcd_recovery::restores_from_stopped_member(cluster);
         etcd_recovery::old_member_returns(cluster);
         etcd_recovery::cancels_if_quorum_returns(cluster);
+        etcd_recovery::second_member_never_starts(cluster);
     });
 }
 
 pub(crate) fn replaces_etcd_members() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         etcd_recovery::install_etcdctl(cluster);
+        etcd_recovery::resumed_replacement_checks_other_members(cluster);
         etcd_recovery::replaces_damaged_members(cluster);
     });
 }
@@ -213,9 +218,33 @@ pub(crate) fn removes_stale_learner() {
 }
 
 pub(crate) fn restarts_controllers() {
-    repeat_repair(ssh_restarts::create_locked_out_kubeconfig, |cluster| {
-        ssh_restarts::controller_keeps_old_credential(cluster, "controller-manager");
-        ssh_restarts::controller_keeps_old_credential(cluster, "scheduler");
+    repeat_repair(ssh_restarts::create_locked_out_kubeconfig, ssh_restarts::controllers_keep_old_credentials);
+}
+
+pub(crate) fn starts_kubelet() {
+    repeat_repair(
+        |_| (),
+        |cluster| cluster.with_new_daemon(|daemon| ssh_restarts::kubelet_is_stopped(cluster, daemon)),
+    );
+}
+
+pub(crate) fn reissues_certificates() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        for round in repair_rounds() {
+            certificate_reissue::certificates_are_copied(cluster, round);
+            certificate_reissue::kubelet_certificates_expire(cluster, round);
+        }
+        certificate_reissue::printed_undo_works(cluster);
+    });
+}
+
+pub(crate) fn reverts_configuration() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        config_revert::saves_only_proven_files(cluster);
+        config_revert::reverts_each_component(cluster);
+        config_revert::refuses_unsafe_reverts(cluster);
+        ssh_setup::uninstall(cluster);
+        cluster.run_on_all_nodes("test ! -e /var/lib/defib-config");
     });
 }
 

@@ -247,9 +247,9 @@ pub(crate) fn only_daemon_and_cli_wire_components(sources: &[SourceFile]) -> Vec
 
 /// Only `defib recover` can reach the code that moves etcd's data through the operator's login.
 pub(crate) fn only_recover_command_restores_etcd(sources: &[SourceFile]) -> Vec<String> {
-    let allowed = ["src/defib/cli/recover", "src/defib/etcd_recovery", "src/defib/lib", "src/clusters/lib"];
+    let allowed = ["src/defib/cli/recover", "src/defib/guided_recovery", "src/defib/lib", "src/clusters/lib"];
     let others = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_under(&allowed));
-    others.flat_map(|source| source.find_names(&["etcd_recovery", "guided_recovery"])).collect()
+    others.flat_map(|source| source.find_names(&["guided_recovery"])).collect()
 }
 
 /// The command line talks to the daemon through the `api` types, and does not depend on the server.

@@ -63,8 +63,8 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::only_recover_command_restores_etcd,
-        ("src/defib/daemon.rs", "use crate::etcd_recovery::execution;"),
-        ("src/defib/cli/recover/guided.rs", "use crate::etcd_recovery::execution;"),
+        ("src/defib/daemon.rs", "use crate::guided_recovery::etcd::execution;"),
+        ("src/defib/cli/recover/guided.rs", "use crate::guided_recovery::etcd::execution;"),
     ),
     (
         architecture::cli_does_not_use_web,

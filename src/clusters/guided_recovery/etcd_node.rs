@@ -10,7 +10,7 @@ use ring::digest::{Context, SHA256};
 
 use super::etcd_node_state::{DatabaseState, EtcdNodeState, KeyValueHash, MemberReport, parse_json};
 use super::script_runner::{NodeScriptError, ScriptRunner};
-use crate::etcd_snapshot::MAX_SNAPSHOT_BYTES;
+use crate::etcd_snapshot::{MAX_SNAPSHOT_BYTES, PartialFileGuard, persist};
 use crate::node_driver::ssh::installation::AdminLogin;
 use crate::node_driver::ssh::responses::value_of;
 
@@ -87,12 +87,6 @@ impl<'a> EtcdNode<'a> {
         parse_json(&self.0.call(&["count_keys", &revision.to_string()])?, "/count")
     }
 
-    /// Returns when the kubelet last renewed its lease. Fails unless the node's API server is ready.
-    pub fn lease_renewal_time(&self) -> Result<String> {
-        let output = self.0.call(&["print_lease_time"])?;
-        value_of(&output, "renewed").map(str::to_owned).ok_or(NodeScriptError::InvalidOutput("lease"))
-    }
-
     pub fn apply(&self, change: EtcdNodeChange<'_>) -> Result<()> {
         let call = |arguments: &[&str]| self.0.call(arguments).map(drop);
         match change {
@@ -129,12 +123,11 @@ impl<'a> EtcdNode<'a> {
         let partial = file.with_file_name("download.partial");
         let _ = std::fs::remove_file(&partial);
         let mut output = private_files::create_new_private_file(&partial)?;
+        let _cleanup = PartialFileGuard(partial.clone());
         let arguments = ["read_file", DatabaseCopy::OfMember.file_name()];
         self.0.call_with_streams(&arguments, &mut io::empty(), &mut output, MAX_SNAPSHOT_BYTES)?;
-        output.sync_all()?;
         self.verify_checksum(DatabaseCopy::OfMember, &partial)?;
-        std::fs::rename(&partial, file)?;
-        Ok(private_files::sync_parent_dir(file)?)
+        Ok(persist(&output, &partial, file)?)
     }
 
     fn verify_checksum(&self, copy: DatabaseCopy, file: &Path) -> Result<()> {

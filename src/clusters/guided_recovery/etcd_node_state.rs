@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use defib_formats::sanitize::sanitize_server_text;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::script_runner::NodeScriptError;
+use super::script_runner::{NodeScriptError, required_value, values_of};
 use crate::node_driver::ssh::responses::{number_of, value_of};
 
 /// The reasons for which etcd exits only if its own data is damaged or lost. A full disk or a permission error can
@@ -102,18 +101,17 @@ pub struct KeyValueHash {
 
 impl EtcdNodeState {
     pub(super) fn parse(output: &str) -> Result<EtcdNodeState, NodeScriptError> {
-        let text = |key| value_of(output, key).map(sanitize_server_text).ok_or(NodeScriptError::InvalidOutput(key));
         let report = MemberReport::parse(output)?;
         let database = match value_of(output, "database") {
             None if report.has_quorum => DatabaseState::InUse,
             _ => DatabaseState::parse(output)?,
         };
-        let fatal_lines = output.lines().filter_map(|line| line.strip_prefix("fatal="));
+        let fatal_lines = values_of(output, "fatal");
         let mut errors = fatal_lines.flat_map(|line| DAMAGED_DATA_ERRORS.into_iter().find(|text| line.contains(text)));
         Ok(EtcdNodeState {
-            member_name: text("name")?,
-            peer_url: text("peer_url")?,
-            data_dir: text("data_dir")?,
+            member_name: required_value(output, "name")?,
+            peer_url: required_value(output, "peer_url")?,
+            data_dir: required_value(output, "data_dir")?,
             is_running: value_of(output, "running").is_some(),
             is_data_moved_aside: value_of(output, "moved_aside").is_some(),
             report,
@@ -179,7 +177,7 @@ pub(super) fn parse_json<T: DeserializeOwned>(output: &str, pointer: &str) -> Re
     let document: serde_json::Value =
         serde_json::from_str(output.lines().last().unwrap_or_default()).unwrap_or_default();
     let value = document.pointer(pointer).and_then(|value| T::deserialize(value).ok());
-    value.ok_or(NodeScriptError::InvalidOutput("JSON from etcd"))
+    value.ok_or(NodeScriptError::InvalidOutput("JSON"))
 }
 
 #[cfg(test)]

@@ -3,11 +3,16 @@
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
 use std::process::{Child, ExitStatus, Stdio};
+use std::str::FromStr;
 
 use defib_formats::sanitize::sanitize_server_text;
 
+use super::etcd_node_state::parse_json;
 use crate::node_driver::ssh::installation::AdminLogin;
+use crate::node_driver::ssh::responses::value_of;
 
+const COMMON_SCRIPT: &str = include_str!("../../../deploy/node/common.sh");
+const RUN_ARGUMENTS: &str = "\"$@\"";
 const MAX_TEXT_BYTES: u64 = 4 << 20;
 /// Long enough to transfer a database of several gigabytes.
 const TIMEOUT_SECONDS: u32 = 1800;
@@ -61,8 +66,8 @@ impl ScriptRunner<'_> {
         output: &mut dyn Write,
         max_output_bytes: u64,
     ) -> Result<(), NodeScriptError> {
-        let program = with_arguments(self.script, arguments);
-        let mut command = self.login.ssh_command(self.address, &remote_command(program.len()));
+        let program = with_arguments(&[COMMON_SCRIPT, self.script].concat(), arguments);
+        let mut command = self.login.root_command(self.address, &remote_command(program.len()));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = command.spawn().map_err(NodeScriptError::Spawn)?;
         let (status, stderr) = communicate(child, &mut program.as_bytes().chain(input), output, max_output_bytes)?;
@@ -78,16 +83,46 @@ impl ScriptRunner<'_> {
     }
 }
 
+/// Logs in, and does nothing else.
+pub fn test_login(login: &AdminLogin, address: IpAddr) -> Result<(), NodeScriptError> {
+    ScriptRunner { login, address, script: RUN_ARGUMENTS }.call(&["true"]).map(drop)
+}
+
+/// Returns when a lease was last renewed. Fails unless the kubeadm node at `address` has a ready API server.
+pub fn lease_renewal_time(
+    login: &AdminLogin,
+    address: IpAddr,
+    namespace: &str,
+    name: &str,
+) -> Result<String, NodeScriptError> {
+    let output = ScriptRunner { login, address, script: RUN_ARGUMENTS }.call(&["print_lease", namespace, name])?;
+    parse_json(&output, "/spec/renewTime")
+}
+
+/// Parses the first `KEY=VALUE` line.
+pub(super) fn required_value<T: FromStr>(output: &str, key: &'static str) -> Result<T, NodeScriptError> {
+    let value = value_of(output, key).and_then(|text| sanitize_server_text(text).parse().ok());
+    value.ok_or(NodeScriptError::InvalidOutput(key))
+}
+
+pub(super) fn values_of<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
+    output.lines().filter_map(move |line| value_of(line, key))
+}
+
+/// Returns the rest of the line after each `heading`, with the lines up to the next one.
+pub(super) fn sections<'a>(output: &'a str, heading: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    output.split(heading).skip(1).map(|section| section.split_once('\n').unwrap_or((section, "")))
+}
+
 /// With the braces, the shell runs nothing unless it has received the whole script.
 fn with_arguments(script: &str, arguments: &[&str]) -> String {
     let quoted = Vec::from_iter(arguments.iter().map(|argument| format!("'{}'", argument.replace('\'', r"'\''"))));
     format!("{{\nset -- {}\n{script}\n}}", quoted.join(" "))
 }
 
-/// Runs the first bytes of stdin as root, in any login shell. The rest of stdin is the script's input.
+/// Runs the first bytes of stdin. The rest of stdin is the script's input.
 fn remote_command(script_bytes: usize) -> String {
-    let as_root = r#"sh -c '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"' sh"#;
-    format!(r#"{as_root} timeout {TIMEOUT_SECONDS} sh -c 'eval "$(dd bs=1 count={script_bytes} 2> /dev/null)"'"#)
+    format!(r#"timeout {TIMEOUT_SECONDS} sh -c 'eval "$(dd bs=1 count={script_bytes} 2> /dev/null)"'"#)
 }
 
 /// Copies all three streams at once, so that no pipe fills up. Returns the exit status and stderr.

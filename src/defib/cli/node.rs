@@ -48,6 +48,9 @@ struct InstallArgs {
     /// Also issue or renew an etcd client certificate, which grants full access to etcd
     #[arg(long, conflicts_with = "print")]
     etcd: bool,
+    /// Also install a timer that keeps the last known good configuration on each node, so that you can revert to it
+    #[arg(long)]
+    config_backup: bool,
     #[command(flatten)]
     setup: NodeSetupArgs,
 }
@@ -112,6 +115,7 @@ fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> 
     print_wrapped_text(&format!("On {}, defib will:", describe_nodes(cluster)));
     print_line("  remove the user defib-node and end its sessions");
     print_line("  remove /etc/defib-node, /etc/sudoers.d/defib-node and /usr/local/sbin/defib-node");
+    print_line("  remove the defib-config-backup timer and /var/lib/defib-config, if present");
     print_line(&format!("On this host, defib will remove `ssh` from {}.", config.file.display()));
     args.confirm()?;
     let login = args.login.admin_login(cluster);

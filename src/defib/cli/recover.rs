@@ -8,10 +8,11 @@
 
 mod args;
 mod consent;
-mod etcd_repair_hint;
 mod guided;
 pub(super) mod plan_display;
+mod repair_offers;
 mod run_progress;
+mod talos_steps;
 mod workflow;
 
 use std::cell::Cell;
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 pub(super) use args::RecoverArgs;
 use args::{is_interactive, validate_args};
-use defib_config::Config;
+use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
 use defib_journal::{JournalError, RecordBody, UnnumberedRecord};
@@ -28,8 +29,8 @@ use defib_presentation::api::{
     ClusterStateJson, OnDemandPlanJson, OperatorCommandRequest, RELOAD_CONFIG_HINT, UnblockCategory,
 };
 use defib_presentation::report::status_screen;
-use etcd_repair_hint::EtcdRepairHint;
 use plan_display::PlanFilter;
+pub use repair_offers::{RepairOffer, repair_offers};
 use serde::Serialize;
 
 use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable};
@@ -103,10 +104,9 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
     if let Err(exit) = validate_args(&args, cluster, &playbooks) {
         return exit;
     }
-    if args.is_guided() {
+    if args.is_guided() && !talos_steps::is_requested(&args, cluster) {
         return reject_simulation_journal(&config).err().unwrap_or_else(|| guided::run(&args, cluster));
     }
-    let cluster = cluster.name.clone();
     let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
@@ -114,7 +114,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
     let daemon_client = DaemonClient::new(&config.journal_dir);
     let exit = runtime.block_on(async {
         let command_prefix = defib_command_prefix(&config);
-        let session = RecoverSession::new(&args, &daemon_client, &cluster, &command_prefix);
+        let session = RecoverSession::new(&args, &daemon_client, cluster, &command_prefix);
         match session.check_daemon().await {
             Ok(()) => return session.run().await,
             Err(DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {}
@@ -123,7 +123,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
         if let Err(exit) = reject_simulation_journal(&config) {
             return exit;
         }
-        if let Some(exit) = recover_in_process(&args, &daemon_client, &cluster, config.clone(), playbooks).await {
+        if let Some(exit) = recover_in_process(&args, &daemon_client, cluster, config.clone(), playbooks).await {
             return exit;
         }
         // Another daemon has locked the journal in the meantime.
@@ -152,7 +152,7 @@ fn should_wait_for_blocker(unblocked_by: UnblockCategory, wait_requested: bool) 
 async fn recover_in_process(
     args: &RecoverArgs,
     daemon_client: &DaemonClient,
-    cluster: &str,
+    cluster: &ClusterConfig,
     mut config: Config,
     playbooks: Vec<Playbook>,
 ) -> Option<CliExit> {
@@ -166,7 +166,8 @@ async fn recover_in_process(
         }
     };
     let (stop_tx, stop_rx) = tokio::sync::mpsc::channel(1);
-    let daemon_loop = daemon::run_for_recover_command(config, cluster, playbooks, print_shutdown_progress, stop_rx);
+    let daemon_loop =
+        daemon::run_for_recover_command(config, &cluster.name, playbooks, print_shutdown_progress, stop_rx);
     tokio::pin!(daemon_loop);
     let session =
         RecoverSession { in_process: true, ..RecoverSession::new(args, daemon_client, cluster, &command_prefix) };
@@ -237,7 +238,7 @@ fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
 struct RecoverSession<'a> {
     args: &'a RecoverArgs,
     daemon_client: &'a DaemonClient,
-    cluster: &'a str,
+    cluster: &'a ClusterConfig,
     /// The loop runs in this process, and has no earlier observations.
     in_process: bool,
     /// The command prefix for suggested `defib` invocations.
@@ -258,7 +259,7 @@ impl<'a> RecoverSession<'a> {
     fn new(
         args: &'a RecoverArgs,
         daemon_client: &'a DaemonClient,
-        cluster: &'a str,
+        cluster: &'a ClusterConfig,
         command_prefix: &'a str,
     ) -> RecoverSession<'a> {
         RecoverSession {
@@ -328,11 +329,12 @@ impl<'a> RecoverSession<'a> {
     }
 
     async fn fetch_cluster_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
-        let states: Vec<ClusterStateJson> = self.daemon_client.get(&format!("status?cluster={}", self.cluster)).await?;
+        let states: Vec<ClusterStateJson> =
+            self.daemon_client.get(&format!("status?cluster={}", self.cluster.name)).await?;
         let not_monitored = || {
             DaemonClientError::Refused(format!(
                 "{} is not monitored by this daemon; {RELOAD_CONFIG_HINT}",
-                self.cluster
+                self.cluster.name
             ))
         };
         states.into_iter().next().ok_or_else(not_monitored)
@@ -352,7 +354,7 @@ impl<'a> RecoverSession<'a> {
     /// Builds the request to run `plan`, or to preview all plans if it is `None`.
     fn build_recover_request(&self, plan: Option<&OnDemandPlanJson>) -> OperatorCommandRequest {
         OperatorCommandRequest {
-            cluster: Some(self.cluster.to_owned()),
+            cluster: Some(self.cluster.name.clone()),
             playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.args.playbook.clone()),
             node: plan.map(|plan| plan.node.clone()).or_else(|| self.args.node.clone()),
             plan_fingerprint: plan.map(|plan| plan.fingerprint.clone()),
@@ -398,12 +400,14 @@ impl<'a> RecoverSession<'a> {
             shown = diagnosis.plans.iter().filter(|plan| plan_display::would_help_if_unblocked(plan)).count();
             print_wrapped_lines(plan_display::render_blocked_plans(&diagnosis.plans).into_iter());
         }
-        if !has_filter
-            && chosen.is_none_or(consent::is_read_only)
-            && let Some(hint) = EtcdRepairHint::for_cluster(&diagnosis.cluster_state)
-        {
-            print_styled_line(&format!("If {}, run:", hint.condition));
-            print_styled_line(&format!("    {} recover {}", self.command_prefix, hint.arguments));
+        if !has_filter && chosen.is_none_or(consent::is_read_only) {
+            for RepairOffer { condition, arguments } in repair_offers(&diagnosis.cluster_state) {
+                print_styled_line(&format!("If {condition}, run:"));
+                print_styled_line(&format!(
+                    "    {} recover {arguments} --cluster {}",
+                    self.command_prefix, self.cluster.name
+                ));
+            }
         }
         if self.args.all {
             print_wrapped_lines(
@@ -436,7 +440,7 @@ impl<'a> RecoverSession<'a> {
             let untriggered_plans = if self.args.all { diagnosis.untriggered_plans.as_slice() } else { &[] };
             let json = RecoverResultJson {
                 version: api::API_VERSION,
-                cluster: self.cluster.to_owned(),
+                cluster: self.cluster.name.clone(),
                 simulated: diagnosis.cluster_state.simulated,
                 result: outcome.result_keyword,
                 text: outcome.message,
@@ -452,7 +456,7 @@ impl<'a> RecoverSession<'a> {
             };
             return print_json(&json).max(outcome.exit_code);
         }
-        print_wrapped_lines(std::iter::once(format!("Cluster \"{}\": {}", self.cluster, outcome.message)));
+        print_wrapped_lines(std::iter::once(format!("Cluster \"{}\": {}", self.cluster.name, outcome.message)));
         if let Some(after) = &outcome.state_after_run {
             print_styled_line("");
             status_screen::render_status_header(

@@ -66,6 +66,18 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
     {
         return report_usage_error(&format!("{} does not run etcd; choose a node with the role `etcd`", node.name));
     }
+    match build_tokio_runtime() {
+        Ok(runtime) => runtime.block_on(take_snapshot(cluster, args.node.as_ref(), args.file.clone())),
+        Err(exit) => exit,
+    }
+}
+
+/// Prints the result. Selects the node and the file name unless they are given.
+pub(super) async fn take_snapshot(
+    cluster: &ClusterConfig,
+    node_name: Option<&String>,
+    file: Option<PathBuf>,
+) -> CliExit {
     let Some(credential) = &cluster.etcd_credential else {
         return report_usage_error(&format!(
             "a snapshot requires an etcd client certificate; add the `etcd` key to cluster \"{}\"",
@@ -73,24 +85,17 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
         ));
     };
     let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(credential)));
-    match build_tokio_runtime() {
-        Ok(runtime) => runtime.block_on(take_snapshot(args, cluster, &credential)),
-        Err(exit) => exit,
-    }
-}
-
-async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential: &Arc<CredentialCache>) -> CliExit {
     let mut members = Vec::new();
     let etcd_nodes = cluster.nodes.iter().filter(|node| cluster.runs_etcd(node));
-    for node in etcd_nodes.filter(|node| args.node.as_ref().is_none_or(|name| *name == node.name)) {
-        let member = EtcdMemberClient::new(Arc::clone(credential), SocketAddr::new(node.address, cluster.ports.etcd));
+    for node in etcd_nodes.filter(|node| node_name.is_none_or(|name| *name == node.name)) {
+        let member = EtcdMemberClient::new(Arc::clone(&credential), SocketAddr::new(node.address, cluster.ports.etcd));
         match member.status(STATUS_TIMEOUT).await {
             Ok(status) => members.push((&node.name, member, status)),
             Err(error) => print_error(&format!("defib: skipping {} ({error})", node.name)),
         }
     }
     let statuses: Vec<_> = members.iter().map(|(_, _, status)| status).collect();
-    let node_requested = args.node.is_some() && !members.is_empty();
+    let node_requested = node_name.is_some() && !members.is_empty();
     // With --node, that member is the only one in the list.
     let source = if node_requested { Some(0) } else { etcd_snapshot::select_snapshot_source_member(&statuses) };
     let Some((name, member, status)) = source.map(|index| &members[index]) else {
@@ -103,10 +108,8 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
     if status.leader_id == 0 {
         print_error(&format!("defib: etcd on {name} has no leader, so another member may have newer data"));
     }
-    let file = args
-        .file
-        .clone()
-        .unwrap_or_else(|| etcd_snapshot::snapshot_file_name(&cluster.name, Clock::start().now().wall).into());
+    let file =
+        file.unwrap_or_else(|| etcd_snapshot::snapshot_file_name(&cluster.name, Clock::start().now().wall).into());
     match etcd_snapshot::save_snapshot(member, &file).await {
         Ok(saved) => {
             let bytes = saved.size_bytes;

@@ -1,18 +1,15 @@
 //! `defib recover --restore-etcd` and `--replace-etcd-member`, on a terminal and under write load.
 
 use std::collections::BTreeMap;
-use std::io::{BufReader, Read, Write};
-use std::path::Path;
-use std::process::Stdio;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use defib_harness::exit_codes::EXIT_REJECTED;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
-use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, TIMEOUT};
+use super::guided::{Operator, assert_recovers, assert_refused, await_offer, recover};
 use super::setup::run_successfully;
-use super::ssh_setup::shell_on_defib_host;
+use super::ssh_setup::{edit_config, shell_on_defib_host};
 use crate::support::wait_until;
 
 const RESTORE: &str = "--restore-etcd --waive-for";
@@ -25,60 +22,6 @@ const CHANGE_VALUES: &str = "sed -i s/load-value/load-VALUE/g member/snap/db";
 /// A running member sees this change through its memory map, and keeps serving.
 const CHANGE_VALUES_IN_PLACE: &str = "cd /var/lib/etcd/member/snap; grep -abo load-value db | cut -d : -f 1 | \
                                       xargs -I @ dd if=/dev/zero of=db bs=1 count=1 seek=@ conv=notrunc status=none";
-
-/// What the operator does at a prompt or step. By default, the operator types the requested names.
-#[derive(Clone, Copy)]
-enum Operator<'a> {
-    Confirms,
-    Mistypes,
-    ConfirmsAfter(&'a dyn Fn()),
-    KillsDuringStep(usize),
-}
-
-/// Returns the exit code and the screen, without line breaks.
-fn recover(cluster: &KubeadmCluster, flags: &str, mut operator: Operator<'_>) -> (i32, String) {
-    let started = Instant::now();
-    let line = format!("echo $$ > pid; exec defib recover {flags} --user admin --ssh-config admin-config");
-    let mut command = cluster.command_on_defib_host(Path::new("script"));
-    command.args(["--quiet", "--return", "--command", &line, "/dev/null"]).env("NO_COLOR", "1");
-    let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut keys = terminal.stdin.take().unwrap();
-    let mut bytes = Vec::new();
-    for byte in BufReader::new(terminal.stdout.take().unwrap()).bytes() {
-        bytes.push(byte.unwrap());
-        let screen = String::from_utf8_lossy(&bytes);
-        if let Some(prompt) = screen.strip_suffix(") to continue: ") {
-            if let Operator::ConfirmsAfter(event) = operator {
-                event();
-                operator = Operator::Confirms;
-            }
-            let name = if let Operator::Mistypes = operator { "yes" } else { prompt.rsplit('(').next().unwrap() };
-            writeln!(keys, "{name}").unwrap();
-        }
-        if let Operator::KillsDuringStep(step) = operator
-            && screen.ends_with(&format!("\n[{step}/"))
-        {
-            // The pause lets the step's first command reach a node.
-            std::thread::sleep(Duration::from_millis(400));
-            run_successfully(shell_on_defib_host(cluster, "kill -KILL $(cat pid)"));
-        }
-    }
-    let code = terminal.wait().unwrap().code().unwrap();
-    let screen = String::from_utf8_lossy(&bytes).replace('\r', "");
-    cluster.log(&format!("defib recover {flags}: exit code {code} after {:.0?}\n{screen}", started.elapsed()));
-    (code, Vec::from_iter(screen.split_whitespace()).join(" "))
-}
-
-fn assert_refused(cluster: &KubeadmCluster, flags: &str, operator: Operator<'_>, reason: &str) {
-    let (code, screen) = recover(cluster, flags, operator);
-    assert!(code == EXIT_REJECTED && screen.contains(reason), "expected {reason:?}: {screen}");
-}
-
-fn assert_recovers(cluster: &KubeadmCluster, flags: &str, evidence: &str) -> String {
-    let (code, screen) = recover(cluster, flags, Operator::Confirms);
-    assert!(code == 0 && screen.contains(evidence), "expected {evidence:?}: {screen}");
-    screen
-}
 
 /// etcd is frozen first, so that it cannot write again.
 fn damage_member(cluster: &KubeadmCluster, node: LabNode, damage: &str) {
@@ -155,10 +98,7 @@ pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
         damage_member(cluster, Cp3, OVERWRITE_DATABASE);
         assert_refused(cluster, "--restore-etcd", Operator::Confirms, "may still return");
         assert_refused(cluster, &format!("{RESTORE} --declare-failed cp1"), Operator::Confirms, "cp1 responds");
-        wait_until("defib recover offers the restore", TIMEOUT, || {
-            let output = cluster.defib_command(&["recover", "--dry-run"]).output().unwrap();
-            stdout_and_stderr(&output).contains("defib recover --restore-etcd --cluster kubernetes\n")
-        });
+        await_offer(cluster, "--restore-etcd");
         assert_refused(cluster, RESTORE, Operator::Mistypes, "canceled");
         let screen = assert_recovers(cluster, RESTORE, "Source: the database on cp2");
         cluster.run_on_all_nodes("test -s /var/lib/etcd/defib-old-*/member/snap/db");
@@ -265,4 +205,36 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
     cluster.retry_on_node(Cp1, &format!("{ETCDCTL} endpoint health"));
     let screen = assert_recovers(cluster, "--replace-etcd-member cp1", "not a member of the running cluster");
     assert_writes_kept(cluster, &screen, &writes);
+}
+
+pub(super) fn resumed_replacement_checks_other_members(cluster: &KubeadmCluster) {
+    let replace = "--replace-etcd-member cp3";
+    assert_keeps_writes(cluster, || {
+        damage_member(cluster, Cp3, OVERWRITE_DATABASE);
+        cluster.retry_on_node(Cp3, "grep -rq 'invalid database' /var/log/pods/kube-system_etcd-*");
+        // The step that removes the member.
+        assert_eq!(recover(cluster, replace, Operator::KillsDuringStep(4)).0, 128 + 9);
+        cluster.run_on_node(Cp2, "pkill -STOP -x etcd");
+        assert_refused(cluster, replace, Operator::Confirms, "is not a healthy voting member");
+        cluster.run_on_node(Cp3, "test -d /var/lib/etcd/member");
+        cluster.retry_on_node(Cp2, &format!("pkill -CONT -x etcd; {ETCDCTL} endpoint health"));
+        assert_recovers(cluster, replace, "Resuming")
+    });
+}
+
+/// Reproduces the case `etcd/join-with-the-wrong-address`. Leaves cp1 as the only node.
+pub(super) fn second_member_never_starts(cluster: &KubeadmCluster) {
+    for node in [Cp2, Cp3] {
+        cluster.run_on_node(node, "systemctl stop kubelet keepalived");
+        let member_id = format!("$({ETCDCTL} member list | grep ', {node}, ' | cut -d , -f 1)");
+        cluster.retry_on_node(Cp1, &format!("id={member_id}; [ -z \"$id\" ] || {ETCDCTL} member remove $id"));
+        cluster.run_on_node(node, "crictl ps -q | xargs -r crictl stop");
+        let is_kept = |line: &&str| !line.contains(&format!("\"{node}\""));
+        edit_config(cluster, |config| config.split_inclusive('\n').filter(is_kept).collect());
+    }
+    cluster.retry_on_node(Cp1, "kubectl --server https://cp1:6443 create namespace before-join");
+    cluster.run_on_node(Cp1, &format!("{ETCDCTL} member add cp2 --peer-urls https://{}:2390", Cp2.address()));
+    assert_recovers(cluster, RESTORE, "Source: the database on cp1");
+    cluster.run_on_node(Cp1, "kubectl --server https://cp1:6443 get namespace before-join");
+    assert_eq!(cluster.run_on_node(Cp1, &format!("{ETCDCTL} member list")).lines().count(), 1);
 }

@@ -16,7 +16,7 @@ const AGE_APISERVER_CERTIFICATE: &str = r#"
       -startdate $(in_days -362) -enddate $(in_days 3)
     cp aged.crt $pki/apiserver.crt"#;
 /// Lets every certificate expire, and restarts the controllers so that they hold the expired ones.
-const EXPIRE_CERTIFICATES: &str = r#"
+pub(super) const EXPIRE_CERTIFICATES: &str = r#"
     printf '%s\n' 'apiVersion: kubeadm.k8s.io/v1beta4' 'kind: ClusterConfiguration' 'certificateValidityPeriod: 1s' \
       "kubernetesVersion: $(kubeadm version -o short)" > short.yaml
     kubeadm certs renew all --config short.yaml

@@ -55,32 +55,44 @@ pub(super) fn create_locked_out_kubeconfig(cluster: &KubeadmCluster) {
     cluster.run_on_all_nodes("kubeadm kubeconfig user --client-name old > old.conf");
 }
 
-/// Every instance keeps running with a credential that has been replaced on disk. `name` lacks the prefix `kube-`.
-pub(super) fn controller_keeps_old_credential(cluster: &KubeadmCluster, name: &str) {
-    let kubeconfig = format!("/etc/kubernetes/{name}.conf");
-    let containers = format!("crictl ps -q --name '^kube-{name}$'");
-    for node in LabNode::CONTROL_PLANES {
-        cluster.run_on_node(node, &format!("cp {kubeconfig} new.conf; cp old.conf {kubeconfig}"));
-        // A changed manifest is a new pod, which has no restart backoff from earlier rounds.
-        let label = "/^    round: /d; /^  labels:/a\\    round: r'$(date +%s)'";
-        let old_id = cluster.run_on_node(node, &containers);
-        edit_manifest(cluster, node, &format!("kube-{name}"), label);
-        let new_id = format!("$({containers} | grep -v {})", old_id.trim());
-        cluster.retry_on_node(node, &format!("crictl logs {new_id} 2>&1 | grep 'leases.* is forbidden'"));
-        cluster.run_on_node(node, &format!("cp new.conf {kubeconfig}"));
-    }
+/// Every instance keeps running with a credential that has been replaced on disk.
+pub(super) fn controllers_keep_old_credentials(cluster: &KubeadmCluster) {
+    let names = ["controller-manager", "scheduler"];
+    std::thread::scope(|scope| {
+        for node in LabNode::CONTROL_PLANES {
+            scope.spawn(move || names.map(|name| start_with_old_credential(cluster, node, name)));
+        }
+    });
     cluster.run_on_all_nodes(BACKDATE_MANIFESTS);
     cluster.with_new_daemon_during_fault(|daemon| {
-        wait_until("defib restarts one instance", TIMEOUT, || !daemon.journaled_actions().is_empty());
-        let action = daemon.journaled_actions().remove(0);
-        assert!(action.starts_with(&format!("restart-{name} ")), "{action}");
-        await_verified_runs(cluster, daemon, &[action]);
+        let has_acted_twice = || daemon.has_started() && daemon.journaled_action_count() >= 2;
+        wait_until("defib restarts one instance of each", TIMEOUT * 3, has_acted_twice);
+        let actions = daemon.journaled_actions();
+        let playbooks = Vec::from_iter(actions.iter().filter_map(|action| action.split(' ').next()));
+        assert_eq!(playbooks, names.map(|name| format!("restart-{name}")));
+        await_verified_runs(cluster, daemon, &actions);
     });
 }
 
-/// Makes the API server on cp3 keep its port for an hour after SIGTERM.
+/// `name` lacks the prefix `kube-`.
+fn start_with_old_credential(cluster: &KubeadmCluster, node: LabNode, name: &str) {
+    let kubeconfig = format!("/etc/kubernetes/{name}.conf");
+    let containers = format!("crictl ps -q --name '^kube-{name}$'");
+    cluster.run_on_node(node, &format!("cp {kubeconfig} new.conf; cp old.conf {kubeconfig}"));
+    // A changed manifest is a new pod, which has no restart backoff from earlier rounds.
+    let label = "/^    round: /d; /^  labels:/a\\    round: r'$(date +%s)'";
+    let old_id = cluster.run_on_node(node, &containers);
+    edit_manifest(cluster, node, &format!("kube-{name}"), label);
+    let new_id = format!("$({containers} | grep -vx '{}')", old_id.trim());
+    cluster.retry_on_node(node, &format!("crictl logs {new_id} 2>&1 | grep 'leases.* is forbidden'"));
+    cluster.run_on_node(node, &format!("cp new.conf {kubeconfig}"));
+}
+
+/// Makes the API server on cp3 keep its port for an hour after SIGTERM. As before Kubernetes 1.34, the pod declares no
+/// port. Otherwise, the kubelet would reject the new pod.
 pub(super) fn delay_apiserver_shutdown(cluster: &KubeadmCluster) {
-    let edit = "s/^spec:/&\\n  terminationGracePeriodSeconds: 3600/; \
+    let edit = "/^    ports:/,/protocol:/d; s/port: probe-port/port: 6443/; \
+                s/^spec:/&\\n  terminationGracePeriodSeconds: 3600/; \
                 s/^    - kube-apiserver$/&\\n    - --shutdown-delay-duration=1h/";
     edit_manifest(cluster, Cp3, "kube-apiserver", edit);
     cluster.retry_on_node(Cp3, "pgrep -ax kube-apiserver | grep shutdown-delay && curl -skf https://cp3:6443/readyz");
@@ -91,12 +103,24 @@ pub(super) fn old_apiserver_keeps_port(cluster: &KubeadmCluster, daemon: &Daemon
     let old_pid = cluster.run_on_node(Cp3, "pgrep -x kube-apiserver");
     edit_manifest(cluster, Cp3, "kube-apiserver", "s/^  name: kube-apiserver/&-new/");
     await_blocker(cluster, "this repair needs a confirmation");
-    let recover = ["recover", "--playbook", "stop-old-apiserver", "--waive-for", "--yes"];
     // The checks block while the new container runs, which is briefly after each restart.
-    wait_until("defib stops the old container", TIMEOUT, || {
+    recover_once(cluster, daemon, "stop-old-apiserver", Cp3);
+    assert_ne!(cluster.run_on_node(Cp3, "pgrep -x kube-apiserver"), old_pid);
+}
+
+/// A stopped service looks like maintenance, so only an operator starts it.
+pub(super) fn kubelet_is_stopped(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    cluster.run_on_node(Cp2, "systemctl stop kubelet");
+    recover_once(cluster, daemon, "start-kubelet", Cp2);
+    cluster.run_on_node(Cp2, "systemctl is-active kubelet");
+}
+
+/// Repeats `defib recover` until no safety check blocks the playbook.
+fn recover_once(cluster: &KubeadmCluster, daemon: &DaemonProcess, playbook: &str, node: LabNode) {
+    let recover = ["recover", "--playbook", playbook, "--waive-for", "--yes"];
+    wait_until(&format!("defib runs {playbook}"), TIMEOUT, || {
         cluster.log(&stdout_and_stderr(&cluster.defib_command(&recover).output().unwrap()));
         !daemon.journaled_actions().is_empty()
     });
-    await_verified_runs(cluster, daemon, &["stop-old-apiserver cp3".to_owned()]);
-    assert_ne!(cluster.run_on_node(Cp3, "pgrep -x kube-apiserver"), old_pid);
+    await_verified_runs(cluster, daemon, &[format!("{playbook} {node}")]);
 }

@@ -22,7 +22,7 @@ pub(super) fn shell_on_defib_host(cluster: &KubeadmCluster, line: &str) -> Comma
     command
 }
 
-fn run_node_command(cluster: &KubeadmCluster, arguments: &[&str]) {
+pub(super) fn run_node_command(cluster: &KubeadmCluster, arguments: &[&str]) {
     let arguments = [&["node"], arguments, &["--yes", "--user", "admin", "--ssh-config", "admin-config"]].concat();
     cluster.log(&run_successfully(cluster.defib_command(&arguments)));
 }

@@ -13,12 +13,19 @@ use super::responses::value_of;
 use super::session::last_line;
 
 pub(super) const NODE_SCRIPT: &str = include_str!("../../../../deploy/node/defib-node.sh");
-const INSTALL_TEMPLATE: &str = include_str!("../../../../deploy/node/install.sh");
+const INSTALL_TEMPLATE: &str = concat!(
+    include_str!("../../../../deploy/node/install.sh"),
+    include_str!("../../../../deploy/node/install-config-backup.sh")
+);
+const BACKUP_SCRIPT: &str = concat!(
+    include_str!("../../../../deploy/node/common.sh"),
+    include_str!("../../../../deploy/node/config-backup.sh")
+);
 const SIGN_TEMPLATE: &str = include_str!("../../../../deploy/node/sign-etcd-client.sh");
 pub const UNINSTALL_SCRIPT: &str = include_str!("../../../../deploy/node/uninstall.sh");
 
-/// Runs stdin as root, in any login shell.
-const ROOT_SHELL: &str = r#"sh -c '[ "$(id -u)" = 0 ] && exec timeout 60 sh; exec sudo -n timeout 60 sh'"#;
+/// Runs the following words as root, in any login shell.
+const AS_ROOT: &str = r#"sh -c '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"' sh"#;
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -62,8 +69,14 @@ impl SshPublicKey {
     }
 }
 
-pub fn install_script(reader_key: &SshPublicKey, operator_key: Option<&SshPublicKey>) -> String {
+pub fn install_script(
+    reader_key: &SshPublicKey,
+    operator_key: Option<&SshPublicKey>,
+    adds_config_backup: bool,
+) -> String {
     INSTALL_TEMPLATE
+        .replace("@IS_REQUESTED@", &adds_config_backup.to_string())
+        .replace("@BACKUP_SCRIPT@", BACKUP_SCRIPT.trim_end())
         .replace("@READER_KEY@", &reader_key.0)
         .replace("@OPERATOR_KEY@", operator_key.map_or("", |key| &key.0))
         .replace("@NODE_SCRIPT@", NODE_SCRIPT.trim_end())
@@ -84,10 +97,10 @@ impl AdminLogin {
     /// The login or the script fails.
     pub fn run_as_root(&self, address: IpAddr, script: &str) -> Result<String, NodeSetupError> {
         // With the braces, the shell runs nothing unless it has received the whole script.
-        run_with_input(self.ssh_command(address, ROOT_SHELL), &format!("{{\n{script}\n}} < /dev/null\n"))
+        run_with_input(self.root_command(address, "timeout 60 sh"), &format!("{{\n{script}\n}} < /dev/null\n"))
     }
 
-    pub(crate) fn ssh_command(&self, address: IpAddr, remote_command: &str) -> Command {
+    pub(crate) fn root_command(&self, address: IpAddr, remote_command: &str) -> Command {
         let mut command = Command::new("ssh");
         if let Some(file) = &self.client_config_file {
             command.arg("-F").arg(file);
@@ -97,7 +110,7 @@ impl AdminLogin {
         }
         // A persistent master process would keep the output pipe open.
         command.args(["-T", "-a", "-oControlMaster=no", "-oConnectTimeout=15", "-oServerAliveInterval=10"]);
-        command.args(["-p", &self.port.to_string(), &address.to_string(), remote_command]);
+        command.args(["-p", &self.port.to_string(), &address.to_string(), &format!("{AS_ROOT} {remote_command}")]);
         command
     }
 

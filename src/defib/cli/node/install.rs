@@ -41,7 +41,7 @@ pub(super) fn run(args: &InstallArgs, config: &Config, cluster: &ClusterConfig) 
         ssh.operator_key_file.get_or_insert_with(|| new_file("ssh", "operator"));
     }
     if args.setup.print {
-        return print_script(config, cluster, &ssh);
+        return print_script(args, config, cluster, &ssh);
     }
     let etcd = args.etcd.then(|| PemFilePaths {
         ca_file: new_file("pki", "etcd-ca.crt"),
@@ -49,10 +49,10 @@ pub(super) fn run(args: &InstallArgs, config: &Config, cluster: &ClusterConfig) 
         key_file: new_file("pki", "etcd.key"),
     });
     etcd.iter().try_for_each(|files| require_no_other_credential(cluster, files))?;
-    print_plan(config, cluster, &ssh, etcd.as_ref());
+    print_plan(args, config, cluster, &ssh, etcd.as_ref());
     args.setup.confirm()?;
 
-    let installed = install_on_nodes(&login, cluster, &ssh)?;
+    let installed = install_on_nodes(args, &login, cluster, &ssh)?;
     let mut updated = ClusterConfig { ssh: Some(ssh), ..cluster.clone() };
     let mut result = if installed.len() == cluster.nodes.len() { Ok(()) } else { Err(CliExit::StateUnknown) };
     if let Some(files) = etcd {
@@ -82,7 +82,13 @@ fn require_no_other_credential(cluster: &ClusterConfig, files: &PemFilePaths) ->
     }
 }
 
-fn print_plan(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig, etcd: Option<&PemFilePaths>) {
+fn print_plan(
+    args: &InstallArgs,
+    config: &Config,
+    cluster: &ClusterConfig,
+    ssh: &SshConfig,
+    etcd: Option<&PemFilePaths>,
+) {
     print_wrapped_text(&format!("On {}, defib will:", describe_nodes(cluster)));
     print_line("  create the system user defib-node");
     print_line("  write /usr/local/sbin/defib-node (to read it, use --print)");
@@ -91,6 +97,10 @@ fn print_plan(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig, etcd: O
     print_line("      a key that can only read the node's state and logs");
     if ssh.operator_key_file.is_some() {
         print_line("      a key that can also restart services, renew certificates and reboot the node");
+    }
+    if args.config_backup {
+        print_line("  write /usr/local/sbin/defib-config-backup, and a systemd timer that runs it every");
+        print_line("      five minutes to copy working configuration files to /var/lib/defib-config");
     }
     if etcd.is_some() {
         print_line("  sign a certificate with FULL access to etcd on one node, valid for 365 days");
@@ -105,8 +115,8 @@ fn print_plan(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig, etcd: O
     }
 }
 
-fn print_script(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig) -> Result<(), CliExit> {
-    print_line(script_with_keys(ssh)?.trim_end());
+fn print_script(args: &InstallArgs, config: &Config, cluster: &ClusterConfig, ssh: &SshConfig) -> Result<(), CliExit> {
+    print_line(script_with_keys(args, ssh)?.trim_end());
     let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.address.to_string())).join(" ");
     print_error("Run this script as root on every node. It prints the node's hostname and host keys.");
     print_error("Then save the host keys on this host, and check that they match the printed keys:");
@@ -118,7 +128,7 @@ fn print_script(config: &Config, cluster: &ClusterConfig, ssh: &SshConfig) -> Re
 }
 
 /// Creates the missing keys, and returns the script that installs them.
-fn script_with_keys(ssh: &SshConfig) -> Result<String, CliExit> {
+fn script_with_keys(args: &InstallArgs, ssh: &SshConfig) -> Result<String, CliExit> {
     let public_key = |file: &PathBuf| {
         let is_new = !file.exists();
         ensure_parent_dir(file).map_err(|error| report_file_error(file, &error))?;
@@ -129,12 +139,17 @@ fn script_with_keys(ssh: &SshConfig) -> Result<String, CliExit> {
         Ok::<_, CliExit>(key)
     };
     let operator_key = ssh.operator_key_file.as_ref().map(public_key).transpose()?;
-    Ok(install_script(&public_key(&ssh.reader_key_file)?, operator_key.as_ref()))
+    Ok(install_script(&public_key(&ssh.reader_key_file)?, operator_key.as_ref(), args.config_backup))
 }
 
 /// Returns the nodes on which the installation succeeded, at least one. The other nodes keep their pinned host keys.
-fn install_on_nodes(login: &AdminLogin, cluster: &ClusterConfig, ssh: &SshConfig) -> Result<Vec<NodeConfig>, CliExit> {
-    let script = script_with_keys(ssh)?;
+fn install_on_nodes(
+    args: &InstallArgs,
+    login: &AdminLogin,
+    cluster: &ClusterConfig,
+    ssh: &SshConfig,
+) -> Result<Vec<NodeConfig>, CliExit> {
+    let script = script_with_keys(args, ssh)?;
     let file = &ssh.known_hosts_file;
     let mut known_hosts = match std::fs::read_to_string(file) {
         Ok(text) => text.lines().map(str::to_owned).collect(),

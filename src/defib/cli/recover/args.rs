@@ -11,7 +11,7 @@ use defib_formats::yaml::suggest_or_list_candidates;
 use crate::cli::admin_login_args::AdminLoginArgs;
 use crate::cli::{CliExit, OutputFormat, parse_duration, report_usage_error, require_configured_node};
 
-const GUIDED_HEADING: &str = "Repairs through your own SSH login (kubeadm)";
+const GUIDED_HEADING: &str = "Repairs through your own SSH login (require a terminal)";
 const PLAYBOOK_ONLY_ARGS: [&str; 8] =
     ["playbook", "node", "all", "yes", "until_healthy", "ignore_limits", "confirm", "output"];
 
@@ -80,22 +80,32 @@ pub(in crate::cli) struct RecoverArgs {
     #[arg(long = "declare-failed", value_name = "NODE", conflicts_with = "yes")]
     pub(super) declared_failed_nodes: Vec<String>,
     /// How long to wait for safety checks to pass, and then for the cluster to recover. By default, defib waits 45s for
-    /// the checks (0s if the daemon is running) and 1m for recovery, or 6m per step of an etcd restore or replacement
+    /// the checks (0s if the daemon is running) and 1m for recovery, or 6m per step of a repair through your SSH login
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(super) output: OutputFormat,
-    /// Restore etcd after quorum loss, from the member with the newest data. Requires a terminal
+    /// Restore etcd after quorum loss, from the member with the newest data (kubeadm). On Talos, only save a
+    /// snapshot and print the steps
     #[arg(long, group = "guided", help_heading = GUIDED_HEADING)]
     pub(super) restore_etcd: bool,
     /// With --restore-etcd, restore this snapshot instead
     #[arg(long, value_name = "FILE", help_heading = GUIDED_HEADING)]
     pub(super) snapshot: Option<PathBuf>,
-    /// Replace an etcd member whose data is damaged or lost. Requires a terminal
+    /// Replace an etcd member whose data is damaged or lost (kubeadm)
     #[arg(long, value_name = "NODE", group = "guided", help_heading = GUIDED_HEADING)]
     #[arg(conflicts_with_all = ["declared_failed_nodes", "skip_trigger_wait"])]
     pub(super) replace_etcd_member: Option<String>,
+    /// Reissue API server and etcd certificates that have wrong names, and expired kubelet certificates (kubeadm)
+    #[arg(long, group = "guided", help_heading = GUIDED_HEADING)]
+    #[arg(conflicts_with_all = ["declared_failed_nodes", "skip_trigger_wait"])]
+    pub(super) reissue_certificates: bool,
+    /// Revert a failing component to its last known good configuration (kubeadm, k3s, RKE2). On Talos, only show what
+    /// changed and print the commands
+    #[arg(long, value_name = "NODE", group = "guided", help_heading = GUIDED_HEADING)]
+    #[arg(conflicts_with_all = ["declared_failed_nodes", "skip_trigger_wait"])]
+    pub(super) revert_config: Option<String>,
     #[command(flatten, next_help_heading = GUIDED_HEADING)]
     pub(super) login: AdminLoginArgs,
 }
@@ -103,7 +113,10 @@ pub(in crate::cli) struct RecoverArgs {
 impl RecoverArgs {
     /// Returns whether the repair runs through the operator's own SSH login, instead of as a playbook.
     pub(super) fn is_guided(&self) -> bool {
-        self.restore_etcd || self.replace_etcd_member.is_some()
+        self.restore_etcd
+            || self.replace_etcd_member.is_some()
+            || self.reissue_certificates
+            || self.revert_config.is_some()
     }
 
     /// Returns whether the command continues after its first action. Scripts written for a single action get only one.
@@ -128,9 +141,8 @@ pub(super) fn validate_args(
             suggest_or_list_candidates(name, &names, "the available playbooks are")
         ));
     }
-    for name in
-        [&args.node, &args.confirm, &args.replace_etcd_member].into_iter().flatten().chain(&args.declared_failed_nodes)
-    {
+    let node_args = [&args.node, &args.confirm, &args.replace_etcd_member, &args.revert_config];
+    for name in node_args.into_iter().flatten().chain(&args.declared_failed_nodes) {
         require_configured_node(name, cluster)?;
     }
     if args.snapshot.is_some() && !args.restore_etcd {

@@ -219,7 +219,7 @@ impl RecoverSession<'_> {
             let node = &plan.node;
             return Err(format!("this action must be confirmed with the node name (add --confirm {node})"));
         }
-        let prompt = format!("Run {} on {} in cluster \"{}\"", plan.playbook, plan.node, self.cluster);
+        let prompt = format!("Run {} on {} in cluster \"{}\"", plan.playbook, plan.node, self.cluster.name);
         let (question, accepted) = if needs_name && args.confirm.is_none() {
             let impact = match (erases, args.ignore_limits) {
                 (true, _) => "which takes the node offline and erases its data, including pod volumes",

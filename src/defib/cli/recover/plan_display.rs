@@ -16,7 +16,7 @@ use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
 use super::RecoverOutcome;
-use super::etcd_repair_hint::EtcdRepairHint;
+use super::repair_offers;
 use crate::cli::CliExit;
 
 /// Returns the lines that say why the daemon does not act, which run awaits approval, and whether the VIP is bypassed.
@@ -243,8 +243,8 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
             );
             RecoverOutcome::unknown(text)
         }
-        ([], _) if EtcdRepairHint::for_cluster(state).is_some() => RecoverOutcome::blocked(
-            "a repair that changes etcd's data runs only if you request it explicitly; no changes were made",
+        ([], _) if !repair_offers(state).is_empty() => RecoverOutcome::blocked(
+            "a repair that changes data, certificates or configuration runs only if you request it explicitly; no changes were made",
         ),
         ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::blocked(
             "no playbook can repair this problem, so operator action is required; no changes were made",

@@ -55,7 +55,7 @@ impl RecoverSession<'_> {
                 }
             };
             if state.daemon_instance_id != daemon_instance_id {
-                return (outcome_from_journal(self.daemon_client.journal_dir(), self.cluster, run), false);
+                return (outcome_from_journal(self.daemon_client.journal_dir(), &self.cluster.name, run), false);
             }
             for record in &records {
                 last_seen_revision = record.revision;
@@ -89,7 +89,7 @@ impl RecoverSession<'_> {
 
     /// Prints a record of the run. Returns the result if the record is the run's end.
     fn handle_record(&self, run: &str, record: &EventRecordJson) -> Option<RecoverOutcome> {
-        if record.cluster != self.cluster || record.body.run_id() != Some(run) {
+        if record.cluster != self.cluster.name || record.body.run_id() != Some(run) {
             return None;
         }
         if let Some(line) = journal_record_line::render_record_line(&record.body) {

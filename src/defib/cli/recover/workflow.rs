@@ -76,6 +76,9 @@ impl RecoverSession<'_> {
             Ok(diagnosis) => diagnosis,
             Err(error) => return self.report_daemon_unreachable(&error),
         };
+        if self.args.is_guided() {
+            return super::talos_steps::run(self.args, self.cluster, &initial.cluster_state).await;
+        }
         let mut progress = RecoverProgress::default();
         let mut step = RecoverStep::Prompt { diagnosis: Box::new(initial.clone()), plan_changed: false };
         let mut outcome = loop {

@@ -14,16 +14,25 @@ use super::ScenarioRunner;
 const VIP: &str = "192.0.2.100:6443";
 
 impl ScenarioRunner {
-    /// Returns the lines of the status screen, each with the prefix `| `.
-    pub(crate) fn status_screen_lines(&self) -> Vec<String> {
+    fn cluster_state(&self) -> api::ClusterStateJson {
         let cluster_info = self.build_cluster_info();
-        let state = api::build_cluster_state(
+        api::build_cluster_state(
             ClusterStateContext::without_daemon(
                 cluster_info.with_operating_mode(self.settings.mode),
                 self.clock_reading(),
             ),
             self.status(),
-        );
+        )
+    }
+
+    /// Returns the arguments of each repair that `defib recover` offers besides playbooks.
+    pub fn offered_repairs(&self) -> Vec<String> {
+        defib::cli::repair_offers(&self.cluster_state()).into_iter().map(|offer| offer.arguments).collect()
+    }
+
+    /// Returns the lines of the status screen, each with the prefix `| `.
+    pub(crate) fn status_screen_lines(&self) -> Vec<String> {
+        let state = self.cluster_state();
         let as_stored = |(seq, row): (i64, &UnnumberedRecord)| RecordRow {
             seq,
             at_ms: row.at_ms,

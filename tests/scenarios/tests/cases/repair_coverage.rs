@@ -3,12 +3,33 @@
 use std::collections::BTreeSet;
 
 use defib_presentation::api::HealthLevel;
-use defib_scenarios::{RepairFailure, RepairStart, has_repair, map_in_parallel, play_repairs};
+use defib_scenarios::{
+    RepairFailure, RepairStart, has_repair, map_in_parallel, play_repairs, run_scenario_with_extra_cluster_options,
+};
 
 use super::{DiagnosisCase, cases_dir, read_cases, repository_root};
 
+fn guided_repair(case: &DiagnosisCase) -> Option<&str> {
+    case.text.lines().find_map(|line| line.strip_prefix("guided repair: "))
+}
+
+/// A guided repair reads real nodes, so `make kubeadm` runs it. Checks that defib offers it, and that its test exists.
+fn check_guided_repair(case: &DiagnosisCase, arguments: &str) -> Result<(), String> {
+    let offers = run_scenario_with_extra_cluster_options(&case.text, "")?.offered_repairs();
+    if !offers.iter().any(|offer| offer == arguments) {
+        return Err(format!("{}: defib offers only {offers:?}", case.name));
+    }
+    let files = std::fs::read_dir(repository_root().join("tests/e2e/kubeadm")).map_err(|error| error.to_string())?;
+    let mut sources = files.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
+    let has_test = sources.any(|source| source.contains(&format!("Reproduces the case `{}`", case.name)));
+    if has_test { Ok(()) } else { Err(format!("{}: no lab test reproduces this case", case.name)) }
+}
+
 /// Returns how the case's repairs must be started. Fails if they do not improve the cluster's state either way.
 fn play_case(case: &DiagnosisCase) -> Result<RepairStart, String> {
+    if let Some(arguments) = guided_repair(case) {
+        return check_guided_repair(case, arguments).map(|()| RepairStart::Confirmed);
+    }
     let play = |start| play_repairs(&case.text, start).map(|runner| (start, runner));
     let result = match play(RepairStart::Automatic) {
         Err(RepairFailure::NotStarted(_)) => play(RepairStart::Confirmed),
@@ -29,7 +50,7 @@ fn diagnose_and_repair() -> Result<(), String> {
     let listed = BTreeSet::from_iter(list.lines().filter(|line| !line.starts_with('#')));
     let mut cases = read_cases(&cases_dir())?;
     assert_eq!(cases.iter().filter(|case| listed.contains(case.name.as_str())).count(), listed.len());
-    cases.retain(|case| has_repair(&case.text));
+    cases.retain(|case| has_repair(&case.text) || guided_repair(case).is_some());
 
     let results = map_in_parallel(&cases, |case| Ok(play_case(case)))?;
     let failures = Vec::from_iter(results.iter().filter_map(|result| result.clone().err()));
@@ -37,7 +58,8 @@ fn diagnose_and_repair() -> Result<(), String> {
     let mut starts = Vec::new();
     for (case, start) in cases.iter().zip(results.into_iter().flatten()) {
         if listed.contains(case.name.as_str()) {
-            println!("ended: {} ({start:?})", case.name);
+            let note = guided_repair(case).map_or("", |_| "; offered here, and run by `make kubeadm`");
+            println!("ended: {} ({start:?}{note})", case.name);
             starts.push(start);
         }
     }

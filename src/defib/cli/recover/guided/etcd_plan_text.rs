@@ -4,9 +4,9 @@ use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 
-use crate::etcd_recovery::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep, RestoreSource};
-use crate::etcd_recovery::plan_store::PlanStore;
-use crate::etcd_recovery::preconditions::{InspectedNode, ProofOfDamage};
+use crate::guided_recovery::etcd::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep, RestoreSource};
+use crate::guided_recovery::etcd::plan_store::PlanStore;
+use crate::guided_recovery::etcd::preconditions::{InspectedNode, ProofOfDamage};
 
 /// Returns the arguments of `defib recover` that resume the plan.
 pub(super) fn flags(plan: &RecoveryPlan) -> String {

@@ -1,4 +1,4 @@
-//! The guided etcd repairs, with a stub for `ssh`. `tests/e2e/kubeadm/etcd_recovery.rs` runs them on real nodes.
+//! The guided repairs, with a stub for `ssh`. `tests/e2e/kubeadm` runs them on real nodes.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -42,6 +42,11 @@ fn invalid_use_reaches_no_node() {
         ("kubeadm", "--snapshot defib.yaml --yes", "--restore-etcd"),
         ("kubeadm", "--restore-etcd --dry-run --snapshot missing.db", "missing.db is not a file"),
         ("kubeadm", "--dry-run --user admin", "defib's own SSH keys"),
+        ("kubeadm", "--reissue-certificates", "on a terminal"),
+        ("rke2", "--revert-config cp1", "on a terminal"),
+        ("kubeadm", "--revert-config cp1 --yes", "cannot be used with"),
+        ("kubeadm", "--revert-config cp9 --dry-run", "cp9"),
+        ("k3s", "--reissue-certificates --dry-run", "requires `distribution: kubeadm`"),
         ("k3s", "--restore-etcd --dry-run", "requires `distribution: kubeadm`"),
     ] {
         let (code, text, calls) = recover(distribution, arguments, SSH_STUB);
@@ -64,4 +69,45 @@ fn node_that_rejects_the_login_is_not_powered_off() {
     let stub = "#!/bin/sh\necho 'admin@127.0.0.1: Permission denied (publickey).' >&2\nexit 255\n";
     let (code, text, _) = recover("kubeadm", "--restore-etcd --dry-run --declare-failed cp1", stub);
     assert!(code == EXIT_REJECTED && text.contains("cp1 responds"), "{text}");
+}
+
+/// Checks a dry run for each of the `variants`, whose words replace the `@` in the node's report. Only the first
+/// variant may pass the checks.
+fn assert_dry_runs(arguments: &str, report: &str, variants: &[(&str, &str)]) {
+    for (index, (words, expected)) in variants.iter().enumerate() {
+        let stub = format!("{SSH_STUB}printf '%s\\n' {}\n", report.replace('@', words));
+        let (code, text, calls) = recover("kubeadm", &format!("{arguments} --dry-run"), &stub);
+        assert_eq!((code, calls.as_str()), (if index == 0 { 0 } else { EXIT_REJECTED }, "'inspect'"), "{text}");
+        assert!(text.contains(expected), "{words}: {text}");
+    }
+}
+
+#[test]
+fn revert_checks_every_precondition() {
+    let report = "now=9000 component=k3s @ checksum=ab saved_at=100 upgraded_at=50 failed_after=900";
+    let variants = [
+        ("'diff=-etcd-s3-secret-key: abcdef' 'diff=-profile: cis'", "-etcd-s3-secret-key: (hidden) -profile: cis"),
+        ("", "has not changed"),
+        ("saved_at=0", "--config-backup"),
+        ("diff=-a owner=rancher", "Rancher manages"),
+        ("diff=-a owner=cluster-api", "Cluster API manages"),
+        ("diff=-a upgraded_at=200", "program was replaced"),
+        ("diff=-a failed_after=901", "may not be the cause"),
+        ("diff=-a failed_after=unchanged", "already failing"),
+        ("diff=-a reverted_before=true", "/k3s/rejected-ab/reverted"),
+        ("diff=-a 'good=cluster-init: true'", "never reverts a change of cluster-init"),
+    ];
+    assert_dry_runs("--revert-config cp1", report, &variants);
+}
+
+#[test]
+fn reissue_checks_the_ca_and_the_clock() {
+    let report = "node_name=cp1 certificate=etcd/peer ca=A missing_name=IP:127.0.0.1 @ now=$(date +%s)";
+    let variants = [
+        ("can_sign=true", "reissue the etcd/peer certificate, which lacks IP:127.0.0.1"),
+        ("", "has no key on that node"),
+        ("can_sign=true now=$(($(date +%s) + 600))", "correct the time"),
+        ("can_sign=true certificate=etcd/peer ca=B", "never changes a CA"),
+    ];
+    assert_dry_runs("--reissue-certificates", report, &variants);
 }

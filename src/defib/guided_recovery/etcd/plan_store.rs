@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use defib_system::input_file::read_with_size_limit;
 use defib_system::private_files;
 
-use super::RecoveryError;
 use super::plan::RecoveryPlan;
 use super::preconditions::Refusal;
+use crate::guided_recovery::RecoveryError;
 
 const MAX_PLAN_BYTES: u64 = 1 << 20;
 

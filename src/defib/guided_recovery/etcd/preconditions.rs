@@ -37,8 +37,8 @@ pub(crate) enum Refusal {
     #[error("the etcd member {0} may still be running; add its node to defib.yaml")]
     UnconfiguredMember(String),
     #[error(
-        "the database changed {} ago, and the other members may still return. Wait until it is unchanged for {}, or add \
-         --waive-for",
+        "the database changed {} ago, and the other members may still return. Wait until it is unchanged for {}, or \
+         add --waive-for",
         HumanDuration(*.0),
         HumanDuration(MIN_TIME_WITHOUT_WRITES)
     )]

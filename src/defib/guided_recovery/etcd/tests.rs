@@ -7,12 +7,12 @@ use defib_clusters::guided_recovery::etcd_node_state::{
 };
 use defib_config::NodeConfig;
 
-use super::RecoveryError;
 use super::plan::{RecoveryPlan, RecoveryStep, RestoreSource};
 use super::plan_store::PlanStore;
 use super::preconditions::{
     HealthyMembers, InspectedNode, ProofOfDamage, Refusal, check_quorum_is_lost, check_waiting_time, select_survivor,
 };
+use crate::guided_recovery::RecoveryError;
 
 fn config(number: u8) -> NodeConfig {
     NodeConfig {
@@ -187,7 +187,7 @@ fn revision_rises_above_that_of_an_earlier_restore() {
 fn store_is_exclusive_and_keeps_an_unreadable_plan() {
     let dir = tempfile::tempdir().unwrap();
     let store = PlanStore::open(dir.path().to_owned()).unwrap();
-    assert!(matches!(PlanStore::open(dir.path().to_owned()), Err(RecoveryError::Refused(Refusal::AlreadyRunning))));
+    assert!(matches!(PlanStore::open(dir.path().to_owned()), Err(RecoveryError::EtcdRefused(Refusal::AlreadyRunning))));
     let plan = RecoveryPlan { completed_steps: 3, ..restore_plan(9, 9) };
     store.save(&plan).unwrap();
     let loaded = store.load_unfinished().unwrap().unwrap();

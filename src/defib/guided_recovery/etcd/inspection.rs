@@ -6,21 +6,14 @@ use std::time::Duration;
 
 use defib_clusters::guided_recovery::etcd_node::{DatabaseCopy, EtcdNode, EtcdNodeChange};
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
-use defib_clusters::guided_recovery::script_runner::NodeScriptError;
-use defib_clusters::node_driver::ssh::installation::AdminLogin;
-use defib_config::{ClusterConfig, NodeConfig};
+use defib_clusters::guided_recovery::script_runner::{NodeScriptError, test_login};
+use defib_config::NodeConfig;
 
 use super::plan::{PlannedNode, RecoveryPlan, RestoreSource};
 use super::preconditions::{self, HealthyMembers, InspectedNode, ProofOfDamage, Refusal};
-use super::{RecoveryError, VerificationFailure};
+use crate::guided_recovery::{ClusterAccess, RecoveryError, VerificationFailure};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The nodes of one cluster, reached through the operator's login. Calls run one at a time, because ssh may prompt.
-pub(crate) struct ClusterAccess<'a> {
-    pub(crate) cluster: &'a ClusterConfig,
-    pub(crate) login: AdminLogin,
-}
 
 impl ClusterAccess<'_> {
     pub(super) fn on_node<T>(
@@ -28,15 +21,12 @@ impl ClusterAccess<'_> {
         node: &PlannedNode,
         operation: impl FnOnce(EtcdNode<'_>) -> Result<T, NodeScriptError>,
     ) -> Result<T, RecoveryError> {
-        operation(EtcdNode::new(&self.login, node.address))
-            .map_err(|source| RecoveryError::Node { node: node.name.clone(), source })
+        operation(EtcdNode::new(&self.login, node.address)).map_err(RecoveryError::on(&node.name))
     }
 
     fn inspect(&self, node: &NodeConfig) -> Result<InspectedNode, RecoveryError> {
-        match EtcdNode::new(&self.login, node.address).inspect() {
-            Ok(state) => Ok(InspectedNode::new(node, state)?),
-            Err(source) => Err(RecoveryError::Node { node: node.name.clone(), source }),
-        }
+        let state = EtcdNode::new(&self.login, node.address).inspect().map_err(RecoveryError::on(&node.name))?;
+        Ok(InspectedNode::new(node, state)?)
     }
 
     /// Returns the state of every node that is not powered off, if quorum is lost.
@@ -59,10 +49,9 @@ impl ClusterAccess<'_> {
     pub(super) fn check_powered_off(&self, declared_failed: &[String]) -> Result<Vec<&NodeConfig>, RecoveryError> {
         let nodes = Vec::from_iter(self.cluster.nodes.iter().filter(|node| declared_failed.contains(&node.name)));
         for node in &nodes {
-            match self.inspect(node) {
-                Err(RecoveryError::Node { source: NodeScriptError::Unreachable(_), .. })
-                    if !self.responds_over_tcp(node) => {}
-                Err(error @ RecoveryError::Node { source: NodeScriptError::Spawn(_), .. }) => return Err(error),
+            match test_login(&self.login, node.address) {
+                Err(NodeScriptError::Unreachable(_)) if !self.responds_over_tcp(node) => {}
+                Err(error @ NodeScriptError::Spawn(_)) => return Err(RecoveryError::Local(error)),
                 _ => return Err(Refusal::NotPoweredOff(node.name.clone()).into()),
             }
         }

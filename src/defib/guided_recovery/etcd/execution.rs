@@ -1,32 +1,23 @@
 //! Runs the remaining steps of a plan.
 
-use std::time::{Duration, Instant};
-
 use defib_clusters::guided_recovery::etcd_node::{DatabaseCopy, EtcdNodeChange};
 use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, MemberReport};
 
-use super::inspection::ClusterAccess;
 use super::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep};
 use super::plan_store::PlanStore;
 use super::preconditions::{Refusal, newest_revision};
-use super::{RecoveryError, VerificationFailure};
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-type Result<T> = std::result::Result<T, RecoveryError>;
+use crate::guided_recovery::{ClusterAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure};
 
 pub(crate) struct PlanExecution<'a> {
     pub(crate) access: &'a ClusterAccess<'a>,
     pub(crate) store: &'a PlanStore,
     pub(crate) plan: RecoveryPlan,
-    /// How long a step waits for each of its conditions.
-    pub(crate) timeout: Duration,
 }
 
 impl PlanExecution<'_> {
     /// Calls `on_step` before each step. After an error, the store has an unfinished plan if the recovery can resume.
     pub(crate) fn run(&mut self, mut on_step: impl FnMut(&RecoveryPlan, &RecoveryStep)) -> Result<()> {
-        self.check_restore_can_resume()?;
+        self.check_can_resume()?;
         while let Some(step) = self.plan.steps.get(self.plan.completed_steps) {
             if !step.is_preparation() {
                 self.store.save(&self.plan)?;
@@ -38,11 +29,17 @@ impl PlanExecution<'_> {
         self.store.archive(&self.plan)
     }
 
-    /// During an interruption, a declared node may have returned, or someone may have deleted the new data.
-    fn check_restore_can_resume(&self) -> Result<()> {
-        let Procedure::Restore(data) = &self.plan.procedure else { return Ok(()) };
+    /// During an interruption, a member may have failed or returned, or someone may have deleted the new data.
+    fn check_can_resume(&self) -> Result<()> {
         let source = &self.plan.source;
         let completed = self.plan.steps.get(..self.plan.completed_steps).unwrap_or_default();
+        let Procedure::Restore(data) = &self.plan.procedure else {
+            if completed.contains(&RecoveryStep::StopControlPlane) && !completed.contains(&RecoveryStep::MoveDataAside)
+            {
+                self.check_other_members()?;
+            }
+            return Ok(());
+        };
         let is_serving = completed.contains(&RecoveryStep::StartControlPlane(source.clone()));
         if completed.contains(&RecoveryStep::StopControlPlane) && !is_serving {
             self.access.check_powered_off(&data.powered_off_nodes)?;
@@ -51,6 +48,16 @@ impl PlanExecution<'_> {
             self.access.on_node(source, |node| node.require_prepared_restore())?;
         }
         Ok(())
+    }
+
+    fn check_other_members(&self) -> Result<()> {
+        for node in &self.plan.unchanged_nodes {
+            let report = self.access.on_node(node, |node| node.describe_member())?;
+            if !report.has_quorum {
+                return Err(Refusal::OtherMemberUnhealthy(node.name.clone()).into());
+            }
+        }
+        self.verify_members(&self.plan.unchanged_nodes)
     }
 
     fn run_step(&self, step: &RecoveryStep) -> Result<()> {
@@ -64,16 +71,18 @@ impl PlanExecution<'_> {
                 self.apply(source, EtcdNodeChange::PrepareRestore { copy, cluster_token, revision_bump })
             }
             RecoveryStep::StopControlPlane => self.stop_or_cancel(),
-            RecoveryStep::RemoveMember { member_id } => self.wait_for(|| self.remove_member(*member_id)),
+            RecoveryStep::RemoveMember { member_id } => self.access.wait_for(|| self.remove_member(*member_id)),
             RecoveryStep::MoveDataAside => self.apply_to_changed_nodes(EtcdNodeChange::MoveDataAside {
                 directory_name: &self.plan.old_data_dir_name(),
             }),
             RecoveryStep::StartRestoredEtcd { revision, key_count } => self.start_restored_etcd(*revision, *key_count),
-            RecoveryStep::JoinMember(node) => self.wait_for(|| self.join_member(node)),
+            RecoveryStep::JoinMember(node) => self.access.wait_for(|| self.join_member(node)),
             RecoveryStep::StartControlPlane(node) => self.apply(node, EtcdNodeChange::StartControlPlane),
             RecoveryStep::Verify => {
-                self.verify_leases()?;
-                self.wait_for(|| self.verify_members())
+                let nodes = self.plan.changed_nodes.iter();
+                self.access
+                    .verify_leases(NODE_LEASE_NAMESPACE, nodes.map(|node| (node.member_name.as_str(), node.address)))?;
+                self.access.wait_for(|| self.verify_members(&Vec::from_iter(self.plan.all_nodes().cloned())))
             }
         }
     }
@@ -84,17 +93,6 @@ impl PlanExecution<'_> {
 
     fn apply_to_changed_nodes(&self, change: EtcdNodeChange<'_>) -> Result<()> {
         self.plan.changed_nodes.iter().try_for_each(|node| self.apply(node, change))
-    }
-
-    /// Repeats an attempt until it succeeds. Returns its last error after the timeout.
-    fn wait_for<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
-        let started = Instant::now();
-        loop {
-            match attempt() {
-                Err(_) if started.elapsed() < self.timeout => std::thread::sleep(POLL_INTERVAL),
-                result => return result,
-            }
-        }
     }
 
     /// Returns a complete report of a member that has quorum.
@@ -127,7 +125,7 @@ impl PlanExecution<'_> {
             }
         };
         let result = stop();
-        if let Err(RecoveryError::Refused(_)) = result {
+        if let Err(RecoveryError::EtcdRefused(_)) = result {
             // An unreachable node must not keep the others stopped.
             let nodes = self.plan.changed_nodes.iter();
             let results = Vec::from_iter(nodes.map(|node| self.apply(node, EtcdNodeChange::StartControlPlane)));
@@ -163,8 +161,8 @@ impl PlanExecution<'_> {
         let source = &self.plan.source;
         self.apply(source, EtcdNodeChange::StartRestoredEtcd)?;
         // The database contains the alarms of the old cluster.
-        self.wait_for(|| self.apply(source, EtcdNodeChange::DisarmAlarms))?;
-        let actual = self.wait_for(|| self.access.on_node(source, |node| node.count_keys_at(revision)))?;
+        self.access.wait_for(|| self.apply(source, EtcdNodeChange::DisarmAlarms))?;
+        let actual = self.access.wait_for(|| self.access.on_node(source, |node| node.count_keys_at(revision)))?;
         match key_count {
             // An earlier revision bump leaves a record with an empty key, which only etcdutl counts.
             Some(expected) if !matches!(expected.checked_sub(actual), Some(0 | 1)) => {
@@ -198,28 +196,16 @@ impl PlanExecution<'_> {
         self.describe_serving_member(node).map(drop)
     }
 
-    /// A renewed lease shows that a kubelet can write through the control plane endpoint.
-    fn verify_leases(&self) -> Result<()> {
-        let nodes = &self.plan.changed_nodes;
-        let read_lease = |node| self.access.on_node(node, |node| node.lease_renewal_time());
-        let first_times: Vec<_> = nodes.iter().map(|node| self.wait_for(|| read_lease(node))).collect::<Result<_>>()?;
-        for (node, first_time) in nodes.iter().zip(first_times) {
-            let not_renewed = || VerificationFailure::LeaseNotRenewed(node.name.clone()).into();
-            self.wait_for(|| if read_lease(node)? == first_time { Err(not_renewed()) } else { Ok(()) })?;
-        }
-        Ok(())
-    }
-
-    fn verify_members(&self) -> Result<()> {
+    fn verify_members(&self, nodes: &[PlannedNode]) -> Result<()> {
         let expected = self.describe_serving_member(&self.plan.source)?;
-        for node in self.plan.all_nodes() {
+        for node in nodes {
             let report = self.describe_serving_member(node)?;
             if report.cluster_id() != expected.cluster_id() || report.members != expected.members {
                 return Err(VerificationFailure::MembershipDiffers.into());
             }
         }
         let revision = expected.status.map_or(0, |status| status.header.revision);
-        let hashes = self.access.read_hashes(self.plan.all_nodes(), revision)?;
+        let hashes = self.access.read_hashes(nodes.iter(), revision)?;
         if hashes.iter().any(|hash| *hash != hashes[0]) {
             return Err(VerificationFailure::HashesDiffer.into());
         }

@@ -120,8 +120,7 @@ impl RecoveryPlan {
         mut steps: Vec<RecoveryStep>,
     ) -> RecoveryPlan {
         steps.push(RecoveryStep::Verify);
-        let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now());
-        let created_at = now.to_string().replace([':', '-'], "");
+        let created_at = crate::guided_recovery::timestamp_for_file_name();
         let unchanged_nodes = Vec::new();
         RecoveryPlan { created_at, procedure, source, changed_nodes, unchanged_nodes, steps, completed_steps: 0 }
     }

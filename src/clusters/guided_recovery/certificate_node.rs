@@ -1,0 +1,101 @@
+//! The functions of `deploy/node/certificate-reissue.sh`, with types.
+
+use std::net::IpAddr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use defib_formats::sanitize::sanitize_server_text;
+
+use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections, values_of};
+use crate::node_driver::ssh::installation::AdminLogin;
+use crate::node_driver::ssh::responses::value_of;
+
+const SCRIPT: &str = include_str!("../../../deploy/node/certificate-reissue.sh");
+
+type Result<T> = std::result::Result<T, NodeScriptError>;
+
+/// The certificates that are specific to one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeCertificate {
+    Apiserver,
+    EtcdServer,
+    EtcdPeer,
+    KubeletClient,
+}
+
+impl NodeCertificate {
+    const ALL: [Self; 4] = [Self::Apiserver, Self::EtcdServer, Self::EtcdPeer, Self::KubeletClient];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Apiserver => "apiserver",
+            Self::EtcdServer => "etcd/server",
+            Self::EtcdPeer => "etcd/peer",
+            Self::KubeletClient => "kubelet",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateState {
+    pub kind: NodeCertificate,
+    pub ca_fingerprint: String,
+    /// The addresses that clients use but the certificate lacks, such as `IP:192.0.2.2`.
+    pub missing_names: Vec<String>,
+    pub is_expired: bool,
+    /// Whether the node has the CA that issued the certificate, unexpired and with its key.
+    pub can_sign: bool,
+}
+
+#[derive(Debug)]
+pub struct NodeCertificates {
+    /// The name of the Node object.
+    pub kubernetes_name: String,
+    /// The absolute difference from this host's clock.
+    pub clock_offset: Duration,
+    /// A certificate that `kubeadm certs renew` covers has expired.
+    pub needs_renewal: bool,
+    pub certificates: Vec<CertificateState>,
+}
+
+/// A kubeadm node that runs an API server.
+#[derive(Clone, Copy)]
+pub struct CertificateNode<'a>(ScriptRunner<'a>);
+
+impl<'a> CertificateNode<'a> {
+    pub fn new(login: &'a AdminLogin, address: IpAddr) -> CertificateNode<'a> {
+        CertificateNode(ScriptRunner { login, address, script: SCRIPT })
+    }
+
+    pub fn inspect(&self) -> Result<NodeCertificates> {
+        let output = self.0.call(&["inspect"])?;
+        let node_time = Duration::from_secs(required_value(&output, "now")?);
+        let parse = |(name, section)| {
+            let kind = NodeCertificate::ALL.into_iter().find(|kind| kind.name() == name);
+            Ok(CertificateState {
+                kind: kind.ok_or(NodeScriptError::InvalidOutput("certificate"))?,
+                ca_fingerprint: required_value(section, "ca")?,
+                missing_names: values_of(section, "missing_name").map(sanitize_server_text).collect(),
+                is_expired: value_of(section, "expired").is_some(),
+                can_sign: value_of(section, "can_sign").is_some(),
+            })
+        };
+        Ok(NodeCertificates {
+            kubernetes_name: required_value(&output, "node_name")?,
+            clock_offset: UNIX_EPOCH.elapsed().unwrap_or_default().abs_diff(node_time),
+            needs_renewal: value_of(&output, "needs_renewal").is_some(),
+            certificates: sections(&output, "\ncertificate=").map(parse).collect::<Result<_>>()?,
+        })
+    }
+
+    /// Saves the old files in `archive`, reissues the certificates and restarts the kubelet.
+    pub fn repair(&self, archive: &str, renews_all: bool, certificates: &[CertificateState]) -> Result<()> {
+        let mut arguments = vec!["repair", archive, if renews_all { "true" } else { "false" }];
+        arguments.extend(certificates.iter().map(|state| state.kind.name()));
+        self.0.call(&arguments).map(drop)
+    }
+
+    /// Whether the server presents the certificate that is on disk.
+    pub fn is_served(&self, certificate: NodeCertificate) -> Result<bool> {
+        Ok(value_of(&self.0.call(&["check_served", certificate.name()])?, "served").is_some())
+    }
+}

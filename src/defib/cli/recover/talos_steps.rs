@@ -1,0 +1,68 @@
+//! `--restore-etcd` and `--revert-config` on Talos. Both only print the commands that change a node.
+
+use defib_config::{ClusterConfig, NodeConfig};
+use defib_engine::platform::Platform;
+use defib_presentation::api::{ClusterHeadline, ClusterStateJson};
+use defib_system::wall_clock::format_utc_time_of_day;
+
+use super::RecoverArgs;
+use crate::cli::snapshot::take_snapshot;
+use crate::cli::{CliExit, print_error, print_line, print_wrapped_lines, print_wrapped_text};
+
+pub(super) fn is_requested(args: &RecoverArgs, cluster: &ClusterConfig) -> bool {
+    let has_kubeadm_options =
+        args.snapshot.is_some() || !args.declared_failed_nodes.is_empty() || args.login.is_given();
+    cluster.platform() == Platform::Talos && (args.restore_etcd || args.revert_config.is_some()) && !has_kubeadm_options
+}
+
+pub(super) async fn run(args: &RecoverArgs, cluster: &ClusterConfig, state: &ClusterStateJson) -> CliExit {
+    match cluster.nodes.iter().find(|node| args.revert_config.as_ref() == Some(&node.name)) {
+        Some(node) => print_revert_steps(node, &state.headline),
+        None => prepare_restore(args, cluster, state).await,
+    }
+    print_error("defib: no node was changed, because defib does not run this repair on Talos");
+    CliExit::Blocked
+}
+
+async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &ClusterStateJson) {
+    let Some(plan) = &state.etcd_restore_plan else {
+        print_wrapped_text("Do not restore etcd. defib has not found that a majority of its members is missing.");
+        return;
+    };
+    let mut commands = plan.commands.clone();
+    if let Some(node) = plan.source_node.as_ref().filter(|_| !args.dry_run) {
+        // The plan's commands use this name.
+        let file = format!("./etcd-{node}.db");
+        if std::fs::symlink_metadata(&file).is_ok() {
+            print_error(&format!("defib: the steps would overwrite {file}; run this command in another directory"));
+            return;
+        }
+        if take_snapshot(cluster, Some(node), Some(file.clone().into())).await == CliExit::Success {
+            commands.retain(|step| !step.command.ends_with(&format!(" {file}")));
+        } else {
+            print_error("defib: no verified copy was saved, so do not skip the backup commands below");
+        }
+    }
+    print_wrapped_lines(plan.render_without_commands(format_utc_time_of_day).into_iter());
+    for step in commands {
+        print_line(&format!("    # {}", step.purpose));
+        print_line(&format!("    {}", step.command));
+    }
+}
+
+fn print_revert_steps(node: &NodeConfig, headline: &ClusterHeadline) {
+    let differences = headline.differences.iter().map(String::as_str);
+    let changes = Vec::from_iter(differences.chain(headline.changes_not_in_differences()));
+    print_line(if changes.is_empty() { "defib has seen no change that preceded a fault." } else { "What changed:" });
+    print_wrapped_lines(changes.iter().map(|change| format!("  {change}")));
+    print_wrapped_text(
+        "Never revert keys, CAs, tokens, network ranges, or a minor version of etcd or Kubernetes that has been in \
+         use. If Omni or Cluster API manages the node, revert the change there.",
+    );
+    let talosctl = format!("    talosctl -n {0} -e {0}", node.address);
+    print_wrapped_text("To try your earlier machine configuration for ten minutes, and then to keep it:");
+    print_line(&format!("{talosctl} apply-config --mode=try --timeout=10m -f controlplane.yaml"));
+    print_line(&format!("{talosctl} apply-config --mode=no-reboot -f controlplane.yaml"));
+    print_wrapped_text("To undo a Talos upgrade, with a reboot, if etcd has quorum without this node:");
+    print_line(&format!("{talosctl} rollback"));
+}

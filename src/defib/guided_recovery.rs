@@ -1,0 +1,114 @@
+//! The repairs that run through the operator's own SSH login. Only `defib recover` uses this module.
+
+pub(crate) mod certificates;
+pub(crate) mod config_revert;
+pub(crate) mod etcd;
+
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use defib_clusters::guided_recovery::script_runner::{NodeScriptError, lease_renewal_time};
+use defib_clusters::node_driver::ssh::installation::AdminLogin;
+use defib_config::ClusterConfig;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
+
+type Result<T> = std::result::Result<T, RecoveryError>;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecoveryError {
+    #[error(transparent)]
+    EtcdRefused(#[from] etcd::preconditions::Refusal),
+    #[error(transparent)]
+    ReissueRefused(#[from] certificates::Refusal),
+    #[error(transparent)]
+    RevertRefused(#[from] config_revert::Refusal),
+    #[error("canceled because the name does not match")]
+    NotConfirmed,
+    #[error("{node}")]
+    Node { node: String, source: NodeScriptError },
+    #[error(transparent)]
+    NotVerified(#[from] VerificationFailure),
+    #[error("cannot use {}", .0.display())]
+    LocalFile(PathBuf, #[source] io::Error),
+    #[error(transparent)]
+    Local(NodeScriptError),
+}
+
+impl RecoveryError {
+    /// Returns a conversion that names the node, unless the failure was on this host.
+    fn on(node: &str) -> impl Fn(NodeScriptError) -> RecoveryError + Copy {
+        move |source| match source {
+            NodeScriptError::Spawn(_) | NodeScriptError::LocalIo(_) => RecoveryError::Local(source),
+            _ => RecoveryError::Node { node: node.to_owned(), source },
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VerificationFailure {
+    #[error("etcd on {0} is not serving")]
+    NotServing(String),
+    #[error("{0} is not in the etcd member list")]
+    NotListed(String),
+    #[error("the restored database has {actual} keys instead of {expected}")]
+    KeyCount { expected: u64, actual: u64 },
+    #[error("the etcd members report different cluster IDs or member lists")]
+    MembershipDiffers,
+    #[error("the etcd members are compacted to different revisions, so their data cannot be compared")]
+    CompactionDiffers,
+    #[error("the etcd members report different data hashes")]
+    HashesDiffer,
+    #[error("the lease {0} is not being renewed")]
+    LeaseNotRenewed(String),
+    #[error("{node} does not serve its new {certificate} certificate")]
+    CertificateNotServed { node: String, certificate: &'static str },
+    #[error("{0} is not ready with the reverted configuration")]
+    NotReady(String),
+    #[error("{0} restarted with the reverted configuration")]
+    Restarted(String),
+    #[error("something changed the configuration of {0} again; revert the change at its source")]
+    ChangedAgain(String),
+}
+
+/// The nodes of one cluster, reached through the operator's login. Calls run one at a time, because ssh may prompt.
+pub(crate) struct ClusterAccess<'a> {
+    pub(crate) cluster: &'a ClusterConfig,
+    pub(crate) login: AdminLogin,
+    /// How long a step waits for each of its conditions.
+    pub(crate) timeout: Duration,
+}
+
+impl ClusterAccess<'_> {
+    /// Repeats an attempt until it succeeds. Returns its last error after the timeout.
+    fn wait_for<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
+        let started = Instant::now();
+        loop {
+            match attempt() {
+                Err(_) if started.elapsed() < self.timeout => std::thread::sleep(POLL_INTERVAL),
+                result => return result,
+            }
+        }
+    }
+
+    /// Checks that each named lease is renewed, and that the API server at its address is ready.
+    fn verify_leases<'n>(&self, namespace: &str, leases: impl Iterator<Item = (&'n str, IpAddr)>) -> Result<()> {
+        let read = |(name, address): (&str, IpAddr)| {
+            lease_renewal_time(&self.login, address, namespace, name).map_err(RecoveryError::on(&address.to_string()))
+        };
+        let first_times = leases.map(|lease| Ok((lease, self.wait_for(|| read(lease))?)));
+        for (lease, first_time) in first_times.collect::<Result<Vec<_>>>()? {
+            let not_renewed = || VerificationFailure::LeaseNotRenewed(format!("{namespace}/{}", lease.0)).into();
+            self.wait_for(|| if read(lease)? == first_time { Err(not_renewed()) } else { Ok(()) })?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the time in UTC, without punctuation.
+fn timestamp_for_file_name() -> String {
+    humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string().replace([':', '-'], "")
+}

@@ -1,0 +1,119 @@
+//! Reissues the certificates that a renewal cannot repair: those with wrong names, and a kubelet's expired one.
+
+use std::time::Duration;
+
+use defib_clusters::guided_recovery::certificate_node::{
+    CertificateNode, CertificateState, NodeCertificate, NodeCertificates,
+};
+use defib_clusters::guided_recovery::script_runner::NodeScriptError;
+use defib_config::NodeConfig;
+use defib_engine::interface::settings::NodeRoles;
+use defib_engine::time::HumanDuration;
+
+use super::{ClusterAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure, timestamp_for_file_name};
+
+const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(60);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("the clocks of {} and this host differ by {}; correct the time first", .0, HumanDuration(*.1))]
+    ClocksDiffer(String, Duration),
+    #[error("{0} has another CA than {1}. defib never changes a CA")]
+    AuthoritiesDiffer(String, String),
+    #[error("the CA that issued the {1} certificate on {0} has expired, was replaced, or has no key on that node")]
+    CannotSign(String, &'static str),
+    #[error("the certificates have changed since the plan was made; run the command again")]
+    PlanOutdated,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReissuePlan<'a> {
+    pub(crate) nodes: Vec<NodeReissue<'a>>,
+    /// The errors of the nodes that were skipped.
+    pub(crate) unreachable_nodes: Vec<RecoveryError>,
+    /// The file on each node that receives the old certificates.
+    pub(crate) archive: String,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct NodeReissue<'a> {
+    pub(crate) node: &'a NodeConfig,
+    kubernetes_name: String,
+    pub(crate) certificates: Vec<CertificateState>,
+    pub(crate) renews_all: bool,
+}
+
+impl<'a> ReissuePlan<'a> {
+    pub(crate) fn make(access: &ClusterAccess<'a>) -> Result<ReissuePlan<'a>> {
+        let archive = format!("/etc/kubernetes/tmp/defib-certificates-{}.tar", timestamp_for_file_name());
+        let mut plan = ReissuePlan { nodes: Vec::new(), unreachable_nodes: Vec::new(), archive };
+        let mut inspected: Vec<(&NodeConfig, CertificateState)> = Vec::new();
+        for node in access.cluster.nodes.iter().filter(|node| node.roles != NodeRoles::EtcdOnly) {
+            let state = match CertificateNode::new(&access.login, node.address).inspect() {
+                Err(error @ NodeScriptError::Unreachable(_)) => {
+                    plan.unreachable_nodes.push(RecoveryError::on(&node.name)(error));
+                    continue;
+                }
+                result => result.map_err(RecoveryError::on(&node.name))?,
+            };
+            if state.clock_offset > MAX_CLOCK_OFFSET {
+                return Err(Refusal::ClocksDiffer(node.name.clone(), state.clock_offset).into());
+            }
+            for certificate in &state.certificates {
+                if let Some((first_node, first)) = inspected.iter().find(|(_, other)| other.kind == certificate.kind)
+                    && first.ca_fingerprint != certificate.ca_fingerprint
+                {
+                    return Err(Refusal::AuthoritiesDiffer(node.name.clone(), first_node.name.clone()).into());
+                }
+                inspected.push((node, certificate.clone()));
+            }
+            plan.nodes.extend(NodeReissue::select(node, state)?);
+        }
+        Ok(plan)
+    }
+
+    /// Repeats the checks, because the confirmation may be hours old. Calls `on_node` before it changes a node.
+    pub(crate) fn apply(&self, access: &ClusterAccess<'a>, on_node: impl Fn(&NodeConfig)) -> Result<()> {
+        if ReissuePlan::make(access)?.nodes != self.nodes {
+            return Err(Refusal::PlanOutdated.into());
+        }
+        for NodeReissue { node, certificates, renews_all, .. } in &self.nodes {
+            on_node(node);
+            let script = CertificateNode::new(&access.login, node.address);
+            script.repair(&self.archive, *renews_all, certificates).map_err(RecoveryError::on(&node.name))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn verify(&self, access: &ClusterAccess<'_>) -> Result<()> {
+        for NodeReissue { node, certificates, .. } in &self.nodes {
+            let script = CertificateNode::new(&access.login, node.address);
+            for state in certificates.iter().filter(|state| state.kind != NodeCertificate::KubeletClient) {
+                access.wait_for(|| {
+                    if script.is_served(state.kind).map_err(RecoveryError::on(&node.name))? {
+                        return Ok(());
+                    }
+                    let certificate = state.kind.name();
+                    Err(VerificationFailure::CertificateNotServed { node: node.name.clone(), certificate }.into())
+                })?;
+            }
+        }
+        let node_leases = self.nodes.iter().map(|entry| (entry.kubernetes_name.as_str(), entry.node.address));
+        access.verify_leases(NODE_LEASE_NAMESPACE, node_leases)?;
+        let addresses = self.nodes.iter().map(|entry| entry.node.address).cycle();
+        access.verify_leases("kube-system", ["kube-controller-manager", "kube-scheduler"].into_iter().zip(addresses))
+    }
+}
+
+impl<'a> NodeReissue<'a> {
+    fn select(node: &'a NodeConfig, state: NodeCertificates) -> Result<Option<NodeReissue<'a>>> {
+        let NodeCertificates { kubernetes_name, mut certificates, needs_renewal: renews_all, .. } = state;
+        let is_unusable = |state: &CertificateState| state.is_expired || !state.missing_names.is_empty();
+        if let Some(state) = certificates.iter().find(|state| !state.can_sign && (renews_all || is_unusable(state))) {
+            return Err(Refusal::CannotSign(node.name.clone(), state.kind.name()).into());
+        }
+        certificates.retain(is_unusable);
+        let needs_repair = renews_all || !certificates.is_empty();
+        Ok(needs_repair.then_some(NodeReissue { node, kubernetes_name, certificates, renews_all }))
+    }
+}
