@@ -165,7 +165,6 @@ pub(crate) fn restores_etcd() {
         etcd_recovery::restores_from_stopped_member(cluster);
         etcd_recovery::old_member_returns(cluster);
         etcd_recovery::cancels_if_quorum_returns(cluster);
-        etcd_recovery::second_member_never_starts(cluster);
     });
 }
 
@@ -174,6 +173,7 @@ pub(crate) fn replaces_etcd_members() {
         etcd_recovery::install_etcdctl(cluster);
         etcd_recovery::resumed_replacement_checks_other_members(cluster);
         etcd_recovery::replaces_damaged_members(cluster);
+        etcd_recovery::second_member_never_starts(cluster);
     });
 }
 

@@ -8,7 +8,7 @@ use super::guided::{Operator, assert_recovers, assert_refused, await_offer};
 use super::ssh_setup::run_node_command;
 
 /// Like the timer, but without waiting for a configuration to work for 30 minutes.
-const SAVE_NOW: &str = "defib-config-backup record 0";
+const SAVE_NOW: &str = "/usr/local/sbin/defib-config-backup record 0";
 const COUNT_BACKUPS: &str = "find /var/lib/defib-config -name saved-at | wc -l";
 const ADD_UNKNOWN_FLAG: &str = r"s/^    image:/    - --no-such-flag=1\n&/";
 

@@ -94,6 +94,8 @@ pub(super) fn delay_apiserver_shutdown(cluster: &KubeadmCluster) {
     let edit = "/^    ports:/,/protocol:/d; s/port: probe-port/port: 6443/; \
                 s/^spec:/&\\n  terminationGracePeriodSeconds: 3600/; \
                 s/^    - kube-apiserver$/&\\n    - --shutdown-delay-duration=1h/";
+    // A terminating API server still passes `/healthz`.
+    cluster.run_on_all_nodes("sed -i s/healthz/readyz/ /etc/haproxy/haproxy.cfg; systemctl restart haproxy");
     edit_manifest(cluster, Cp3, "kube-apiserver", edit);
     cluster.retry_on_node(Cp3, "pgrep -ax kube-apiserver | grep shutdown-delay && curl -skf https://cp3:6443/readyz");
 }
