@@ -51,6 +51,11 @@ pub fn run_scenario_with_extra_cluster_options(text: &str, clauses: &str) -> Res
         .map(|(runner, _)| runner)
 }
 
+/// Continues a scenario with one more input line, and returns its output.
+pub fn continue_scenario(runner: &mut ScenarioRunner, input: &str) -> Result<Vec<String>, String> {
+    runner.execute_line(&input_synonyms::normalize(input)).map_err(|error| format!("`{input}`: {error}"))
+}
+
 /// Plays a file for `make play`. Returns each input line with its events in full sentences, then the status screen,
 /// then the repairs as `ACTS ["playbook node", …]`. Unless the file sets a mode, all playbooks run automatically.
 pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {

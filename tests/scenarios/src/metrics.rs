@@ -2,6 +2,7 @@
 //!
 //! A scenario (a test script) changes them with clauses such as `fsync 40ms` or `steal 30 %`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::{
@@ -69,6 +70,8 @@ pub(crate) struct SimNodeMetrics {
     stalled_peer_id: Option<u64>,
     /// A member whose received-bytes counter grows.
     active_peer_id: Option<u64>,
+    /// The bytes received from each member, for scenarios in which the traffic of several members changes.
+    received_bytes: BTreeMap<u64, RateCounter>,
     /// A member to which etcd reports no connection.
     disconnected_peer_id: Option<u64>,
     leaderless: bool,
@@ -104,6 +107,7 @@ impl SimNodeMetrics {
             failed_sends: RateCounter::default(),
             stalled_peer_id: None,
             active_peer_id: None,
+            received_bytes: BTreeMap::new(),
             disconnected_peer_id: None,
             leaderless: false,
             etcd_started_at: MonotonicTime(0),
@@ -144,6 +148,11 @@ impl SimNodeMetrics {
                 self.stalled_peer_id = Some(number.ok_or_else(|| format!("invalid node `{node}`"))?);
             }
             ["hears", node] => self.active_peer_id = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
+            ["receives", rate, "B/s", "from", node] => {
+                let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
+                let counter = self.received_bytes.entry(number.ok_or_else(|| format!("invalid node `{node}`"))?);
+                counter.or_default().set_rate(parse_number(rate)?, now);
+            }
             ["disconnected", "from", node] => {
                 let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
                 self.disconnected_peer_id = Some(number.ok_or_else(|| format!("invalid node `{node}`"))?);
@@ -232,6 +241,7 @@ impl SimNodeMetrics {
                 .map(|member| (member, 1_000.0))
                 .into_iter()
                 .chain(self.active_peer_id.map(|member| (member, sent_at.0 as f64)))
+                .chain(self.received_bytes.iter().map(|(member, bytes)| (*member, bytes.at(sent_at))))
                 .collect(),
             disconnected_peer_ids: self.disconnected_peer_id.into_iter().collect(),
             quota_bytes: Some(self.db_quota_mib * MIB),
