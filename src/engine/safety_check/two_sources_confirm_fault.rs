@@ -296,9 +296,13 @@ fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     if let Some(leader) = view.leader_receiving_nothing_from(target_node) {
         return Ok(reason!("etcd on {leader} receives no traffic from the node", leader));
     }
+    // The count covers all peers. Older failures may belong to another member's outage, or to an earlier one of this.
+    let liveness = &view.observations.etcd_member_liveness;
+    let peers_serving_since = peers().filter_map(|peer| liveness.get(peer).serving_since).max();
+    let attributable_since = peers_serving_since.max(liveness.get(target_node).unresponsive_since).unwrap_or(view.now);
     for peer in peers() {
         match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
-            Ok(Some(failures)) if failures > 0.0 => {
+            Ok(Some(_)) if view.observations.sample_windows.has_peer_send_failures_since(peer, attributable_since) => {
                 return Ok(reason!("etcd on {peer} cannot reach one member, and all other members are healthy", peer));
             }
             Ok(Some(_)) => {}

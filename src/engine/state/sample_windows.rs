@@ -345,6 +345,14 @@ impl SampleWindows {
         Some(EtcdMetricsWindow { earlier, later, duration })
     }
 
+    /// Whether a node's member failed to send to a peer between two scrapes, both made since `from`.
+    pub(crate) fn has_peer_send_failures_since(&self, node: &NodeName, from: MonotonicTime) -> bool {
+        let Some(samples) = self.etcd.get(node) else { return false };
+        let mut counts =
+            samples.0.iter().filter(|(at, _)| *at >= from).filter_map(|(_, metrics)| metrics.peer_sent_failures);
+        counts.next().is_some_and(|first| counts.any(|later| later > first))
+    }
+
     /// Whether a node's member received anything from `member` between its last two scrapes, both made since `from`.
     pub(crate) fn has_peer_traffic_from(&self, node: &NodeName, member: u64, from: MonotonicTime) -> bool {
         let Some(samples) = self.etcd.get(node) else { return false };
