@@ -40,7 +40,7 @@ pub struct EtcdMembership {
     /// The members in the last list, as `(id, is_learner)`.
     listed: BTreeSet<(u64, bool)>,
     changed_at: Option<MonotonicTime>,
-    /// For each listed learner, its applied index if it has reported one, and since when that is unchanged.
+    /// For each learner, its applied index if it has reported one, and since when that is unchanged.
     learner_progress: BTreeMap<u64, (Option<u64>, MonotonicTime)>,
     /// The last list that each node's member returned.
     lists: NodeMap<EtcdMembers>,
@@ -64,6 +64,10 @@ impl EtcdMembership {
                     is_corrupt: status.corrupt_members().next().is_some(),
                     reported_at: observation.finished_at,
                 };
+                // The status can arrive before the member list, and is not recorded again while it stays the same.
+                if status.is_learner {
+                    self.learner_progress.entry(status.member_id).or_insert((None, observation.finished_at));
+                }
                 if let Some((index, since)) = self.learner_progress.get_mut(&status.member_id)
                     && *index != Some(status.raft_applied_index)
                 {
