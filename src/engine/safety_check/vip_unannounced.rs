@@ -2,7 +2,7 @@
 //! have missed the last failover.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{ProbeFailure, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -27,5 +27,23 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.view.lookup_vip_probe().failure().is_none_or(ProbeFailure::proves_machine_up) {
         return not_applicable(reason!("packets for the VIP already reach a host"));
     }
+    if let Some(peer) = ctx.view.apiserver_nodes().find(|peer| is_up_with_unknown_addresses(ctx, peer)) {
+        let reason = reason!("{peer} is up, but defib cannot tell whether it also holds the VIP", peer);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+    }
     Ok(reason!("{node} holds the VIP, but no host responds there", node))
+}
+
+/// A node without any sign of life must not block, because the loss of a node is the usual reason for a failover.
+fn is_up_with_unknown_addresses(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
+    let view = &ctx.view;
+    let Some(failure) = view.lookup_node_probe(node, ProbeKind::MachineIdentity).failure() else { return false };
+    if failure.proves_machine_up() || view.lookup_node_probe(node, ProbeKind::Apiserver).has_machine_responded() {
+        return true;
+    }
+    let Some(member) = view.observations.etcd_membership.member_id(node) else { return false };
+    view.nodes().iter().any(|peer| {
+        let serving_since = view.observations.etcd_member_liveness.get(peer).serving_since;
+        serving_since.is_some_and(|since| view.observations.sample_windows.has_peer_traffic_from(peer, member, since))
+    })
 }
