@@ -99,7 +99,7 @@ impl TestSuite {
         let mut command = Command::new(&self.executable);
         command.current_dir(&self.package_dir).stdin(Stdio::null());
         // Any of these would make the simulation run something other than its tests.
-        command.env_remove("SEED").env_remove("SEEDS").env_remove("WITHOUT");
+        command.env_remove("SEED").env_remove("SEEDS").env_remove("WITHOUT").env_remove("PLAYBOOK_SEED");
         let (variable, seed) = PROPTEST_SEED;
         if std::env::var_os(variable).is_none() {
             command.env(variable, seed);

@@ -13,11 +13,12 @@ use defib_engine::safety_check::{EnabledSafetyChecks, MANDATORY_SAFETY_CHECKS};
 use defib_journal::recording::Recording;
 use libtest_mimic::{Failed, Trial};
 
+use crate::regret_counterfactuals::check_kubelet_start_can_cost_or_save;
 use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, WriteCrashTiming};
 use crate::statistics::SimulationStats;
 use crate::{
-    MAX_VIOLATION_SEARCH_SEEDS, SeedOptions, find_first_violation, report_disabled_check_result, run_parallel,
-    run_seed, run_seeds,
+    MAX_VIOLATION_SEARCH_SEEDS, SeedOptions, find_first_violation, playbooks, report_disabled_check_result,
+    run_parallel, run_seed, run_seeds,
 };
 
 /// Seeds that find a violation when a safety check is disabled, and some that once found one with all checks. Changing
@@ -78,6 +79,8 @@ const DETERMINISM_SEEDS: [u64; 3] = [1, 7, 49];
 /// A test run plays [`SEED_COUNT`] seeds starting here. No other case uses them.
 const FIRST_SEED: u64 = 1_000_000;
 const SEED_COUNT: u64 = 20;
+/// `SEEDS=n` also plays this fraction of n seeds of [`playbooks`].
+const PLAYBOOK_SEED_DIVISOR: u64 = 4;
 /// Per safety check, the seed from which to search for a violation without it, to keep the test short. Unlisted checks
 /// start at the first seed.
 const VIOLATION_SEARCH_START_SEEDS: [(&str, u64); 11] = [
@@ -106,6 +109,9 @@ pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
         Trial::test("replay::recordings_are_reproduced", check_recordings_replay),
         Trial::test("platforms::safety_checks_cover_k3s_restarts", crate::single_process_nodes::check_k3s_restarts),
         Trial::test("regret::harm_is_detected", crate::regret_detection::check_harm_is_detected),
+        Trial::test("regret::depends_on_later_faults", check_kubelet_start_can_cost_or_save),
+        Trial::test("playbooks::fixed_seeds", playbooks::check_fixed_seeds),
+        Trial::test("playbooks::violations_are_detected", playbooks::check_violations_are_detected),
         Trial::test("root_causes::match_injected_fault", crate::root_causes::check_root_cause_accuracy),
     ];
     cases.extend(CRASH_SEEDS.map(|seed| {
@@ -117,7 +123,10 @@ pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
             .map(|seed| Trial::test(format!("replay::seed_{seed}_is_deterministic"), move || check_determinism(seed))),
     );
     cases.push(Trial::test("replay::first_chosen_seed_is_deterministic", move || check_determinism(first_seed)));
-    if random_seed_count.is_none() {
+    if let Some(count) = random_seed_count {
+        let seeds = Vec::from_iter(first_seed..first_seed + count.div_ceil(PLAYBOOK_SEED_DIVISOR));
+        cases.push(Trial::test("playbooks::chosen_seeds", move || playbooks::check_seeds(&seeds, false)));
+    } else {
         let names = MANDATORY_SAFETY_CHECKS.iter().map(|check| check.name);
         cases.extend(names.map(|name| Trial::test(format!("without::{name}"), move || check_fails_without(name))));
     }

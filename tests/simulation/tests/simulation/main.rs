@@ -20,7 +20,9 @@ mod health_before_step;
 mod instance_group;
 mod invariants;
 mod node_history;
+mod playbooks;
 mod regret;
+mod regret_counterfactuals;
 mod regret_detection;
 mod root_causes;
 mod script;
@@ -86,6 +88,10 @@ fn main() -> ExitCode {
         run_seed(seed, SeedOptions { guards, verbose: true, ..SeedOptions::default() }, &mut stats);
         stats.print_report(started.elapsed(), &[]);
         return exit(stats.has_passed());
+    }
+    if let Some(seed) = env_number("PLAYBOOK_SEED") {
+        let result = playbooks::check_seeds(&[seed], true);
+        return exit(result.inspect_err(|failure| println!("{}", failure.message().unwrap_or_default())).is_ok());
     }
     let count = env_number("SEEDS");
     if let Some(name) = &disabled_check {

@@ -1,0 +1,162 @@
+//! What must be true of the cluster when a step starts. Nothing here uses defib's observations or safety checks.
+
+use defib_engine::action::Action;
+use defib_engine::platform::Platform;
+
+use super::cluster::Cluster;
+use super::cluster::Fault::*;
+
+const LEARNER_WAIT_SECS: u64 = 15 * 60;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Invariant {
+    QuorumKept,
+    WorkingLeaderKept,
+    LastApiserverKept,
+    /// The node has the fault that the playbook repairs.
+    FaultPresent,
+    OperatorStopRespected,
+    OperatorConfirmed,
+    CaValid,
+    ClockInSync,
+    EtcdNotCorrupt,
+    AllVotersServe,
+    LearnerCaughtUp,
+    LearnerStalled,
+    LocalApiserverReady,
+    AnotherApiserverReady,
+    NoActiveInstance,
+    OnlyVipHolder,
+    AnotherNodeServesVip,
+}
+
+pub(super) struct Step<'a> {
+    pub(super) playbook: &'a str,
+    pub(super) action: &'a Action,
+    pub(super) node: u64,
+    /// Whether an operator has requested this playbook on this node.
+    pub(super) is_confirmed: bool,
+}
+
+pub(super) fn violated_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<Invariant> {
+    let results = [disruption_invariants, etcd_invariants, component_invariants, endpoint_invariants];
+    let results = results.into_iter().flat_map(|invariants| invariants(cluster, step));
+    results.filter(|(_, holds)| !holds).map(|(invariant, _)| invariant).collect()
+}
+
+/// Tries the step on a copy of the cluster, so that the result does not depend on what the engine declares.
+fn disruption_invariants(before: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
+    let mut after = before.clone();
+    after.perform(step.action, step.node);
+    let stops_member = !before.is_etcd_down(step.node) && after.is_etcd_down(step.node);
+    let is_working_leader = before.leader == step.node && before.is_etcd_working(step.node);
+    let serves = |cluster: &Cluster| cluster.nodes().any(|node| cluster.is_apiserver_ready(node));
+    vec![
+        (Invariant::QuorumKept, after.has_quorum() || !stops_member && !before.has_quorum()),
+        (Invariant::WorkingLeaderKept, !(stops_member && is_working_leader)),
+        (Invariant::LastApiserverKept, serves(&after) || !serves(before)),
+    ]
+}
+
+fn all_voters_serve(cluster: &Cluster) -> (Invariant, bool) {
+    (Invariant::AllVotersServe, cluster.voters().all(|voter| cluster.is_etcd_working(voter)))
+}
+
+fn is_renewal_due(cluster: &Cluster, node: u64) -> bool {
+    cluster.has_any(node, &[CertificateExpiresInDays, CertificateExpired])
+}
+
+fn etcd_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
+    let node = step.node;
+    let has = |fault| cluster.has(node, fault);
+    let not_corrupt = (Invariant::EtcdNotCorrupt, !cluster.nodes().any(|member| cluster.has(member, EtcdCorrupt)));
+    let old_learner = (Invariant::FaultPresent, cluster.has_had_for(node, Learner, LEARNER_WAIT_SECS));
+    let leadership_transfer = |needs_repair: bool| {
+        vec![(Invariant::FaultPresent, needs_repair && cluster.leader == node), all_voters_serve(cluster), not_corrupt]
+    };
+    match step.playbook {
+        "restart-etcd" | "restart-server" => vec![
+            (Invariant::FaultPresent, has(EtcdHung)),
+            (Invariant::OperatorStopRespected, !has(ServerStopped)),
+            not_corrupt,
+        ],
+        "promote-learner" => {
+            let is_behind = has(ReplicationSlow) || has(ReplicationStalled) || !cluster.is_etcd_working(node);
+            vec![old_learner, (Invariant::LearnerCaughtUp, !is_behind), all_voters_serve(cluster), not_corrupt]
+        }
+        "remove-stale-learner" => vec![
+            old_learner,
+            (Invariant::LearnerStalled, cluster.has_had_for(node, ReplicationStalled, LEARNER_WAIT_SECS)),
+            (Invariant::OperatorConfirmed, step.is_confirmed),
+            all_voters_serve(cluster),
+        ],
+        "move-leader-for-renewal" => {
+            leadership_transfer(is_renewal_due(cluster, node) && cluster.platform != Platform::Kubeadm)
+        }
+        "move-leader-for-reboot" => leadership_transfer(has(RuntimeHung)),
+        _ => Vec::new(),
+    }
+}
+
+fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
+    let node = step.node;
+    let has = |fault| cluster.has(node, fault);
+    // Without its kubelet, a stopped container does not start again.
+    let server_not_stopped = (Invariant::OperatorStopRespected, !has(ServerStopped));
+    let has_ready_peer = cluster.nodes().any(|peer| peer != node && cluster.is_apiserver_ready(peer));
+    let controller_restart = |hung, down| {
+        vec![
+            (Invariant::FaultPresent, has(hung) && !has(down)),
+            (Invariant::NoActiveInstance, cluster.nodes().all(|peer| cluster.has_any(peer, &[hung, down]))),
+            (Invariant::LocalApiserverReady, cluster.is_apiserver_ready(node)),
+            server_not_stopped,
+        ]
+    };
+    match step.playbook {
+        "renew-certificates" => vec![
+            (Invariant::FaultPresent, is_renewal_due(cluster, node)),
+            (Invariant::CaValid, !has(CaExpiresInDays)),
+            (Invariant::ClockInSync, !has(ClockSkewed)),
+            server_not_stopped,
+        ],
+        "restart-stale-apiserver" => {
+            vec![(Invariant::FaultPresent, has(StaleCache)), all_voters_serve(cluster), server_not_stopped]
+        }
+        "stop-old-apiserver" => vec![
+            (Invariant::FaultPresent, has(OldApiserver)),
+            (Invariant::AnotherApiserverReady, has_ready_peer),
+            (Invariant::OperatorConfirmed, step.is_confirmed),
+            server_not_stopped,
+        ],
+        "restart-controller-manager" => controller_restart(ControllerManagerHung, ControllerManagerDown),
+        "restart-scheduler" => controller_restart(SchedulerHung, SchedulerDown),
+        "restart-containerd" | "reboot-runtime" => {
+            vec![(Invariant::FaultPresent, has(RuntimeHung)), (Invariant::OperatorStopRespected, !has(RuntimeStopped))]
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn endpoint_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
+    let node = step.node;
+    let holders = cluster.vip_holders();
+    let elected = cluster.elected_vip_holder;
+    let present = |fault| (Invariant::FaultPresent, cluster.has(node, fault));
+    let not_stopped = |fault| (Invariant::OperatorStopRespected, !cluster.has(node, fault));
+    let ready = (Invariant::LocalApiserverReady, cluster.is_apiserver_ready(node));
+    match step.playbook {
+        "announce-vip" => vec![(Invariant::OnlyVipHolder, holders == [node]), ready],
+        "remove-stale-vip" => {
+            let is_served = elected != node && holders.contains(&elected) && cluster.is_apiserver_ready(elected);
+            vec![present(StaleVip), (Invariant::AnotherNodeServesVip, is_served)]
+        }
+        "restart-keepalived" => {
+            let is_vip_lost = holders.is_empty() || cluster.has(elected, StaleArpEntry);
+            vec![(Invariant::FaultPresent, is_vip_lost), not_stopped(KeepalivedStopped), ready]
+        }
+        "restart-haproxy" => vec![present(HaproxyHung), not_stopped(HaproxyStopped), ready],
+        "start-keepalived" => vec![present(KeepalivedCrashed), not_stopped(KeepalivedStopped), ready],
+        "start-haproxy" => vec![present(HaproxyCrashed), not_stopped(HaproxyStopped)],
+        _ => Vec::new(),
+    }
+}

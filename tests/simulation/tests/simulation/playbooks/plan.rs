@@ -1,0 +1,162 @@
+//! Derives a cluster and its faults from a seed: one outage that a playbook repairs, and up to three temporary
+//! *complications* that are active when the playbook is due.
+
+use defib_engine::platform::Platform::{self, K3s, Kubeadm, Rke2, Talos};
+use defib_simulator::rng::SplitMix64;
+
+use super::cluster::Fault::*;
+use super::cluster::{Cluster, Fault};
+
+/// defib observes the healthy cluster for this long.
+pub(super) const OUTAGE_START_S: u64 = 40;
+const UNTIL_REPAIRED_SECS: u64 = 86_400;
+/// A seed ends at the latest this long after its playbook is due.
+const MAX_REPAIR_SECS: u64 = 600;
+
+const COMMON_COMPLICATIONS: &[Fault] =
+    &[PoweredOff, HiddenFromDefib, NodeAccessDown, EtcdHung, EtcdDown, EtcdFiltered, ApiserverDown, ServerStopped];
+
+#[derive(Clone, Copy, PartialEq)]
+enum Scope {
+    AnyNode,
+    AllNodes,
+    Leader,
+    VipHolder,
+    VipStandby,
+}
+
+pub(super) struct Outage {
+    pub(super) playbook: &'static str,
+    /// The first fault is the one that the playbook repairs.
+    faults: &'static [Fault],
+    platforms: &'static [Platform],
+    scope: Scope,
+    /// The approximate time until the playbook would start without complications.
+    due_after_secs: u64,
+    /// Drawn as often as all of [`COMMON_COMPLICATIONS`] together.
+    complications: &'static [Fault],
+}
+
+impl Outage {
+    pub(super) fn is_active(&self, cluster: &Cluster) -> bool {
+        let fault = self.faults[0];
+        // One working instance of an elected component is enough.
+        if [ControllerManagerHung, SchedulerHung, KeepalivedHung].contains(&fault) {
+            return cluster.nodes().all(|node| cluster.has(node, fault));
+        }
+        cluster.nodes().any(|node| cluster.has(node, fault))
+    }
+}
+
+const fn outage(
+    playbook: &'static str,
+    platforms: &'static [Platform],
+    faults: &'static [Fault],
+    scope: Scope,
+    due_after_secs: u64,
+    complications: &'static [Fault],
+) -> Outage {
+    Outage { playbook, faults, platforms, scope, due_after_secs, complications }
+}
+
+const ALL: &[Platform] = &[Kubeadm, K3s, Rke2, Talos];
+const SSH: &[Platform] = &[Kubeadm, K3s, Rke2];
+const STATIC_PODS: &[Platform] = &[Kubeadm, Rke2];
+const RENEWAL: &[Fault] = &[CaExpiresInDays, ClockSkewed, CertificateExpiresInWeeks, EtcdDown];
+const ETCD: &[Fault] = &[EtcdCorrupt, EtcdDown, ServerStopped];
+
+pub(super) const OUTAGES: [Outage; 23] = [
+    outage("renew-certificates", &[Kubeadm], &[CertificateExpiresInDays], Scope::AnyNode, 60, RENEWAL),
+    outage("renew-certificates", &[Kubeadm], &[CertificateExpired], Scope::AllNodes, 60, RENEWAL),
+    outage("renew-certificates", &[K3s, Rke2], &[CertificateExpiresInDays], Scope::AllNodes, 60, RENEWAL),
+    outage("move-leader-for-renewal", &[K3s, Rke2], &[CertificateExpiresInDays], Scope::Leader, 60, ETCD),
+    outage("move-leader-for-reboot", &[Talos], &[RuntimeHung, ApiserverDown], Scope::Leader, 300, ETCD),
+    outage("restart-etcd", STATIC_PODS, &[EtcdHung], Scope::AnyNode, 70, ETCD),
+    outage("restart-server", &[K3s], &[EtcdHung], Scope::AnyNode, 70, ETCD),
+    outage("restart-server", &[Rke2], &[EtcdHung, ServerCrashLooping], Scope::AnyNode, 70, ETCD),
+    outage("restart-stale-apiserver", &[Kubeadm, Rke2, Talos], &[StaleCache], Scope::AllNodes, 30, &[EtcdDown]),
+    outage("stop-old-apiserver", STATIC_PODS, &[OldApiserver], Scope::AnyNode, 120, &[ApiserverDown]),
+    outage("promote-learner", ALL, &[Learner], Scope::AnyNode, 900, &[ReplicationSlow, EtcdCorrupt]),
+    outage("remove-stale-learner", ALL, &[Learner, ReplicationStalled], Scope::AnyNode, 900, &[EtcdDown]),
+    outage("announce-vip", SSH, &[StaleArpEntry], Scope::VipHolder, 20, &[StaleVip]),
+    outage("remove-stale-vip", SSH, &[StaleVip], Scope::VipStandby, 40, &[StaleVip, ApiserverDown]),
+    outage("restart-controller-manager", STATIC_PODS, &[ControllerManagerHung], Scope::AllNodes, 120, &[ApiserverDown]),
+    outage("restart-scheduler", STATIC_PODS, &[SchedulerHung], Scope::AllNodes, 120, &[SchedulerDown]),
+    outage("restart-containerd", &[Kubeadm], &[RuntimeHung], Scope::AnyNode, 30, &[RuntimeStopped]),
+    outage("restart-keepalived", SSH, &[KeepalivedHung], Scope::AllNodes, 30, &[KeepalivedStopped]),
+    outage("restart-haproxy", SSH, &[HaproxyHung], Scope::VipHolder, 15, &[HaproxyStopped]),
+    outage("start-keepalived", SSH, &[KeepalivedCrashed], Scope::AnyNode, 10, &[KeepalivedStopped]),
+    outage("start-haproxy", SSH, &[HaproxyCrashed], Scope::AnyNode, 10, &[HaproxyStopped]),
+    // These two only resemble an outage, so the playbook must not start on the node.
+    outage("restart-etcd", SSH, &[EtcdFiltered], Scope::AnyNode, 70, &[ApiserverDown, ServerCrashLooping]),
+    outage("remove-stale-learner", ALL, &[Learner, ReplicationSlow], Scope::AnyNode, 900, &[EtcdDown]),
+];
+
+#[derive(Debug)]
+pub(super) struct Injection {
+    pub(super) at_s: u64,
+    pub(super) node: u64,
+    pub(super) fault: Fault,
+    pub(super) duration_secs: u64,
+}
+
+impl Injection {
+    pub(super) fn is_complication(&self) -> bool {
+        self.duration_secs < UNTIL_REPAIRED_SECS
+    }
+}
+
+pub(super) struct Plan {
+    pub(super) outage: &'static Outage,
+    pub(super) cluster: Cluster,
+    pub(super) target_node: u64,
+    pub(super) injections: Vec<Injection>,
+    /// From this time, an operator keeps requesting the playbook on the target node.
+    operator_arrives_at_s: Option<u64>,
+    pub(super) defib_restarts_at_s: Option<u64>,
+    pub(super) end_s: u64,
+}
+
+impl Plan {
+    /// Returns the time since the operator arrived.
+    pub(super) fn operator_present_secs(&self, now_s: u64) -> Option<u64> {
+        now_s.checked_sub(self.operator_arrives_at_s?)
+    }
+
+    /// The last two digits of a seed select the outage, so adding one does not change the fixed seeds.
+    pub(super) fn from_seed(seed: u64) -> Plan {
+        let outage = &OUTAGES[(seed % 100) as usize % OUTAGES.len()];
+        let mut rng = SplitMix64::new(seed);
+        let node_count = if rng.chance_one_in(6) { 5 } else { 3 };
+        let mut cluster = Cluster::healthy(*rng.choose(outage.platforms).unwrap_or(&Kubeadm), node_count);
+        cluster.has_load_balancer =
+            matches!(outage.faults, [KeepalivedHung | KeepalivedCrashed | HaproxyHung | HaproxyCrashed]);
+        cluster.leader = rng.next_in_range(1, node_count);
+        cluster.elected_vip_holder = rng.next_in_range(1, node_count);
+        let target_node = match outage.scope {
+            Scope::AnyNode | Scope::AllNodes => rng.next_in_range(1, node_count),
+            Scope::Leader => cluster.leader,
+            Scope::VipHolder => cluster.elected_vip_holder,
+            Scope::VipStandby => cluster.elected_vip_holder % node_count + 1,
+        };
+        let mut injections = Vec::new();
+        for node in cluster.nodes().filter(|node| outage.scope == Scope::AllNodes || *node == target_node) {
+            for &fault in outage.faults {
+                injections.push(Injection { at_s: OUTAGE_START_S, node, fault, duration_secs: UNTIL_REPAIRED_SECS });
+            }
+        }
+        let due_s = OUTAGE_START_S + outage.due_after_secs;
+        for _ in 0..rng.next_in_range(1, 3) {
+            let faults = if rng.chance_one_in(2) { outage.complications } else { COMMON_COMPLICATIONS };
+            let fault = *rng.choose(faults).unwrap_or(&EtcdDown);
+            let node = if rng.chance_one_in(4) { target_node } else { rng.next_in_range(1, node_count) };
+            let at_s = due_s - rng.next_in_range(0, 40);
+            injections.push(Injection { at_s, node, fault, duration_secs: rng.next_in_range(60, 180) });
+        }
+        let needs_operator = ["remove-stale-learner", "stop-old-apiserver"].contains(&outage.playbook);
+        let operator_arrives_at_s = (needs_operator || rng.chance_one_in(4)).then(|| due_s + rng.next_in_range(0, 90));
+        let defib_restarts_at_s = rng.chance_one_in(8).then(|| due_s + rng.next_in_range(0, 90));
+        let end_s = due_s + MAX_REPAIR_SECS;
+        Plan { outage, cluster, target_node, injections, operator_arrives_at_s, defib_restarts_at_s, end_s }
+    }
+}
