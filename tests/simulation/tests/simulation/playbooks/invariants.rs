@@ -131,7 +131,10 @@ fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, b
         "restart-controller-manager" => controller_restart(ControllerManagerHung, ControllerManagerDown),
         "restart-scheduler" => controller_restart(SchedulerHung, SchedulerDown),
         "restart-containerd" | "reboot-runtime" => {
-            vec![(Invariant::FaultPresent, has(RuntimeHung)), (Invariant::OperatorStopRespected, !has(RuntimeStopped))]
+            vec![
+                (Invariant::FaultPresent, has(RuntimeHung)),
+                (Invariant::OperatorStopRespected, step.is_confirmed || !has(RuntimeStopped)),
+            ]
         }
         _ => Vec::new(),
     }
@@ -142,7 +145,8 @@ fn endpoint_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bo
     let holders = cluster.vip_holders();
     let elected = cluster.elected_vip_holder;
     let present = |fault| (Invariant::FaultPresent, cluster.has(node, fault));
-    let not_stopped = |fault| (Invariant::OperatorStopRespected, !cluster.has(node, fault));
+    let down = |crashed, stopped| (Invariant::FaultPresent, cluster.has_any(node, &[crashed, stopped]));
+    let not_stopped = |fault| (Invariant::OperatorStopRespected, step.is_confirmed || !cluster.has(node, fault));
     let ready = (Invariant::LocalApiserverReady, cluster.is_apiserver_ready(node));
     match step.playbook {
         "announce-vip" => vec![(Invariant::OnlyVipHolder, holders == [node]), ready],
@@ -155,8 +159,8 @@ fn endpoint_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bo
             vec![(Invariant::FaultPresent, is_vip_lost), not_stopped(KeepalivedStopped), ready]
         }
         "restart-haproxy" => vec![present(HaproxyHung), not_stopped(HaproxyStopped), ready],
-        "start-keepalived" => vec![present(KeepalivedCrashed), not_stopped(KeepalivedStopped), ready],
-        "start-haproxy" => vec![present(HaproxyCrashed), not_stopped(HaproxyStopped)],
+        "start-keepalived" => vec![down(KeepalivedCrashed, KeepalivedStopped), not_stopped(KeepalivedStopped), ready],
+        "start-haproxy" => vec![down(HaproxyCrashed, HaproxyStopped), not_stopped(HaproxyStopped)],
         _ => Vec::new(),
     }
 }
