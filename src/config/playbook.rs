@@ -38,6 +38,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("restart-server", include_str!("../../playbooks/restart-server.yaml")),
     ("restart-kubelet", include_str!("../../playbooks/restart-kubelet.yaml")),
     ("restart-apiserver", include_str!("../../playbooks/restart-apiserver.yaml")),
+    ("reconnect-apiserver", include_str!("../../playbooks/reconnect-apiserver.yaml")),
     ("restart-controller-manager", include_str!("../../playbooks/restart-controller-manager.yaml")),
     ("restart-scheduler", include_str!("../../playbooks/restart-scheduler.yaml")),
     ("announce-vip", include_str!("../../playbooks/announce-vip.yaml")),

@@ -14,6 +14,7 @@ mod certificates_renewable;
 mod container_restartable;
 mod controller_stuck;
 mod defib_not_isolated;
+mod etcd_connection_stale;
 mod etcd_member_lost;
 mod etcd_member_serving;
 mod etcd_not_corrupt;
@@ -153,6 +154,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &vip_stale::CHECK,
     &controller_stuck::CHECK,
     &old_apiserver_running::CHECK,
+    &etcd_connection_stale::CHECK,
     &operator_confirmed::CHECK,
     &leadership_blocks_repair::CHECK,
     &no_repeated_oom_kills::CHECK,

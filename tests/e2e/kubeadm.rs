@@ -21,6 +21,7 @@ mod ssh_deployments;
 mod ssh_etcd_repairs;
 mod ssh_faults;
 mod ssh_maintenance;
+mod ssh_reconnect;
 mod ssh_repairs;
 mod ssh_restarts;
 mod ssh_setup;
@@ -246,6 +247,10 @@ pub(crate) fn reverts_configuration() {
         ssh_setup::uninstall(cluster);
         cluster.run_on_all_nodes("test ! -e /var/lib/defib-config");
     });
+}
+
+pub(crate) fn reconnects_apiservers() {
+    repeat_repair(ssh_reconnect::relax_apiserver_liveness_probe, ssh_reconnect::apiservers_wait_for_lost_node);
 }
 
 pub(crate) fn stops_old_apiserver() {

@@ -1,7 +1,7 @@
 //! Rules for the API servers.
 
 pub(super) mod all_failed_after_node_loss;
-pub(super) mod cannot_use_etcd;
+pub(crate) mod cannot_use_etcd;
 pub(super) mod certificate_expired;
 pub(crate) mod certificate_expiring;
 pub(super) mod certificate_not_yet_valid;

@@ -6,6 +6,11 @@ use crate::reason::join_with_and;
 /// Each row has a finding, the clause for when it is resolved, and the clause for when it persists. A clause claims no
 /// more than the finding's rule proves.
 const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
+    (
+        "apiserver-cannot-use-etcd",
+        "the API server on {node} no longer fails its etcd check",
+        "the API server on {node} still cannot use etcd",
+    ),
     ("apiserver-down", "the API server on {node} is running again", "the API server on {node} is still down"),
     ("apiserver-hung", "the API server on {node} no longer hangs", "the API server on {node} is still unresponsive"),
     (

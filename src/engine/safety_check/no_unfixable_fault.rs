@@ -31,6 +31,7 @@
 pub(crate) mod correlated_faults;
 
 use super::certificates_renewable::renews_expired;
+use super::etcd_connection_stale::reconnects_apiserver;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
 use crate::diagnosis::apiserver::node_leases_stopped;
@@ -59,7 +60,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   on several nodes within one minute or on most nodes within five, most nodes failing to renew their \
                   leases, and another host using the VIP. Before a reboot, the node's logs must be readable. If the \
                   cause of a crash is unknown, a playbook that did not fix the problem is not repeated on that node \
-                  for an hour",
+                  for an hour. An API server may be restarted despite its etcd failure, also a shared one, if the \
+                  playbook requires `etcd-connection-stale` and that check passes",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -316,10 +318,10 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
     CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(view.now + INEFFECTIVE_RUN_BACKOFF.saturating_sub(ago)))
 }
 
-/// An API server that cannot use etcd fails again, however it is started.
+/// An API server that cannot use etcd fails again, however it is started, unless only its connection is stale.
 fn check_etcd_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
-    if !targets_apiserver_pod(ctx) {
+    if !targets_apiserver_pod(ctx) || reconnects_apiserver(ctx) {
         return Ok(());
     }
     match ctx.view.observations.etcd_access_failures.last_failure_age(node, ctx.view.now) {

@@ -3,14 +3,14 @@
 //!
 //! Its cause is something the nodes share, such as their clients, a load balancer, a webhook or the network. A restart
 //! does not fix it and often makes it worse (kubernetes 65954, 99602). defib still repairs what such a fault leaves
-//! behind: a restart backoff, a stale cache, or one last node that does not recover. An operator's command bypasses
-//! this check.
+//! behind: a restart backoff, a stale cache or connection, or one last node that does not recover. An operator's
+//! command bypasses this check.
 //!
 //! The value names in `reason!` are stable JSON keys: `said` is a quoted message.
 
 use std::time::Duration;
 
-use super::{CHECK, only_speeds_up_apiserver_start, targets_apiserver_pod};
+use super::{CHECK, only_speeds_up_apiserver_start, reconnects_apiserver, targets_apiserver_pod};
 use crate::action::{Action, RestartableContainer};
 use crate::diagnosis::apiserver::{hung, slow, stale_after_etcd_restore};
 use crate::observation::{ApiserverStatus, ExitCause, NodeName, ProbeFailure, ProbeKind};
@@ -33,7 +33,8 @@ pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result
     let requires_back_off = ctx.playbook.requires_check(kubelet_back_off_remaining::CHECK.name);
     let skips_back_off = only_speeds_up_apiserver_start(ctx)
         && (requires_back_off || ctx.view.apiserver_back_off(ctx.target_node).is_some());
-    if !ctx.peers_with_simultaneous_finding.is_empty() && !skips_back_off && !clears_stale_cache(ctx) {
+    let repairs_leftover = skips_back_off || clears_stale_cache(ctx) || reconnects_apiserver(ctx);
+    if !ctx.peers_with_simultaneous_finding.is_empty() && !repairs_leftover {
         let reason = reason!(
             "the same fault started on {others} at about the same time, so the cause is not local to {node}. Check \
              shared dependencies (load balancer, webhooks, network)",

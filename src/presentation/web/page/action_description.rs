@@ -58,11 +58,12 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
 ];
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.
-const PLAYBOOK_PURPOSES: [(&str, &str); 11] = [
+const PLAYBOOK_PURPOSES: [(&str, &str); 12] = [
     ("move-leader-for-reboot", " to allow a reboot"),
     ("move-leader-for-renewal", " to allow a certificate renewal"),
     ("stop-old-apiserver", " to free its port for the new pod"),
     ("restart-stale-apiserver", " to reload its cache"),
+    ("reconnect-apiserver", " to reconnect it to etcd"),
     ("unwedge-kubelet", " so that it starts static pods again"),
     ("restart-kubelet", " to bring the API server back"),
     ("release-vip", " to release the VIP"),

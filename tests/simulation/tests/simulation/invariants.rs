@@ -333,7 +333,7 @@ impl InvariantChecker {
         playbook: &str,
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
-        let mut violations: Vec<InvariantViolation> = Vec::new();
+        let mut violations = Vec::from_iter(crate::reconnect_invariant::check_step(step, playbook, &self.nodes));
         let trigger_finding = settings
             .playbooks
             .iter()

@@ -21,6 +21,7 @@ mod instance_group;
 mod invariants;
 mod node_history;
 mod playbooks;
+mod reconnect_invariant;
 mod regret;
 mod regret_counterfactuals;
 mod regret_detection;
