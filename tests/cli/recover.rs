@@ -312,3 +312,45 @@ fn declared_failure_is_the_second_source_only_on_a_terminal() {
     assert_eq!(rehearsal.requested_runs(), ["demote on cp1", "reboot on cp1"], "{output}");
     expect_output("history --limit 1000 -o json", 0, "declared that cp1 has failed");
 }
+
+/// Replaces the kubelet restart with a reboot, whose cooldown ends before the simulated fault does.
+const LEADER_REBOOT_PLAYBOOKS: [(&str, &str); 2] = [
+    (
+        "demote",
+        "name: demote\nwhen: { finding: kubelet-wedged, for: 1s }\n\
+         require: [ leadership-blocks-repair, another-voter-fit ]\n\
+         limits: { per-node: 1 per 1h, per-cluster: 2 per 6h, cooldown: 5m }\n\
+         steps:\n  - move-leader: { deadline: 15s }\n\
+         verify: { cleared: etcd-no-leader, within: 2m, steady-for: 1s }\n",
+    ),
+    (
+        "unwedge-kubelet",
+        "name: unwedge-kubelet\nwhen: { finding: kubelet-wedged, for: 1s }\n\
+         limits: { per-node: 1 per 6h, per-cluster: 2 per 6h, cooldown: 5m }\n\
+         steps:\n  - reboot-node: { mode: default, deadline: 60s }\n\
+         verify: { cleared: kubelet-wedged, within: 4m, steady-for: 1s }\non-failure: reboot-wedged\n",
+    ),
+];
+
+#[test]
+fn node_name_confirms_leadership_transfer_and_reboot() {
+    let rehearsal = SimulatedOutageDaemon::start_with_playbooks("wedge-kubelet", "20", &LEADER_REBOOT_PLAYBOOKS);
+    rehearsal.wait_for_runnable_plans("recover --playbook demote", 1);
+    let recover = |answer: &str| {
+        let mut script = rehearsal.command("script");
+        script.args(["--quiet", "--command", &format!("{DEFIB_BIN} recover"), "/dev/null"]);
+        let mut terminal = ChildGuard(script.stdin(Stdio::piped()).spawn().unwrap());
+        let mut keys = terminal.0.stdin.take().unwrap();
+        let mut screen = BufReader::new(terminal.0.stdout.take().unwrap());
+        let mut output = Vec::new();
+        while screen.read_until(b'?', &mut output).unwrap() > 0 && output.ends_with(b"?") {
+            writeln!(keys, "{answer}").unwrap();
+        }
+        collapse_whitespace(&String::from_utf8_lossy(&output))
+    };
+    let output = recover("y");
+    assert!(output.contains("THEN unwedge-kubelet on cp1") && output.contains("declined"), "{output}");
+    let output = recover("cp1");
+    assert_eq!(output.matches("Type the node name").count(), 1, "{output}");
+    assert_eq!(rehearsal.requested_runs(), ["demote on cp1", "unwedge-kubelet on cp1"], "{output}");
+}

@@ -3,10 +3,10 @@
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
-use crate::safety::blocker::RATE_LIMIT_CHECK_NAME;
+use crate::safety::blocker::{LEADERSHIP_CHECK_NAME, RATE_LIMIT_CHECK_NAME};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
-    name: "leadership-blocks-repair",
+    name: LEADERSHIP_CHECK_NAME,
     description: "another playbook for the same finding is due on the node, and is blocked only because the node is \
                   the etcd leader",
     takes_duration_argument: false,
@@ -34,6 +34,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         let playbook = &repair.playbook.name;
         let Some(blocker) = as_follower.into_iter().find(|blocker| !is_expected(ctx, blocker)) else {
+            // `defib recover` reads the value `playbook` to offer the repair together with the transfer.
             return Ok(reason!("{playbook} is blocked only because {node} is the etcd leader", playbook, node));
         };
         let reason = reason!("{playbook} would still be blocked; {why}", playbook, why = blocker.reason);

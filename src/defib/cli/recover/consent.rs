@@ -8,6 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use defib_engine::action::ActionRiskLevel;
+use defib_engine::safety::blocker::LEADERSHIP_CHECK_NAME;
 use defib_journal::record_body::PauseEntry;
 use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OnDemandPlanJson, UnblockConditionJson};
 use defib_presentation::report::finding_title;
@@ -163,7 +164,19 @@ fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
     args.ignore_limits || !(is_low_risk_repair || is_read_only(plan))
 }
 
-/// Returns the other plans that consent to `first_plan` covers. Typing a node name confirms only one action.
+/// Returns the reboot that only etcd leadership blocks, if `transfer` moves that leadership away.
+fn find_prepared_reboot<'a>(
+    transfer: &OnDemandPlanJson,
+    plans: &'a [OnDemandPlanJson],
+) -> Option<&'a OnDemandPlanJson> {
+    let check = transfer.passed_checks.iter().find(|passed| passed.check == LEADERSHIP_CHECK_NAME)?;
+    let playbook = check.message_values.get("playbook")?.as_str()?;
+    let repair = plans.iter().find(|plan| plan.playbook == playbook && plan.node == transfer.node)?;
+    (repair.risk_level == ActionRiskLevel::InterruptsMachine.name()).then_some(repair)
+}
+
+/// Returns the other plans that consent to `first_plan` covers. Typing a node name confirms only one action, and the
+/// leadership transfer that it needs.
 pub(super) fn follow_up_plans(
     args: &RecoverArgs,
     first_plan: &OnDemandPlanJson,
@@ -173,6 +186,11 @@ pub(super) fn follow_up_plans(
     let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_low_risk_repair(first_plan);
     if !continues {
         return Vec::new();
+    }
+    if let Some(reboot) = find_prepared_reboot(first_plan, plans)
+        && !args.yes
+    {
+        return vec![reboot.clone()];
     }
     plans
         .iter()
@@ -203,7 +221,11 @@ pub(super) fn render_follow_up_plans(follow_ups: &[OnDemandPlanJson]) -> Vec<Str
 
 impl RecoverSession<'_> {
     /// Obtains consent to `plan` and its follow-up plans, or returns why it was not given.
-    pub(super) async fn obtain_consent(&self, plan: &OnDemandPlanJson, follow_ups: usize) -> Result<(), String> {
+    pub(super) async fn obtain_consent(
+        &self,
+        plan: &OnDemandPlanJson,
+        follow_ups: &[OnDemandPlanJson],
+    ) -> Result<(), String> {
         let args = self.args;
         if let Some(node) = &args.confirm
             && *node != plan.node
@@ -211,7 +233,8 @@ impl RecoverSession<'_> {
             return Err(format!("the plan is for {}, but --confirm specifies {node}", plan.node));
         }
         let erases = plan.risk_level == ActionRiskLevel::ErasesMachine.name();
-        let needs_name = requires_node_name(args, plan);
+        let disruptive_follow_up = follow_ups.iter().find(|follow_up| requires_node_name(args, follow_up));
+        let needs_name = requires_node_name(args, plan) || disruptive_follow_up.is_some();
         if args.yes && (!needs_name || args.confirm.is_some()) {
             return Ok(());
         }
@@ -226,14 +249,15 @@ impl RecoverSession<'_> {
                 (false, true) => "overriding its rate limits",
                 (false, false) => "which takes the node offline",
             };
-            (format!("{prompt}, {impact}? Type the node name to confirm: "), vec![plan.node.as_str()])
+            let then = disruptive_follow_up.map(|next| format!(" and then {}", next.playbook)).unwrap_or_default();
+            (format!("{prompt}{then}, {impact}? Type the node name to confirm: "), vec![plan.node.as_str()])
         } else {
             let suffix = if is_read_only(plan) {
                 " (only saves logs and changes nothing)".to_owned()
-            } else if follow_ups == 0 {
+            } else if follow_ups.is_empty() {
                 String::new()
             } else {
-                format!(", followed by {follow_ups} more as listed above")
+                format!(", followed by {} more as listed above", follow_ups.len())
             };
             (format!("{prompt}{suffix}? [y/N] "), vec!["y", "Y", "yes"])
         };
@@ -325,6 +349,28 @@ mod tests {
             ("recover --yes --until-well", 3),
         ] {
             assert_eq!(follow_ups(line, first), [""; 0], "{line} {first}");
+        }
+    }
+
+    #[test]
+    fn only_a_prompt_extends_a_transfer_to_the_reboot_that_it_prepares() {
+        let plans = [
+            runnable_plan("reboot", "cp2", "disruptive"),
+            runnable_plan("other-reboot", "cp1", "disruptive"),
+            runnable_plan("reboot", "cp1", "disruptive"),
+            runnable_plan("erase", "cp1", "erasing"),
+        ];
+        let follow_ups = |line, repair: &str| {
+            let check = json!({"check": LEADERSHIP_CHECK_NAME, "text": "", "figures": {"playbook": repair}});
+            let passed_checks = vec![serde_json::from_value(check).unwrap()];
+            let transfer = OnDemandPlanJson { passed_checks, ..runnable_plan("transfer", "cp1", "data") };
+            let covered = follow_up_plans(&parse_args(line), &transfer, &plans);
+            Vec::from_iter(covered.iter().map(|plan| format!("{} {}", plan.playbook, plan.node)))
+        };
+        assert_eq!(follow_ups("recover", "reboot"), ["reboot cp1"]);
+        assert_eq!(follow_ups("recover", "erase"), [""; 0]);
+        for line in ["recover --yes --until-well", "recover --yes --confirm cp1", "recover --pass-limits"] {
+            assert_eq!(follow_ups(line, "reboot"), [""; 0], "{line}");
         }
     }
 

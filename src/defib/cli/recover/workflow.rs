@@ -136,10 +136,10 @@ impl RecoverSession<'_> {
             let text = "the plan changed after it was selected, so no changes were made; run the command again";
             return Ok(RecoverStep::Finish(RecoverOutcome::blocked(text)));
         }
-        let follow_up_count = consented_plans.len();
+        let follow_ups = consented_plans.clone();
         consented_plans.insert(0, plan.clone());
         let mut consent = OperatorConsent::new(consented_plans, &diagnosis.cluster_state);
-        if let Err(reason) = self.obtain_consent(&plan, follow_up_count).await {
+        if let Err(reason) = self.obtain_consent(&plan, &follow_ups).await {
             let exit = if is_interactive(self.args) { CliExit::Blocked } else { CliExit::UsageError };
             return Ok(RecoverStep::Finish(progress.stop_outcome(exit, "declined", &reason)));
         }
