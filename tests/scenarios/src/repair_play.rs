@@ -10,6 +10,9 @@
 
 use std::time::Duration;
 
+use defib_config::playbook::{BUILTIN_PLAYBOOKS, load_playbooks};
+use defib_engine::action::ActionRiskLevel;
+
 use crate::script::ScenarioScript;
 use crate::{ScenarioRunner, input_synonyms, render, run_script};
 
@@ -20,7 +23,7 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// No other action may follow the last repair within this time.
 const QUIET_PERIOD: Duration = Duration::from_secs(10 * 60);
 
-/// Who starts the first repair of a case. Later repairs are always automatic.
+/// Who starts the first repair of a case. Later repairs are automatic, except a reboot after a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairStart {
     Automatic,
@@ -44,6 +47,8 @@ pub enum RepairFailure {
 struct ScriptedRepair<'a> {
     playbook: &'a str,
     node: &'a str,
+    /// Whether an operator who confirms the repair adds `--declare-failed` for its node.
+    declares_failure: bool,
     effects: Vec<&'a str>,
 }
 
@@ -60,8 +65,9 @@ pub fn play_repairs(text: &str, start: RepairStart) -> Result<ScenarioRunner, Re
         execute(&mut runner, "defib talos: roles os:admin")?;
     }
     execute(&mut runner, "defib reloads: act")?;
+    let confirmed_count = count_repairs_in_one_confirmation(&repairs)?;
     for (index, repair) in repairs.iter().enumerate() {
-        let is_confirmed = start == RepairStart::Confirmed && index == 0;
+        let is_confirmed = start == RepairStart::Confirmed && index < confirmed_count;
         play_repair(&mut runner, repair, index, is_confirmed)?;
     }
     advance(&mut runner, QUIET_PERIOD)?;
@@ -71,13 +77,28 @@ pub fn play_repairs(text: &str, start: RepairStart) -> Result<ScenarioRunner, Re
     }
 }
 
+/// `defib recover` asks once for a leadership transfer and the reboot that it prepares.
+fn count_repairs_in_one_confirmation(repairs: &[ScriptedRepair<'_>]) -> Result<usize, RepairFailure> {
+    let [first, second, ..] = repairs else { return Ok(1) };
+    let playbooks =
+        load_playbooks(BUILTIN_PLAYBOOKS, None).map_err(|errors| RepairFailure::InvalidCase(errors.to_string()))?;
+    let find = |name: &str| playbooks.iter().find(|playbook| playbook.name == name);
+    let (Some(transfer), Some(reboot)) = (find(first.playbook), find(second.playbook)) else { return Ok(1) };
+    let prepares_reboot = first.node == second.node
+        && transfer.prepares_repair()
+        && transfer.trigger.rule.name == reboot.trigger.rule.name
+        && reboot.risk_level() == ActionRiskLevel::InterruptsMachine;
+    Ok(if prepares_reboot { 2 } else { 1 })
+}
+
 fn parse_repairs(text: &str) -> Result<Vec<ScriptedRepair<'_>>, String> {
     let mut repairs = Vec::new();
     for (line, number) in text.lines().zip(1..) {
         if let Some(run) = line.strip_prefix("repair: ") {
             let (playbook, node) =
                 run.split_once(' ').ok_or(format!("line {number}: expected `repair: PLAYBOOK NODE`"))?;
-            repairs.push(ScriptedRepair { playbook, node, effects: Vec::new() });
+            let declares_failure = text.lines().any(|line| line.strip_prefix("declare-failed: ") == Some(node));
+            repairs.push(ScriptedRepair { playbook, node, declares_failure, effects: Vec::new() });
         } else if let Some(effect) = line.strip_prefix("effect: ") {
             let repair = repairs.last_mut().ok_or(format!("line {number}: an effect must follow its repair"))?;
             repair.effects.push(effect);
@@ -101,13 +122,14 @@ fn play_repair(
     index: usize,
     is_confirmed: bool,
 ) -> Result<(), RepairFailure> {
-    let ScriptedRepair { playbook, node, effects } = repair;
+    let ScriptedRepair { playbook, node, declares_failure, effects } = repair;
+    let declaration = if *declares_failure { format!(" declare-failed {node}") } else { String::new() };
     let name = format!("{playbook} {node}");
     let mut polls = 0..REPAIR_TIMEOUT.as_secs() / POLL_INTERVAL.as_secs();
     while runner.started_repairs().len() == index {
         polls.next().ok_or_else(|| RepairFailure::NotStarted(name.clone()))?;
         if is_confirmed {
-            execute(runner, &format!("operator recover playbook {playbook} node {node}"))?;
+            execute(runner, &format!("operator recover playbook {playbook} node {node}{declaration}"))?;
         }
         advance(runner, POLL_INTERVAL)?;
     }
