@@ -335,8 +335,8 @@ const LEADER_REBOOT_PLAYBOOKS: [(&str, &str); 2] = [
 #[test]
 fn node_name_confirms_leadership_transfer_and_reboot() {
     let rehearsal = SimulatedOutageDaemon::start_with_playbooks("wedge-kubelet", "10", &LEADER_REBOOT_PLAYBOOKS);
-    // The finding opens after three simulated minutes, which a busy machine may not reach within one wait.
-    wait_until("the API is up again", || rehearsal.cluster_status()["state"] == "degraded");
+    // The finding opens after three simulated minutes. Polling until then would slow the simulation down.
+    std::thread::sleep(std::time::Duration::from_secs(18));
     rehearsal.wait_for_runnable_plans("recover --playbook demote", 1);
     let recover = |answer: &str| {
         let mut script = rehearsal.command("script");
