@@ -43,7 +43,7 @@ use crate::daemon::{self, DaemonError};
 const DAEMON_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Without a daemon, the command probes this long before it shows a diagnosis. Most findings open within this time.
 const WARMUP_TIME: Duration = Duration::from_secs(7);
-/// Without a daemon, how long to wait for enough probe results to tell whether anything has failed.
+/// Without a daemon, how long to wait for enough probe results to tell whether anything has failed, and why.
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Without a daemon, how long to wait for blockers to clear unless `--wait` is given.
 const IN_PROCESS_BLOCKER_WAIT: Duration = Duration::from_secs(45);
@@ -295,8 +295,9 @@ impl<'a> RecoverSession<'a> {
                     };
                     let ready = diagnosis.plans.iter().any(|plan| plan.is_runnable);
                     let worth_waiting = diagnosis.plans.iter().any(may_unblock) && elapsed < wait;
-                    let needs_more_probes =
-                        self.in_process && diagnosis.cluster_state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
+                    let needs_more_probes = self.in_process
+                        && self.lacks_evidence(&diagnosis.cluster_state)
+                        && elapsed < EVALUATION_TIMEOUT;
                     if is_warmed_up && (ready || !worth_waiting && !needs_more_probes) {
                         return Ok(diagnosis);
                     }
@@ -312,6 +313,13 @@ impl<'a> RecoverSession<'a> {
             }
             tokio::time::sleep(DAEMON_POLL_INTERVAL).await;
         }
+    }
+
+    /// defib reads a node's logs and configuration only after it has found a fault.
+    fn lacks_evidence(&self, state: &ClusterStateJson) -> bool {
+        let has_node_access = self.cluster.ssh.is_some() || self.cluster.talos_credential.is_some();
+        let has_node_evidence = !state.headline.log_quotes.is_empty() || !state.headline.differences.is_empty();
+        state.is_inconclusive() || state.root_cause.is_some() && has_node_access && !has_node_evidence
     }
 
     fn print_progress_if_changed(&self, last_message: &mut String, text: String) {
