@@ -282,11 +282,15 @@ impl Drop for ChildGuard {
     }
 }
 
-fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+fn wait_until(description: &str, condition: impl FnMut() -> bool) {
+    poll_until(description, Duration::from_millis(50), Duration::from_secs(30), condition);
+}
+
+fn poll_until(description: &str, interval: Duration, timeout: Duration, mut condition: impl FnMut() -> bool) {
     let started_at = Instant::now();
     while !condition() {
-        assert!(started_at.elapsed() < Duration::from_secs(30), "not within 30 s: {description}");
-        std::thread::sleep(Duration::from_millis(50));
+        assert!(started_at.elapsed() < timeout, "not within {timeout:?}: {description}");
+        std::thread::sleep(interval);
     }
 }
 

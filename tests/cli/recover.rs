@@ -5,6 +5,7 @@ use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use defib_harness::exit_codes::{EXIT_DEGRADED, EXIT_NOT_RECOVERED, EXIT_OUTAGE, EXIT_REJECTED, EXIT_USAGE};
 use serde_json::{Value, json};
@@ -335,8 +336,11 @@ const LEADER_REBOOT_PLAYBOOKS: [(&str, &str); 2] = [
 #[test]
 fn node_name_confirms_leadership_transfer_and_reboot() {
     let rehearsal = SimulatedOutageDaemon::start_with_playbooks("wedge-kubelet", "10", &LEADER_REBOOT_PLAYBOOKS);
-    // The finding opens after three simulated minutes. Polling until then would slow the simulation down.
-    std::thread::sleep(std::time::Duration::from_secs(18));
+    // The finding opens after three simulated minutes. Frequent polling would slow the simulation down.
+    crate::poll_until("defib reports the kubelet", Duration::from_secs(1), Duration::from_secs(90), || {
+        let findings = rehearsal.cluster_status()["findings"].take();
+        findings.as_array().is_some_and(|list| list.iter().any(|finding| finding["finding"] == "kubelet-wedged"))
+    });
     rehearsal.wait_for_runnable_plans("recover --playbook demote", 1);
     let recover = |answer: &str| {
         let mut script = rehearsal.command("script");

@@ -38,11 +38,7 @@ pub(super) fn apiservers_wait_for_lost_node(cluster: &KubeadmCluster) {
             cluster.run_on_node(node, &format!("systemd-run sh -c \"{await_exit}; iptables -D {DROP_RULE}\""));
         }
         wait_until("defib restarts one API server", TIMEOUT, || !daemon.journaled_actions().is_empty());
-        let mut expected = SURVIVORS.map(|node| format!("reconnect-apiserver {node}"));
-        if daemon.journaled_actions()[0] != expected[0] {
-            expected.reverse();
-        }
-        await_verified_runs(cluster, daemon, &expected);
+        await_verified_runs(cluster, daemon, &SURVIVORS.map(|node| format!("reconnect-apiserver {node}")));
         cluster.retry_on_node(Cp2, "kubectl annotate --overwrite namespace default reconnected=$(date +%s)");
         assert_eq!(etcd_pids(), etcd_pids_before);
     });
