@@ -5,4 +5,5 @@ pub mod certificate_node;
 pub mod config_node;
 pub mod etcd_node;
 pub mod etcd_node_state;
+pub mod protected_settings;
 pub mod script_runner;

@@ -1,10 +1,9 @@
 //! Reverts one failing component on one node to its last known good configuration. No flag overrides the checks.
 
-mod protected_settings;
-
 use std::time::{Duration, Instant};
 
 use defib_clusters::guided_recovery::config_node::{ConfigNode, ConfigOwner, FailingComponent, RevertedState};
+use defib_clusters::guided_recovery::protected_settings;
 use defib_config::NodeConfig;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;

@@ -42,7 +42,7 @@ struct Setting {
 }
 
 /// Returns the name of a protected setting that differs between the two configurations.
-pub(super) fn find_change(component: &str, good_lines: &[String], current_lines: &[String]) -> Option<String> {
+pub fn find_change(component: &str, good_lines: &[String], current_lines: &[String]) -> Option<String> {
     let good = protected_settings(good_lines);
     let mut current = protected_settings(current_lines);
     // A new volume, such as one for an audit policy, can hold cluster data only in etcd's pod.
