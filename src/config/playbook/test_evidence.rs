@@ -93,6 +93,8 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("restart-etcd", tested_over_ssh("kubeadm::repairs_etcd_members")),
     ("restart-stale-apiserver", tested_over_ssh("kubeadm::restarts_stale_apiservers")),
     ("promote-learner", tested_over_ssh("kubeadm::repairs_etcd_members")),
+    ("remove-stale-learner", tested_over_ssh("kubeadm::removes_stale_learner")),
+    ("remove-stale-vip", tested_over_ssh("kubeadm::removes_stale_vip")),
     ("announce-vip", tested_over_ssh("kubeadm::announces_vip")),
     ("renew-certificates", tested_over_ssh("kubeadm::renews_certificates")),
 ];
