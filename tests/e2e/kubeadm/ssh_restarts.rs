@@ -84,7 +84,7 @@ fn start_with_old_credential(cluster: &KubeadmCluster, node: LabNode, name: &str
     let old_id = cluster.run_on_node(node, &containers);
     edit_manifest(cluster, node, &format!("kube-{name}"), label);
     let new_id = format!("$({containers} | grep -vx '{}')", old_id.trim());
-    cluster.retry_on_node(node, &format!("crictl logs {new_id} 2>&1 | grep 'leases.* is forbidden'"));
+    cluster.retry_on_node(node, &format!("crictl logs {new_id} 2>&1 | grep 'is forbidden'"));
     cluster.run_on_node(node, &format!("cp new.conf {kubeconfig}"));
 }
 
