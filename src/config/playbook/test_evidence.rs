@@ -95,6 +95,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("promote-learner", tested_over_ssh("kubeadm::repairs_etcd_members")),
     ("remove-stale-learner", tested_over_ssh("kubeadm::removes_stale_learner")),
     ("remove-stale-vip", tested_over_ssh("kubeadm::removes_stale_vip")),
+    ("stop-old-apiserver", tested_over_ssh("kubeadm::stops_old_apiserver")),
     ("announce-vip", tested_over_ssh("kubeadm::announces_vip")),
     ("renew-certificates", tested_over_ssh("kubeadm::renews_certificates")),
 ];
