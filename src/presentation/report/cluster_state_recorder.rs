@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use defib_engine::finding::StackLayer;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::safety::blocker::UnblockCondition;
+use defib_engine::safety::blocker::{Blocker, TWO_SOURCES_CHECK_NAME, UnblockCondition};
 use defib_engine::safety::pause::PauseKind;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{RecordBody, UnnumberedRecord, record_body};
@@ -164,7 +164,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
                 UnblockCondition::AtTime(_) => None,
                 condition => Some(condition),
             };
-            (&plan.playbook, &plan.node, blocker.check_name, condition)
+            (&plan.playbook, &plan.node, blocker.check_name, condition, source_reports(blocker))
         })
     }
     summary(a) == summary(b)
@@ -177,6 +177,11 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         && a.is_journal_available == b.is_journal_available
         && workers(a).eq(workers(b))
         && machines(a).eq(machines(b))
+}
+
+/// Returns what each source says about a failed node, without numbers. That can change while the check keeps blocking.
+fn source_reports(blocker: &Blocker) -> Option<String> {
+    (blocker.check_name == TWO_SOURCES_CHECK_NAME).then(|| blocker.reason.to_string().replace(char::is_numeric, ""))
 }
 
 /// The text of a repeating line changes with its numbers, which must not cause a new row.
