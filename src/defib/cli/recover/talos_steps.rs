@@ -59,10 +59,12 @@ fn print_revert_steps(node: &NodeConfig, headline: &ClusterHeadline) {
         "Never revert keys, CAs, tokens, network ranges, or a minor version of etcd or Kubernetes that has been in \
          use. If Omni or Cluster API manages the node, revert the change there.",
     );
-    let talosctl = format!("    talosctl -n {0} -e {0}", node.address);
+    let address = node.address;
     print_wrapped_text("To try your earlier machine configuration for ten minutes, and then to keep it:");
-    print_line(&format!("{talosctl} apply-config --mode=try --timeout=10m -f controlplane.yaml"));
-    print_line(&format!("{talosctl} apply-config --mode=no-reboot -f controlplane.yaml"));
+    print_line(&format!(
+        "    talosctl -n {address} -e {address} apply-config --mode=try --timeout=10m -f controlplane.yaml"
+    ));
+    print_line(&format!("    talosctl -n {address} -e {address} apply-config --mode=no-reboot -f controlplane.yaml"));
     print_wrapped_text("To undo a Talos upgrade, with a reboot, if etcd has quorum without this node:");
-    print_line(&format!("{talosctl} rollback"));
+    print_line(&format!("    talosctl -n {address} -e {address} rollback"));
 }
