@@ -10,7 +10,7 @@ use defib_lab::{LabComponent, LabNode};
 use ring::digest::{SHA256, digest};
 
 use crate::daemon::http_get;
-use crate::support::{DEFIB_BIN, E2eContext, wait_until};
+use crate::support::{DEFIB_BIN, E2eContext, inject_until, wait_until};
 
 pub(crate) fn contains_cluster_data(e2e: &E2eContext) {
     let config = e2e.write_config("snapshot", &[]);
@@ -57,16 +57,25 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
     for node in [LabNode::Cp2, LabNode::Cp3] {
         e2e.lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd))).unwrap();
     }
-    wait_until("defib selects the survivor", Duration::from_secs(120), || {
-        recover(&["--restore-etcd", "--dry-run"]).contains("--recover-from=./etcd-cp1.db\n")
+    wait_until("defib reports the missing members", Duration::from_secs(120), || {
+        recover(&["--restore-etcd", "--dry-run"]).contains("may still be running")
     });
     assert_eq!(list_files(dir.path()).len(), 0);
 
     let screen = recover(&["--restore-etcd"]);
-    assert!(screen.contains("--recover-from=./etcd-cp1.db\n") && !screen.contains("etcd snapshot ./etcd-cp1.db"));
+    assert!(!screen.contains("talosctl"), "hung members may return: {screen}");
     let bytes = std::fs::read(dir.path().join("etcd-cp1.db")).unwrap();
     let (database, hash) = bytes.split_at(bytes.len() - 32);
     assert_eq!(digest(&SHA256, database).as_ref(), hash, "the trailing hash matches");
+
+    e2e.heal_lab();
+    inject_until("defib prints the steps while two members crash", Duration::from_secs(120), || {
+        for node in [LabNode::Cp2, LabNode::Cp3] {
+            // Fails while the member waits for its restart.
+            let _ = e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::Etcd));
+        }
+        recover(&["--restore-etcd", "--dry-run"]).contains("bootstrap --recover-from=./etcd-")
+    });
     assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before);
 }
 

@@ -1,6 +1,7 @@
 //! `--restore-etcd` and `--revert-config` on Talos. Both only print the commands that change a node.
 
 use defib_config::{ClusterConfig, NodeConfig};
+use defib_engine::incident::etcd_restore_plan::EtcdCopySource;
 use defib_engine::platform::Platform;
 use defib_presentation::api::{ClusterHeadline, ClusterStateJson};
 use defib_system::wall_clock::format_utc_time_of_day;
@@ -30,7 +31,10 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
         return;
     };
     let mut commands = plan.commands.clone();
-    if let Some(node) = plan.source_node.as_ref().filter(|_| !args.dry_run) {
+    // A copy is also useful while defib advises against a restore.
+    let newest_responding = plan.copies.iter().find(|copy| copy.source == EtcdCopySource::MemberSnapshot.name());
+    let source_node = plan.source_node.as_ref().or(newest_responding.map(|copy| &copy.node));
+    if let Some(node) = source_node.filter(|_| !args.dry_run) {
         // The plan's commands use this name.
         let file = format!("./etcd-{node}.db");
         if std::fs::symlink_metadata(&file).is_ok() {
@@ -40,7 +44,7 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
         if take_snapshot(cluster, Some(node), Some(file.clone().into())).await == CliExit::Success {
             commands.retain(|step| !step.command.ends_with(&format!(" {file}")));
         } else {
-            print_error("defib: no verified copy was saved, so do not skip the backup commands below");
+            print_error("defib: no verified copy was saved, so back up the data before you change a node");
         }
     }
     print_wrapped_lines(plan.render_without_commands(format_utc_time_of_day).into_iter());
