@@ -14,7 +14,7 @@ use defib_config::playbook::{BUILTIN_PLAYBOOKS, load_playbooks};
 use defib_engine::action::ActionRiskLevel;
 
 use crate::script::ScenarioScript;
-use crate::{ScenarioRunner, input_synonyms, render, run_script};
+use crate::{ScenarioRunner, continue_scenario, render, run_script};
 
 /// The time between two polls of the engine, and from the start of an action to its effects.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -152,6 +152,5 @@ fn advance(runner: &mut ScenarioRunner, time: Duration) -> Result<(), RepairFail
 }
 
 fn execute(runner: &mut ScenarioRunner, input: &str) -> Result<(), RepairFailure> {
-    let result = runner.execute_line(&input_synonyms::normalize(input));
-    result.map(drop).map_err(|error| RepairFailure::InvalidCase(format!("`{input}`: {error}")))
+    continue_scenario(runner, input).map(drop).map_err(RepairFailure::InvalidCase)
 }

@@ -248,7 +248,8 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
             RecoverOutcome::unknown(text)
         }
         ([], _) if !repair_offers(state).is_empty() => RecoverOutcome::blocked(
-            "a repair that changes data, certificates or configuration runs only if you request it explicitly; no changes were made",
+            "a repair that changes data, certificates or configuration runs only if you request it explicitly; no \
+             changes were made",
         ),
         ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::blocked(
             "no playbook can repair this problem, so operator action is required; no changes were made",
