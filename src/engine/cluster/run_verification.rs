@@ -55,7 +55,11 @@ impl ClusterEngine {
             .flat_map(|rule| rule.required_probes(&view, &run.target_node));
         let renewal_kinds = RENEWAL_PROBE_KINDS.into_iter().filter(|_| run.playbook.renews_certificates());
         let renewal_probes = renewal_kinds.map(|kind| (view.node_probe_target(&run.target_node), kind));
-        probes.chain(renewal_probes).filter(|(_, kind)| self.settings.enabled_probes.contains(kind)).collect()
+        // defib stops reading the kubelet log when the container runs, which can be before the next read.
+        let is_paused =
+            |kind| kind == ProbeKind::KubeletLog && view.is_apiserver_running(&run.target_node) == Some(true);
+        let is_scheduled = |kind| self.settings.enabled_probes.contains(&kind) && !is_paused(kind);
+        probes.chain(renewal_probes).filter(|(_, kind)| is_scheduled(*kind)).collect()
     }
 
     /// If the run restored its node's API server but the VIP is on another unhealthy node, returns that node and since
@@ -228,7 +232,10 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
         return Some("may still hold the VIP");
     }
     let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
-    if run.playbook.only_raises_cpu_weight()
+    // A transfer takes the slow node out of the write path, but does not make that node faster.
+    let moves_leader = matches!(run.playbook.mutating_step(), Some(Action::MoveEtcdLeader { .. }));
+    if moves_leader
+        || run.playbook.only_raises_cpu_weight()
         || !has_quorum && run.playbook.trigger.rule.layer() != StackLayer::Apiserver
     {
         return None;
