@@ -23,7 +23,7 @@ RUN_TESTS := target/debug/defib-test
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
   test-programs test test-lab ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
   cargo-install-test install-test lab-up lab-down \
-  drill drill-ten drill-lost-caller starved healthy kubeadm kills bench simulate fuzz mutants clean
+  drill drill-ten drill-lost-caller starved healthy repairs kubeadm kills bench simulate fuzz mutants clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -88,7 +88,7 @@ ci: ## run every check that a change must pass; requires root and Go
 	$(SUDO) env "PATH=$$PATH" .ci/run
 
 # .github/workflows/nightly.yaml lists the same parts.
-PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved kubeadm bench
+PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm bench
 NIGHTLY_SETTINGS_kills := KILLS=100
 NIGHTLY_SETTINGS_simulate := SEEDS=3000
 NIGHTLY_SETTINGS_starved := CHECK_TIME_LIMITS=1 LONG=
@@ -186,12 +186,16 @@ MINUTES ?= 10
 LONG ?= defib_cpu_starvation::
 starved: build ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
 	@$(BIN)/defib-lab build
-	STARVED_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) --ignored --skip kubeadm:: $(LONG)
+	STARVED_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) --ignored --skip kubeadm:: --skip repair_series:: $(LONG)
 
 healthy: build ## monitor a healthy cluster with and without Talos and check that there are no findings (MINUTES=10)
 	@$(BIN)/defib-lab build
 	HEALTHY_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) healthy_cluster::
 	HEALTHY_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) talos::repairs_real_nodes
+
+repairs: build ## run the reboots and other slow playbooks five times each on real components; takes over an hour
+	@$(BIN)/defib-lab build
+	$(OPTIMIZED_E2E_TESTS) --ignored repair_series::
 
 kubeadm: build ## run all faults on a real kubeadm cluster, and check a healthy one with the oldest Kubernetes (requires micromamba)
 	@deploy/setup.sh kubeadm

@@ -28,6 +28,7 @@ jobs:
           - drill-ten
           - healthy
           - starved
+          - repairs
           - kubeadm
           - bench
     steps:

@@ -27,6 +27,7 @@ mod ssh_restarts;
 mod ssh_setup;
 mod ssh_watch;
 
+use crate::support::repair_rounds;
 use cluster::KubeadmCluster;
 pub(crate) use log_quotes::{quotes_component_logs, quotes_more_component_logs};
 
@@ -35,11 +36,6 @@ const DEFAULT_KUBERNETES_VERSION: Option<&str> = None;
 /// The oldest version that README.md names.
 const OLDEST_KUBERNETES_VERSION: &str = "1.29.4";
 const KUBERNETES_VERSION_BEFORE_UPGRADE: &str = "1.33.4";
-
-/// Returns the rounds in which a repair must succeed: five, or as many as `ROUNDS` says.
-fn repair_rounds() -> std::ops::RangeInclusive<usize> {
-    1..=std::env::var("ROUNDS").map_or(5, |count| count.parse().expect("ROUNDS is a number"))
-}
 
 pub(crate) fn sets_up_and_diagnoses() {
     KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {

@@ -38,6 +38,7 @@ mod playbooks;
 mod printed_commands;
 mod proxmox;
 mod reboot;
+mod repair_series;
 mod support;
 mod talos;
 mod talos_client;
@@ -114,6 +115,14 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("proxmox::resumes_paused_vm", proxmox::resumes_paused_vm),
     ("proxmox::restarts_crashed_vm", proxmox::restarts_crashed_vm),
     ("reboot::reboots_on_operator_request", reboot::reboots_on_operator_request),
+    ("repair_series::restarts_stuck_kubelet", repair_series::restarts_stuck_kubelet),
+    ("repair_series::reboots_node_with_stuck_kubelet", repair_series::reboots_node_with_stuck_kubelet),
+    ("repair_series::reboots_node_while_api_is_down", repair_series::reboots_node_while_api_is_down),
+    ("repair_series::reboots_node_with_hung_etcd", repair_series::reboots_node_with_hung_etcd),
+    ("repair_series::reboots_leader_with_hung_runtime", repair_series::reboots_leader_with_hung_runtime),
+    ("repair_series::restarts_hung_kube_vip", repair_series::restarts_hung_kube_vip),
+    ("repair_series::replaces_removed_member", repair_series::replaces_removed_member),
+    ("repair_series::moves_stalling_leader", repair_series::moves_stalling_leader),
     ("teardown::cleans_up_killed_lab_startup", teardown::cleans_up_killed_lab_startup),
 ];
 
@@ -132,6 +141,14 @@ const NIGHTLY: &[&str] = &[
     "defib_cpu_starvation::raises_no_false_findings",
     "etcd_snapshot::saves_copy_for_talos_restore",
     "talos::run_long_outage_tests",
+    "repair_series::restarts_stuck_kubelet",
+    "repair_series::reboots_node_with_stuck_kubelet",
+    "repair_series::reboots_node_while_api_is_down",
+    "repair_series::reboots_node_with_hung_etcd",
+    "repair_series::reboots_leader_with_hung_runtime",
+    "repair_series::restarts_hung_kube_vip",
+    "repair_series::replaces_removed_member",
+    "repair_series::moves_stalling_leader",
     "kubeadm::diagnoses_slow_node_faults",
     "kubeadm::diagnoses_etcd_and_certificate_faults",
     "kubeadm::diagnoses_over_ssh",

@@ -223,3 +223,8 @@ fn poll_until(description: &str, timeout: Duration, max_interval: Duration, mut 
 pub(crate) fn count_component_reports(metrics: &str) -> usize {
     metrics.lines().filter(|line| line.contains("talos.components") && !line.ends_with("NaN")).count()
 }
+
+/// Returns the rounds in which a repair must succeed: five, or as many as `ROUNDS` says.
+pub(crate) fn repair_rounds() -> std::ops::RangeInclusive<usize> {
+    1..=std::env::var("ROUNDS").map_or(5, |count| count.parse().expect("ROUNDS is a number"))
+}
