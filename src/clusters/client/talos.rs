@@ -42,6 +42,7 @@ use defib_engine::observation::{
 use defib_engine::platform::talos;
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
+use defib_node_logs::parsers::image_pull;
 use defib_node_logs::parsers::secrets::sanitize_error_text;
 use defib_system::timeout_clock;
 use defib_transport::ProbeError;
@@ -564,6 +565,7 @@ fn parse_service(info: wire::ServiceInfo) -> NodeService {
         state_name: sanitize_server_text(&info.state),
         is_healthy,
         started_or_exited_at: stopped_at.or(started_at).map(UnixMs),
+        is_image_missing: image_pull::reports_missing_image(&last_event_message),
         last_event_message,
         ..NodeService::default()
     })

@@ -62,6 +62,8 @@ pub struct NodeService {
     pub restart_count: Option<u64>,
     /// Whether it has passed the health check since it last started.
     pub was_healthy_since_start: bool,
+    /// Whether its last start failed because the registry does not have its image.
+    pub is_image_missing: bool,
 }
 
 impl NodeService {

@@ -18,7 +18,7 @@
 //! - etcd is still starting or waiting for a leader. A restart would start over.
 //! - The hypervisor cluster has no quorum. It would reject the request, which still counts against the limits.
 //! - The node does not use the systemd unit, or systemd is already restarting it.
-//! - Swap would keep the kubelet from starting again.
+//! - Swap or a missing image would keep the kubelet from starting again.
 //! - Several nodes have the fault ([`correlated_faults`]).
 //!
 //! An unreadable log proves nothing, so no machine is rebooted while Talos does not return its logs. A service restart
@@ -56,6 +56,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     description: "no known fault rules out this repair. Such faults include a pod error reported by the \
                   kubelet, an API server crash that would recur, an API server that cannot connect to a healthy \
                   etcd, CPU starvation of the API server or etcd, disk errors, swap that the kubelet rejects, \
+                  a kubelet image that does not exist, \
                   an etcd that is still starting or rejects writes, a Proxmox cluster without quorum, the same fault \
                   on several nodes within one minute or on most nodes within five, most nodes failing to renew their \
                   leases, and another host using the VIP. Before a reboot, the node's logs must be readable. If the \
@@ -93,6 +94,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     check_systemd_unit(ctx)?;
     check_kubelet_can_start(ctx)?;
+    check_kubelet_image_exists(ctx)?;
     check_static_pods_written(ctx)?;
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
@@ -165,12 +167,29 @@ fn check_systemd_unit(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     }
 }
 
+fn starts_kubelet(ctx: &SafetyCheckContext<'_>) -> bool {
+    ctx.playbook.mutating_step().is_some_and(|action| {
+        action.service() == Some(RestartableService::Kubelet) || matches!(action, Action::RebootNode { .. })
+    })
+}
+
 /// Whether the action starts a kubelet that checks for swap.
 fn starts_kubeadm_kubelet(ctx: &SafetyCheckContext<'_>) -> bool {
-    let starts_kubelet = ctx.playbook.mutating_step().is_some_and(|action| {
-        action.service() == Some(RestartableService::Kubelet) || matches!(action, Action::RebootNode { .. })
-    });
-    starts_kubelet && ctx.view.uses_ssh() && ctx.view.platform() == Platform::Kubeadm
+    starts_kubelet(ctx) && ctx.view.uses_ssh() && ctx.view.platform() == Platform::Kubeadm
+}
+
+/// An operator's request passes, because Talos keeps reporting the error after the image has been pushed.
+fn check_kubelet_image_exists(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    let kubelet = ctx.view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
+    if !starts_kubelet(ctx)
+        || ctx.operator_request.is_some()
+        || !kubelet.is_some_and(|kubelet| kubelet.is_image_missing)
+    {
+        return Ok(());
+    }
+    let reason = reason!("the kubelet image of {node} does not exist. Correct it in the machine configuration", node);
+    CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
 }
 
 fn check_kubelet_can_start(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {

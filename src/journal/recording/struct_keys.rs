@@ -60,7 +60,8 @@ fields! {
         started_or_exited_at: "ran_at",
         last_event_message: "said" or String::new(),
         restart_count: "restart_count",
-        was_healthy_since_start: "was_healthy" or false;
+        was_healthy_since_start: "was_healthy" or false,
+        is_image_missing: "image_missing" or false;
         role, state => derive_role_and_state
     }
     PodContainer {

@@ -68,6 +68,11 @@ fn parse_pull_event(line: &str, now_unix_ms: i64) -> Option<ImagePullEvent> {
     Some(ImagePullEvent { image: sanitize_server_text(image), finished, age })
 }
 
+/// Whether a Talos service event says that the registry responded, but does not have the image.
+pub fn reports_missing_image(event: &str) -> bool {
+    event.contains("failed to pull image") && event.ends_with(": not found")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

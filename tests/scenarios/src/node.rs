@@ -13,6 +13,7 @@ use defib_engine::observation::{
 };
 use defib_engine::platform::{Platform, talos};
 use defib_engine::time::MonotonicTime;
+use defib_node_logs::parsers::image_pull;
 
 use super::certificates::SimCertificates;
 use super::crash_loop::CrashLoop;
@@ -429,13 +430,11 @@ impl SimNode {
             return ProbeData::NodeServices(NodeServices { os_version: os_version(""), services });
         }
         let service = |(id, state): (&&str, &String)| {
+            let scripted_event = self.rare_states.last_service_events.get(*id).cloned();
+            let last_event_message = scripted_event.unwrap_or_else(|| last_service_event(id, state));
             talos::with_derived_role_and_state(NodeService {
-                last_event_message: self
-                    .rare_states
-                    .last_service_events
-                    .get(*id)
-                    .cloned()
-                    .unwrap_or_else(|| last_service_event(id, state)),
+                is_image_missing: image_pull::reports_missing_image(&last_event_message),
+                last_event_message,
                 was_healthy_since_start: !matches!(
                     self.unhealthy_responses.get(&ProbeKind::EtcdStatus),
                     Some(SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
