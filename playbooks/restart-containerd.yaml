@@ -1,7 +1,7 @@
 # Restart an unresponsive containerd on a kubeadm node.
 #
-# Use when: containerd has been unhealthy for 30s, so pods cannot start or stop.
-# systemd restarts a containerd that exits, but not one that hangs.
+# Use when: containerd has been unhealthy for two minutes, so pods cannot start
+# or stop. systemd restarts a containerd that exits, but not one that hangs.
 # Requires SSH.
 #
 # Why it is safe: running containers, including etcd and the API server, survive
@@ -9,7 +9,7 @@
 # KillMode=process, which guarantees that. The playbook does not run if the node
 # is starved of CPU, or if an administrator stopped containerd.
 name: restart-containerd
-when: { finding: runtime-unhealthy, for: 30s }
+when: { finding: runtime-unhealthy, for: 2m }
 require: [ not-starved ]
 limits: { per-node: 2 per 1h, per-cluster: 4 per 6h, cooldown: 5m }
 steps:

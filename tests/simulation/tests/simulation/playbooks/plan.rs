@@ -82,7 +82,7 @@ pub(super) const OUTAGES: [Outage; 23] = [
     outage("remove-stale-vip", SSH, &[StaleVip], Scope::VipStandby, 40, &[StaleVip, ApiserverDown]),
     outage("restart-controller-manager", STATIC_PODS, &[ControllerManagerHung], Scope::AllNodes, 120, &[ApiserverDown]),
     outage("restart-scheduler", STATIC_PODS, &[SchedulerHung], Scope::AllNodes, 120, &[SchedulerDown]),
-    outage("restart-containerd", &[Kubeadm], &[RuntimeHung], Scope::AnyNode, 30, &[RuntimeStopped]),
+    outage("restart-containerd", &[Kubeadm], &[RuntimeHung], Scope::AnyNode, 120, &[RuntimeStopped]),
     outage("restart-keepalived", SSH, &[KeepalivedHung], Scope::AllNodes, 30, &[KeepalivedStopped]),
     outage("restart-haproxy", SSH, &[HaproxyHung], Scope::VipHolder, 15, &[HaproxyStopped]),
     outage("start-keepalived", SSH, &[KeepalivedCrashed], Scope::AnyNode, 10, &[KeepalivedStopped]),
