@@ -103,6 +103,8 @@ pub enum ErrorClass {
     Connection,
     /// A failed connection to an API server or a kubelet, which defib also probes.
     ControlPlaneConnection,
+    /// The kubelet has no usable client certificate, and falls back to a bootstrap file that kubeadm has deleted.
+    KubeletCredential,
     MissingFile,
     CertificateTrust,
     InvalidSetting,

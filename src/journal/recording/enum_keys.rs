@@ -208,6 +208,7 @@ variants! {
         OversizedData: "OversizedData",
         LeaseLost: "LeaseLost",
         ProcessCrash: "ProcessCrash",
+        KubeletCredential: "KubeletCredential",
         MissingFile: "MissingFile",
         CertificateTrust: "CertificateTrust",
         InvalidSetting: "InvalidSetting",

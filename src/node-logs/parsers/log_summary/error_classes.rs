@@ -6,6 +6,8 @@ use super::contains_any;
 
 /// The first class with one of its phrases in the message applies. Phrases are lowercase and separated by `|`.
 const PHRASES_BY_CLASS: &[(ErrorClass, &str)] = &[
+    // The rest of this message is the discarded event, which can contain any phrase.
+    (ErrorClass::ControlPlaneConnection, "unable to write event (retry limit exceeded"),
     (ErrorClass::PortInUse, "address already in use"),
     (
         ErrorClass::ResourceLimit,
@@ -35,6 +37,7 @@ const PHRASES_BY_CLASS: &[(ErrorClass, &str)] = &[
     (ErrorClass::Connection, ".sock: connect: "),
     (ErrorClass::OsSetting, "cgroup|kernel flag|modprobe|iptables|nftables|swap on|overlayfs|/proc/sys"),
     (ErrorClass::Mount, "error mounting|failed to mount|failed to unmount|task mount|volume status|resource busy"),
+    (ErrorClass::KubeletCredential, "bootstrap-kubelet.conf: no such file"),
     (ErrorClass::MissingFile, "no such file or directory|is a directory|not a directory|file exists"),
     (ErrorClass::CertificateTrust, "x509|bad certificate|unknown certificate|private key|pem data|pem block"),
     (
@@ -123,6 +126,8 @@ mod tests {
             ("error mounting \"/a\" to rootfs at \"/a\": no space left on device", ErrorClass::ContainerMount),
             ("dial unix /run/containerd.sock: connect: no such file or directory", ErrorClass::Connection),
             ("open /var/lib/kubelet/config.yaml: no such file or directory", ErrorClass::MissingFile),
+            ("stat /etc/kubernetes/bootstrap-kubelet.conf: no such file or directory", ErrorClass::KubeletCredential),
+            ("unable to write event (retry limit exceeded!) reason:cgroupv1", ErrorClass::ControlPlaneConnection),
             ("open /etc/encryption.yaml: permission denied", ErrorClass::FileAccess),
             ("failed to open database: permission denied", ErrorClass::FileAccess),
             ("cannot apply -experimental-initial-corrupt-check", ErrorClass::Other),

@@ -50,6 +50,9 @@ fn advice_for_program(quote: &LogQuote, platform: Platform) -> Option<&'static s
         (ErrorClass::InvalidSetting, _, Platform::Talos) => {
             "Correct or remove that setting in the machine configuration, or return to the version that accepted it"
         }
+        (ErrorClass::Runtime, _, Platform::Talos) => {
+            "Check the runtime's logs and configuration. Reboot the node if it hangs, or revert the last upgrade"
+        }
         (ErrorClass::ContainerMount, _, Platform::Talos) => {
             "Check its source and options under `extraMounts` or `extraVolumes`. If it reports no space, the mount \
              table is full, and a reboot clears it"
@@ -243,6 +246,11 @@ const GENERAL_ADVICE: &[(ErrorClass, &str, &str)] = &[
         ErrorClass::SqlDatastore,
         "an error from its SQL database",
         "Check that the database runs, accepts writes, has free connections and is reachable from the node",
+    ),
+    (
+        ErrorClass::KubeletCredential,
+        "a missing bootstrap file, which it needs only if its client certificate has expired or is missing",
+        "Check the node's clock, then generate a new `kubelet.conf`",
     ),
     (
         ErrorClass::MissingFile,
