@@ -83,21 +83,16 @@ pub(crate) struct ClusterAccess<'a> {
 }
 
 impl ClusterAccess<'_> {
-    /// Repeats an attempt until it succeeds. Returns its last error after the timeout.
     fn wait_for<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
-        let started = Instant::now();
-        loop {
-            match attempt() {
-                Err(_) if started.elapsed() < self.timeout => std::thread::sleep(POLL_INTERVAL),
-                result => return result,
-            }
-        }
+        retry(self.timeout, attempt)
     }
 
     /// Checks that each named lease is renewed, and that the API server at its address is ready.
     fn verify_leases<'n>(&self, namespace: &str, leases: impl Iterator<Item = (&'n str, IpAddr)>) -> Result<()> {
         let read = |(name, address): (&str, IpAddr)| {
-            lease_renewal_time(&self.login, address, namespace, name).map_err(RecoveryError::on(&address.to_string()))
+            let node = self.cluster.nodes.iter().find(|node| node.address == address);
+            let node_name = node.map_or_else(|| address.to_string(), |node| node.name.clone());
+            lease_renewal_time(&self.login, address, namespace, name).map_err(RecoveryError::on(&node_name))
         };
         let first_times = leases.map(|lease| Ok((lease, self.wait_for(|| read(lease))?)));
         for (lease, first_time) in first_times.collect::<Result<Vec<_>>>()? {
@@ -108,7 +103,31 @@ impl ClusterAccess<'_> {
     }
 }
 
+/// Repeats an attempt until it succeeds. Returns its last error after the timeout, or if waiting cannot help.
+fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let started = Instant::now();
+    loop {
+        match attempt() {
+            result @ Err(RecoveryError::NotVerified(VerificationFailure::ChangedAgain(_))) => return result,
+            Err(_) if started.elapsed() < timeout => std::thread::sleep(POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}
+
 /// Returns the time in UTC, without punctuation.
 fn timestamp_for_file_name() -> String {
     humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string().replace([':', '-'], "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_ends_when_the_configuration_changes_again() {
+        let mut failures = [VerificationFailure::NotReady, VerificationFailure::ChangedAgain].into_iter();
+        let result = retry::<()>(Duration::MAX, || Err(failures.next().unwrap()("etcd".to_owned()).into()));
+        assert!(matches!(result, Err(RecoveryError::NotVerified(VerificationFailure::ChangedAgain(_)))));
+    }
 }

@@ -18,7 +18,7 @@ const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(60);
 pub(crate) enum Refusal {
     #[error("the clocks of {} and this host differ by {}; correct the time first", .0, HumanDuration(*.1))]
     ClocksDiffer(String, Duration),
-    #[error("{0} has another CA than {1}. defib never changes a CA")]
+    #[error("{0} and {1} have different CAs. defib never changes a CA")]
     AuthoritiesDiffer(String, String),
     #[error("the CA that issued the {1} certificate on {0} has expired, was replaced, or has no key on that node")]
     CannotSign(String, &'static str),
