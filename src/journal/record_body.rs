@@ -10,11 +10,13 @@
 #![warn(missing_docs)]
 
 mod accessors;
+mod cluster_state;
 mod command;
 mod condition_change;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use cluster_state::{ClusterStateBody, FindingRef, PauseEntry};
 pub use command::{OperatorCommandKind, OperatorCommandRecordBody};
 pub use condition_change::ConditionChange;
 use schemars::JsonSchema;
@@ -22,7 +24,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::cluster_change::ClusterChangeRecordBody;
-use super::headline_parts::{CauseTextParts, HeadlineTextParts};
 use super::notification::{NotificationBody, NotificationDeliveredBody};
 use super::state_transfer_on_rename::RenamesRecordBody;
 
@@ -200,124 +201,6 @@ pub struct JournalLossAckBody {
     pub operator: String,
     /// A description of what was lost.
     pub text: String,
-}
-
-/// A finding by its name and its scope: a node, or `cluster`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(rename = "JournalNamed")]
-pub struct FindingRef {
-    /// The finding.
-    pub finding: String,
-    /// The node, or `cluster`.
-    pub scope: String,
-}
-
-/// What `defib status` showed for a cluster, with the metrics of that moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(rename = "JournalState")]
-pub struct ClusterStateBody {
-    /// `well`, `unknown`, `risk`, `degraded` or `outage`.
-    #[serde(rename = "state")]
-    pub health_level: String,
-    /// The impact on users.
-    #[serde(rename = "sentence")]
-    pub summary: String,
-    /// The parts of `sentence`. Older versions did not record them.
-    #[serde(rename = "sentence_parts", skip_serializing_if = "Option::is_none")]
-    pub headline_text_parts: Option<HeadlineTextParts>,
-    /// When this state began, Unix milliseconds.
-    pub since_ms: Option<i64>,
-    /// The worst incident.
-    #[serde(rename = "incident")]
-    pub worst_incident: Option<String>,
-    /// The incident's root cause.
-    #[serde(rename = "root")]
-    pub root_cause: Option<FindingRef>,
-    /// The root cause in one sentence, with its measured values.
-    #[serde(rename = "cause")]
-    pub cause_description: Option<String>,
-    /// The parts of `cause`. Older versions did not record them.
-    #[serde(rename = "cause_parts", skip_serializing_if = "Option::is_none")]
-    pub cause_text_parts: Option<CauseTextParts>,
-    /// The changes in the preceding hour.
-    #[serde(rename = "changed")]
-    pub recent_changes: Option<String>,
-    /// Up to three lines from the logs of the failing components, the most relevant first. Absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub log_quotes: Vec<String>,
-    /// How the failing node differs from its earlier state and from the healthy nodes. Absent if nothing differs.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub differences: Vec<String>,
-    /// defib's confidence in the root cause: `certain`, `likely` or `unsure`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "sure")]
-    pub cause_confidence: Option<String>,
-    /// A one-line summary of the worker nodes, if a worker was lost at that time or shortly before.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "workers")]
-    pub workers_summary: Option<String>,
-    /// Who was affected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "affected")]
-    pub impact: Option<String>,
-    /// The findings between the root cause and the outage.
-    #[serde(rename = "effects")]
-    pub findings_between_root_and_outage: Vec<FindingRef>,
-    /// Other problems that needed repair.
-    #[serde(rename = "also")]
-    pub other_problems: Vec<String>,
-    /// The suggested steps for an operator.
-    #[serde(rename = "next")]
-    pub next_steps: Vec<String>,
-    /// The flapping findings that were absent.
-    #[serde(rename = "passing")]
-    pub absent_flapping_findings: Vec<FindingRef>,
-    /// The grid, by layer and scope: each cell's level and label.
-    #[serde(rename = "cells")]
-    pub health_by_layer_and_scope: BTreeMap<String, BTreeMap<String, (String, String)>>,
-    /// The failures that could not be ruled out, one text per reason.
-    #[serde(rename = "unchecked")]
-    pub outages_not_ruled_out: Vec<String>,
-    /// The distribution that the API server's version showed, if the configuration left it open.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "distribution")]
-    pub detected_distribution: Option<String>,
-    /// `sql` or `unmonitored`; absent for etcd.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub datastore: Option<String>,
-    /// The node that responded at the VIP.
-    pub vip_holder: Option<String>,
-    /// The nodes whose API servers were ready, best first.
-    #[serde(rename = "ready")]
-    pub ready_apiservers: Vec<String>,
-    /// The playbooks that were ready or blocked, one line per reason.
-    #[serde(rename = "playbooks")]
-    pub playbook_decision_lines: Vec<String>,
-    /// The pauses set by a file or a maintenance window. A pause command has its own row.
-    pub pauses: Vec<PauseEntry>,
-}
-
-/// An active pause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "JournalPause")]
-pub struct PauseEntry {
-    /// The kind of pause: `command`, `file` or `window`.
-    pub kind: String,
-    /// The lowest class of playbook that it blocks: `harmless`, `service` or `disruptive`.
-    #[serde(rename = "holds")]
-    pub lowest_blocked_action_class: String,
-    /// Who requested the pause.
-    #[serde(rename = "by")]
-    pub requested_by: String,
-    /// The reason.
-    pub reason: String,
-    /// When the pause began, Unix milliseconds.
-    pub since_ms: i64,
-    /// When the pause ends, Unix milliseconds. `None` for a pause file, which applies until it is removed.
-    #[serde(rename = "until_ms")]
-    pub expires_at_ms: Option<i64>,
 }
 
 /// A finding was raised or resolved.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::{FindingKey, StackLayer};
+use defib_engine::interface::component_evidence::DifferenceKind;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterChange, ClusterChangeKind};
 use defib_engine::time::{HumanDuration, UnixMs};
@@ -112,12 +113,39 @@ pub(crate) fn describe_config_trigger(
     since_ms: Option<i64>,
 ) -> Option<String> {
     let (fault, mut changes) = find_preceding_changes(status, root?, UnixMs(since_ms?));
-    changes.retain(|change| {
-        matches!(change.kind, ClusterChangeKind::MachineConfig | ClusterChangeKind::SoftwareVersion)
-            && fault.may_be_caused_by(change)
-    });
+    changes.retain(|change| is_config_trigger(change, &fault));
     let change = fault.most_relevant_change(&changes, |change| *change)?;
     Some(format!("{} {} (possible trigger)", change.description, fault.format_time_before_fault(change)))
+}
+
+/// Returns the failing nodes on which a revert may help, sorted. A reboot or a clock offset cannot be reverted.
+pub(crate) fn find_reconfigured_nodes(
+    status: &ClusterStatus,
+    root: Option<&FindingKey>,
+    since_ms: Option<i64>,
+) -> Vec<String> {
+    let (Some(root), Some(since_ms)) = (root, since_ms) else { return Vec::new() };
+    let mut nodes = Vec::new();
+    for difference in &status.component_evidence.differences {
+        if matches!(difference.kind, DifferenceKind::Config(..) | DifferenceKind::Version { .. }) {
+            nodes.push(difference.node.clone());
+        }
+    }
+    let (fault, changes) = find_preceding_changes(status, root, UnixMs(since_ms));
+    for change in changes.into_iter().filter(|change| is_config_trigger(change, &fault)) {
+        match &change.node {
+            Some(node) => nodes.push(node.clone()),
+            None => nodes.extend(fault.nodes.iter().map(ToString::to_string)),
+        }
+    }
+    nodes.sort();
+    nodes.dedup();
+    nodes
+}
+
+fn is_config_trigger(change: &ClusterChange, fault: &FaultOnset<'_>) -> bool {
+    matches!(change.kind, ClusterChangeKind::MachineConfig | ClusterChangeKind::SoftwareVersion)
+        && fault.may_be_caused_by(change)
 }
 
 fn find_preceding_changes<'a>(

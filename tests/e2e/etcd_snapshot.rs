@@ -43,7 +43,7 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
         command.arg("--config").arg(&config.config_file).arg("recover").args(arguments).current_dir(&dir);
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(EXIT_REJECTED), "{output:?}");
-        let screen = String::from_utf8(output.stdout).unwrap();
+        let screen = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         println!("{screen}");
         screen
     };
@@ -53,7 +53,9 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
     wait_until("defib has seen the healthy cluster", Duration::from_secs(120), || {
         daemon.has_started() && e2e.run_defib(&config, &["status"]).status.success()
     });
-    assert!(recover(&["--revert-config", "cp2"]).contains(&format!("-e {} apply-config", LabNode::Cp2.address())));
+    let screen = recover(&["--revert-config", "cp2"]);
+    assert!(screen.contains("no configuration change on cp2"));
+    assert!(screen.contains(&format!("-e {} apply-config", LabNode::Cp2.address())));
     for node in [LabNode::Cp2, LabNode::Cp3] {
         e2e.lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd))).unwrap();
     }
@@ -67,6 +69,10 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
     let bytes = std::fs::read(dir.path().join("etcd-cp1.db")).unwrap();
     let (database, hash) = bytes.split_at(bytes.len() - 32);
     assert_eq!(digest(&SHA256, database).as_ref(), hash, "the trailing hash matches");
+
+    std::fs::rename(dir.path().join("etcd-cp1.db"), dir.path().join("etcd-cp3.db")).unwrap();
+    assert!(recover(&["--restore-etcd", "--dry-run"]).contains("could overwrite ./etcd-cp3.db"));
+    std::fs::remove_file(dir.path().join("etcd-cp3.db")).unwrap();
 
     e2e.heal_lab();
     inject_until("defib prints the steps while two members crash", Duration::from_secs(120), || {

@@ -34,7 +34,7 @@ use state_sentence::describe_state;
 
 use super::health_level::HealthLevel;
 use super::{ClusterWithOperatingMode, group_by_key};
-use crate::changes_before_fault::{describe_config_trigger, summarize_changes};
+use crate::changes_before_fault::{describe_config_trigger, find_reconfigured_nodes, summarize_changes};
 
 /// The summary at the top of a cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -86,6 +86,10 @@ pub struct ClusterHeadline {
     /// How the failing node differs from its earlier state and from the healthy nodes. Absent if nothing differs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
+    /// The failing nodes whose configuration or version changed before the fault, or differs from the healthy nodes.
+    /// Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reconfigured_nodes: Vec<String>,
     /// What defib is doing, or why it is not acting.
     #[serde(rename = "doing")]
     pub current_activity_text: String,
@@ -215,6 +219,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: summarize_changes(status, root, problem_started_ms),
         differences: describe_differences(status, config_trigger),
+        reconfigured_nodes: find_reconfigured_nodes(status, root, problem_started_ms),
         current_activity_text,
         activity_sentences,
         next_steps: build_next_steps(context, health_level, status, root, &other_problems, follows_config_change)
@@ -246,6 +251,7 @@ fn unevaluated_headline(context: ClusterWithOperatingMode<'_>) -> ClusterHeadlin
         recent_changes: None,
         log_quotes: Vec::new(),
         differences: Vec::new(),
+        reconfigured_nodes: Vec::new(),
         current_activity_text: "is monitoring the cluster.".to_owned(),
         activity_sentences: vec!["defib is monitoring the cluster.".to_owned()],
         other_problems: Vec::new(),

@@ -189,14 +189,18 @@ fn non_talos_commands(
     }
 }
 
+impl RestoreCommand {
+    /// Renders the purpose as a shell comment, followed by the command.
+    pub fn render_lines(&self) -> [String; 2] {
+        [format!("    # {}", self.purpose), format!("    {}", self.command)]
+    }
+}
+
 impl RestorePlanJson {
     /// Renders the plan as text lines.
     pub fn render_lines(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
         let mut lines = self.render_without_commands(format_time);
-        for step in &self.commands {
-            lines.push(format!("    # {}", step.purpose));
-            lines.push(format!("    {}", step.command));
-        }
+        lines.extend(self.commands.iter().flat_map(RestoreCommand::render_lines));
         lines
     }
 

@@ -218,6 +218,7 @@ fn apply_recorded_state(state: &mut ClusterStateJson, recorded: ClusterStateBody
     headline.recent_changes = recorded.recent_changes;
     headline.log_quotes = recorded.log_quotes;
     headline.differences = recorded.differences;
+    headline.reconfigured_nodes = recorded.reconfigured_nodes;
     state.root_cause = recorded.root_cause.as_ref().map(FindingKeyJson::from);
     state
         .pauses

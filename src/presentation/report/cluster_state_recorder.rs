@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use defib_engine::finding::StackLayer;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::safety::blocker::{Blocker, TWO_SOURCES_CHECK_NAME, UnblockCondition};
+use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::safety::pause::PauseKind;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{RecordBody, UnnumberedRecord, record_body};
@@ -158,13 +158,13 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
             .playbook_decisions
             .iter()
             .flat_map(|plan| plan.check_results.blockers.iter().map(move |blocker| (plan, blocker)));
-        // Like a metric, a blocker's expiry time may change without causing a new row.
+        // Like a metric, a blocker's expiry time and numbers may change without causing a new row.
         pairs.map(|(plan, blocker)| {
             let condition = match &blocker.unblock_condition {
                 UnblockCondition::AtTime(_) => None,
                 condition => Some(condition),
             };
-            (&plan.playbook, &plan.node, blocker.check_name, condition, source_reports(blocker))
+            (&plan.playbook, &plan.node, blocker.check_name, condition, without_numbers(&blocker.reason.to_string()))
         })
     }
     summary(a) == summary(b)
@@ -179,9 +179,9 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         && machines(a).eq(machines(b))
 }
 
-/// Returns what each source says about a failed node, without numbers. That can change while the check keeps blocking.
-fn source_reports(blocker: &Blocker) -> Option<String> {
-    (blocker.check_name == TWO_SOURCES_CHECK_NAME).then(|| blocker.reason.to_string().replace(char::is_numeric, ""))
+/// Removes each word that has a digit, such as a count or a duration.
+fn without_numbers(text: &str) -> String {
+    text.split(' ').filter(|word| !word.contains(char::is_numeric)).collect()
 }
 
 /// The text of a repeating line changes with its numbers, which must not cause a new row.
@@ -229,6 +229,7 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
         recent_changes: state.headline.recent_changes,
         log_quotes: state.headline.log_quotes,
         differences: state.headline.differences,
+        reconfigured_nodes: state.headline.reconfigured_nodes,
         cause_confidence: state.headline.cause_confidence,
         impact: state.headline.impact,
         other_problems: state.headline.other_problems,
@@ -337,5 +338,12 @@ mod tests {
         }
         assert!((720..=720 + ROW_BURST as usize + 3).contains(&rows.len()), "{}", rows.len());
         assert!(matches!(&rows.last().unwrap().body, RecordBody::ClusterState(last) if last.health_level == "unknown"));
+    }
+
+    #[test]
+    fn blocker_text_counts_but_its_numbers_do_not() {
+        let stale = without_numbers("the data is stale (59s old)");
+        assert_eq!(stale, without_numbers("the data is stale (1m02s old)"));
+        assert_ne!(stale, without_numbers("the data is missing"));
     }
 }

@@ -16,14 +16,13 @@ pub struct RepairOffer {
 pub fn repair_offers(state: &ClusterStateJson) -> Vec<RepairOffer> {
     let findings = state.open_findings.iter().filter(|finding| !finding.is_flapping_and_currently_clear);
     let headline = &state.headline;
-    let root_scope = state.root_cause.as_ref().map(|root| root.scope.as_str());
     let mut evidence = headline.log_quotes.iter().chain(&headline.cause_description);
     Symptoms {
         distribution: &state.topology.distribution,
         is_stacked: state.topology.roles.values().all(|roles| roles.len() == 2),
         findings: findings.map(|finding| (finding.key.finding.as_str(), finding.key.scope.as_str())).collect(),
-        differing_node: root_scope.filter(|scope| *scope != "cluster" && !headline.differences.is_empty()),
-        has_certificate_error: root_scope.is_some() && evidence.any(|text| text.contains("certificate")),
+        reconfigured_node: state.root_cause.as_ref().and(headline.reconfigured_nodes.first()).map(String::as_str),
+        has_certificate_error: state.root_cause.is_some() && evidence.any(|text| text.contains("certificate")),
         is_majority_missing: state.etcd_restore_plan.is_some(),
     }
     .offers()
@@ -35,8 +34,7 @@ struct Symptoms<'a> {
     is_stacked: bool,
     /// The name and scope of each open finding.
     findings: Vec<(&'a str, &'a str)>,
-    /// The failing node, if it differs from its earlier state or from the healthy nodes.
-    differing_node: Option<&'a str>,
+    reconfigured_node: Option<&'a str>,
     has_certificate_error: bool,
     is_majority_missing: bool,
 }
@@ -56,7 +54,7 @@ impl Symptoms<'_> {
     }
 
     fn revert(&self) -> Option<(&'static str, String)> {
-        let arguments = format!("--revert-config {}", self.differing_node?);
+        let arguments = format!("--revert-config {}", self.reconfigured_node?);
         self.is_on(&[Platform::Kubeadm, Platform::K3s, Platform::Rke2, Platform::Talos])
             .then_some(("a configuration change caused this", arguments))
     }
@@ -77,7 +75,8 @@ impl Symptoms<'_> {
         }
         if self.scope_of("etcd-quorum-lost").is_some() {
             let is_needed = self.is_majority_missing || self.scope_of("etcd-voter-never-started").is_some();
-            return is_needed.then(|| ("the missing etcd members cannot return", "--restore-etcd".to_owned()));
+            let condition = "the missing members cannot return and you accept losing any newer data";
+            return is_needed.then(|| (condition, "--restore-etcd".to_owned()));
         }
         let (condition, node, talos_playbook) = if self.scope_of("etcd-corrupt").is_some() {
             ("NODE has the corrupt etcd member", "NODE", Some("replace-corrupt-member"))
@@ -125,7 +124,7 @@ mod tests {
         let findings = vec![("etcd-quorum-lost", "cluster")];
         let symptoms = Symptoms { distribution: "kubeadm", is_stacked: true, findings, ..Default::default() };
         assert_eq!(arguments(&symptoms), "--reissue-certificates");
-        let changed = Symptoms { distribution: "rke2", differing_node: Some("cp2"), ..symptoms };
+        let changed = Symptoms { distribution: "rke2", reconfigured_node: Some("cp2"), ..symptoms };
         assert_eq!(arguments(&changed), "--revert-config cp2");
     }
 }

@@ -30,17 +30,18 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
         print_wrapped_text("Do not restore etcd. defib has not found that a majority of its members is missing.");
         return;
     };
+    let mut files = plan.copies.iter().map(|copy| backup_file(&copy.node));
+    if let Some(file) = files.find(|file| std::fs::symlink_metadata(file).is_ok()) {
+        print_wrapped_lines(plan.render_without_commands(format_utc_time_of_day).into_iter());
+        print_error(&format!("defib: the steps could overwrite {file}; run this command in another directory"));
+        return;
+    }
     let mut commands = plan.commands.clone();
     // A copy is also useful while defib advises against a restore.
     let newest_responding = plan.copies.iter().find(|copy| copy.source == EtcdCopySource::MemberSnapshot.name());
     let source_node = plan.source_node.as_ref().or(newest_responding.map(|copy| &copy.node));
     if let Some(node) = source_node.filter(|_| !args.dry_run) {
-        // The plan's commands use this name.
-        let file = format!("./etcd-{node}.db");
-        if std::fs::symlink_metadata(&file).is_ok() {
-            print_error(&format!("defib: the steps would overwrite {file}; run this command in another directory"));
-            return;
-        }
+        let file = backup_file(node);
         if take_snapshot(cluster, Some(node), Some(file.clone().into())).await == CliExit::Success {
             commands.retain(|step| !step.command.ends_with(&format!(" {file}")));
         } else {
@@ -48,17 +49,26 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
         }
     }
     print_wrapped_lines(plan.render_without_commands(format_utc_time_of_day).into_iter());
-    for step in commands {
-        print_line(&format!("    # {}", step.purpose));
-        print_line(&format!("    {}", step.command));
+    for line in commands.iter().flat_map(|step| step.render_lines()) {
+        print_line(&line);
     }
 }
 
+/// Returns the file name that the plan's commands use.
+fn backup_file(node: &str) -> String {
+    format!("./etcd-{node}.db")
+}
+
 fn print_revert_steps(node: &NodeConfig, headline: &ClusterHeadline) {
+    if !headline.reconfigured_nodes.contains(&node.name) {
+        print_wrapped_text(&format!("defib has seen no configuration change on {} that explains a fault.", node.name));
+    }
     let differences = headline.differences.iter().map(String::as_str);
     let changes = Vec::from_iter(differences.chain(headline.changes_not_in_differences()));
-    print_line(if changes.is_empty() { "defib has seen no change that preceded a fault." } else { "What changed:" });
-    print_wrapped_lines(changes.iter().map(|change| format!("  {change}")));
+    if !changes.is_empty() {
+        print_line("What changed in the cluster:");
+        print_wrapped_lines(changes.iter().map(|change| format!("  {change}")));
+    }
     print_wrapped_text(
         "Never revert keys, CAs, tokens, network ranges, or a minor version of etcd or Kubernetes that has been in \
          use. If Omni or Cluster API manages the node, revert the change there.",

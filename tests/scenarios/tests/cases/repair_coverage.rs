@@ -86,3 +86,20 @@ fn only_the_verified_repair_of_a_case_counts() {
     assert!(matches!(play("repair: restart-kubelet cp2"), Some(RepairFailure::UnexpectedAction(_))));
     assert!(matches!(play("effect: cp2 apiserver: healthy"), Some(RepairFailure::InvalidCase(_))));
 }
+
+#[test]
+fn revert_is_offered_after_a_changed_flag_but_not_after_a_reboot() -> Result<(), String> {
+    let offers_after = |change: &str| {
+        let text = format!(
+            "# A crash.\n> cluster prod: cp1 cp2 cp3; distribution kubeadm; ssh operator\n> run 20m\n> cp2 {change}\n\
+             > run 10s\n> cp2 apiserver: refused, container dead\n> run 2m\n"
+        );
+        run_scenario_with_extra_cluster_options(&text, "").map(|run| {
+            assert!(run.status().is_some_and(|status| !status.component_evidence.differences.is_empty()), "{change}");
+            run.offered_repairs()
+        })
+    };
+    assert_eq!(offers_after("apiserver config: flag --audit-policy-file=/etc/audit.yaml")?, ["--revert-config cp2"]);
+    assert_eq!(offers_after("machine: boots")?, [""; 0]);
+    Ok(())
+}
