@@ -345,20 +345,20 @@ mod tests {
 
     #[test]
     fn allowlist_accepts_only_proven_playbooks() {
-        let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, start-kubelet, revive-vip]", &[]);
+        let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, reboot-runtime, revive-vip]", &[]);
         assert_eq!(allowed, ["restart-kubelet"]);
-        let unproven = "lab: defib will not run start-kubelet automatically: tested only in simulation, never on a \
-            real etcd, kubelet or API server; to allow it, move it from `arm` to `arm-unproven`";
-        assert_eq!(messages[0], unproven);
-        assert!(messages[1].starts_with("lab: defib will not run revive-vip automatically: "), "{messages:?}");
+        let unproven = "lab: defib will not run reboot-runtime automatically: tested only in simulation or with \
+            mock components; to allow it, move it from `arm` to `arm-unproven`";
+        assert_eq!(messages[1], unproven);
+        assert!(messages[0].starts_with("lab: defib will not run revive-vip automatically: "), "{messages:?}");
         assert_eq!(messages.len(), 2);
     }
 
     #[test]
     fn arm_unproven_allows_unproven_playbooks() {
         let (allowed, messages) =
-            allowed_and_warnings("    arm: []\n    arm-unproven: [start-kubelet, revive-vip]", &[]);
-        assert_eq!((allowed, messages), (["start-kubelet", "revive-vip"].map(str::to_owned).to_vec(), Vec::new()));
+            allowed_and_warnings("    arm: []\n    arm-unproven: [reboot-runtime, revive-vip]", &[]);
+        assert_eq!((allowed, messages), (["revive-vip", "reboot-runtime"].map(str::to_owned).to_vec(), Vec::new()));
     }
 
     #[test]

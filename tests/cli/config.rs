@@ -213,11 +213,11 @@ fn ineffective_playbook_allowlist_suggests_fix() {
         env.write_config(text.replace("arm: [restart-kubelet]", lines));
         env.run_defib(&["config", "check", "--without-credentials"])
     };
-    let (code, stdout, stderr) = check("arm: [start-kubelet, restart-kubelet]");
+    let (code, stdout, stderr) = check("arm: [revive-vip, restart-kubelet]");
     assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("to fix this, "), "{stderr}");
     let lines = stderr.split_once("in cluster \"prod\", set `").unwrap().1;
     let (code, stdout, stderr) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
-    assert!(code == 0 && stdout.contains("allowed playbooks: start-kubelet, restart-kubelet"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("allowed playbooks: restart-kubelet, revive-vip"), "{stdout}{stderr}");
 }
 
 #[test]

@@ -98,7 +98,22 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("stop-old-apiserver", tested_over_ssh("kubeadm::stops_old_apiserver")),
     ("announce-vip", tested_over_ssh("kubeadm::announces_vip")),
     ("renew-certificates", tested_over_ssh("kubeadm::renews_certificates")),
+    ("start-kubelet", tested_over_ssh("kubeadm::starts_kubelet")),
+    ("restart-controller-manager", tested_over_ssh("kubeadm::restarts_controllers")),
+    ("restart-scheduler", tested_over_ssh("kubeadm::restarts_controllers")),
+    ("unwedge-kubelet", tested_with_mock_talos("repair_series::restarts_stuck_kubelet")),
+    ("move-leader", tested_with_mock_talos("repair_series::moves_stalling_leader")),
+    ("move-leader-for-reboot", tested_with_mock_talos("repair_series::reboots_leader_with_hung_runtime")),
+    ("replace-removed-member", tested_with_mock_talos("repair_series::replaces_removed_member")),
 ];
+
+const fn tested_with_mock_talos(test_name: &'static str) -> PlaybookTestEvidence {
+    PlaybookTestEvidence::LabTested {
+        test_name,
+        success_rate: "in every `make nightly` run, with a mock Talos API",
+        is_tested_on_kubeadm: false,
+    }
+}
 
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {
     PlaybookTestEvidence::LabTested {

@@ -21,7 +21,7 @@ pub enum PlaybookTestEvidence {
     },
     /// No evidence is needed, because no step changes anything.
     NotNeededForReadOnly,
-    /// The playbook was tested only in simulation.
+    /// The playbook was tested only in simulation, or the machine or program that it restarts was a mock.
     #[default]
     SimulatedOnly,
 }
@@ -61,9 +61,7 @@ impl fmt::Display for PlaybookTestEvidence {
                 )
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),
-            PlaybookTestEvidence::SimulatedOnly => {
-                f.write_str("tested only in simulation, never on a real etcd, kubelet or API server")
-            }
+            PlaybookTestEvidence::SimulatedOnly => f.write_str("tested only in simulation or with mock components"),
         }
     }
 }

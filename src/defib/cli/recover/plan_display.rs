@@ -88,7 +88,7 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
 
 /// The warning for a playbook that was never tested on real components.
 pub(crate) const SIMULATION_ONLY_PLAYBOOK_WARNING: &str =
-    "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet or API server";
+    "    ! UNPROVEN: tested only in simulation or with mock components";
 
 /// Describes the risk level with this name. A name that only a newer daemon knows is returned unchanged.
 pub(crate) fn describe_risk_level(name: &str) -> &str {

@@ -182,8 +182,7 @@ impl RecoveryPage<'_> {
                 dt { "Can it be undone?" } dd { (components::render_inline_code(&undo.join(" "))) }
                 @if !plan.playbook_test_evidence.is_lab_tested_or_read_only() {
                     dt { "Warning" }
-                    dd.warning { "This playbook has been tested only in simulation, not against a real etcd, kubelet \
-                                  and API server." }
+                    dd.warning { "This playbook has been tested only in simulation or with mock components." }
                 }
                 @if !plan.has_no_blockers() {
                     dt { "Why blocked" }
