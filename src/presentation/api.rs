@@ -54,7 +54,7 @@ pub use node_metrics::NodeMetricsJson;
 pub use postmortem::{IncidentKeyFacts, IncidentReport, ReportStatement};
 pub use reason::{UnblockConditionJson, UnknownReasonJson};
 pub(crate) use restore_plan::build_restore_plan;
-pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson};
+pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson, etcd_backup_file};
 pub use runs::{ActiveRunJson, FollowUpRunJson, ProposedRunJson};
 pub use state::{
     ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson, IncidentJson,

@@ -6,7 +6,6 @@ use super::playbook_selection::PlaybookEvaluation;
 use crate::interface::command::ManualRunOptions;
 use crate::observation::{EtcdStatus, NodeName};
 use crate::playbook::Playbook;
-use crate::safety::blocker::Blocker;
 use crate::state::view::ClusterView;
 use crate::time::ClockReading;
 
@@ -49,7 +48,7 @@ impl ClusterEngine {
 impl PlaybookEvaluation {
     /// Whether the playbook prepares a repair, but etcd leadership blocks none on this node.
     pub(super) fn is_needless_transfer(&self) -> bool {
-        self.playbook.prepares_repair() && self.check_results.blockers.iter().any(Blocker::is_not_applicable)
+        self.playbook.prepares_repair() && self.check_results.is_not_applicable()
     }
 }
 

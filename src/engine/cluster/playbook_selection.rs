@@ -130,9 +130,9 @@ impl ClusterEngine {
         // A cluster-wide fault may be repaired on any node. Prefer the node of the current run, then the node with the
         // fewest blockers, then a node to which the playbook applies.
         candidates.into_iter().min_by_key(|evaluation| {
-            let blockers = &evaluation.check_results.blockers;
-            let is_not_applicable = blockers.iter().any(Blocker::is_not_applicable);
-            (self.current_run_of(playbook, &evaluation.node).is_none(), blockers.len(), is_not_applicable)
+            let results = &evaluation.check_results;
+            let is_idle = self.current_run_of(playbook, &evaluation.node).is_none();
+            (is_idle, results.blockers.len(), results.is_not_applicable())
         })
     }
 

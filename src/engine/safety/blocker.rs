@@ -18,6 +18,11 @@ pub struct SafetyCheckResults {
 }
 
 impl SafetyCheckResults {
+    /// Whether a check found that the playbook does not apply to the node.
+    pub fn is_not_applicable(&self) -> bool {
+        self.blockers.iter().any(Blocker::is_not_applicable)
+    }
+
     /// Returns each check that passed, with its rendered message.
     pub fn passed_check_messages(&self) -> Vec<(&'static str, String)> {
         self.passed_checks.iter().map(|(check, reason)| (*check, reason.to_string())).collect()

@@ -108,14 +108,15 @@ fn talos_commands(
     let new_command = |purpose: String, command: String| RestoreCommand { purpose, command };
     let backup_command = |copy: &etcd_restore_plan::EtcdDataCopy| {
         let node = &copy.node;
+        let file = etcd_backup_file(node);
         let address = address(&copy.node);
         let command = match copy.retrieval_method {
             EtcdCopySource::Unavailable => return None,
             EtcdCopySource::MemberSnapshot => {
-                format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db")
+                format!("talosctl -n {address} -e {address} etcd snapshot {file}")
             }
             EtcdCopySource::DatabaseFile => {
-                format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > ./etcd-{node}.db")
+                format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > {file}")
             }
         };
         let purpose = format!("Back up the etcd data on {node} (read-only) and verify that the file exists");
@@ -143,11 +144,16 @@ fn talos_commands(
         format!("talosctl -n {node_list} service etcd"),
     ));
     let recover = format!(
-        "talosctl -n {source_address} -e {source_address} bootstrap --recover-from=./etcd-{}.db{hash_check_flag}",
-        source_copy.node
+        "talosctl -n {source_address} -e {source_address} bootstrap --recover-from={}{hash_check_flag}",
+        etcd_backup_file(&source_copy.node)
     );
     commands.push(new_command("Restore on this node only; the other nodes rejoin automatically".to_owned(), recover));
     commands
+}
+
+/// Returns the file to which the plan's commands save a node's etcd data.
+pub fn etcd_backup_file(node: &str) -> String {
+    format!("./etcd-{node}.db")
 }
 
 /// Returns a backup command, followed by the restore commands if defib knows those of the distribution.
@@ -156,16 +162,17 @@ fn non_talos_commands(
     environment: ClusterEnvironment,
 ) -> Vec<RestoreCommand> {
     let node = &source_copy.node;
+    let file = etcd_backup_file(node);
     let etcd_responds = source_copy.retrieval_method == EtcdCopySource::MemberSnapshot;
     let snapshot =
-        |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") };
+        |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} {file}") };
     match environment.etcd_platform() {
         Platform::Kubeadm => {
             let backup = if etcd_responds {
                 snapshot(format!("Back up the etcd data on {node} (read-only)"))
             } else {
                 let purpose = format!("As root on {node}, back up the etcd data");
-                RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }
+                RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db {file}") }
             };
             let purpose = "Review and confirm the restore. This uses your own SSH login".to_owned();
             vec![backup, RestoreCommand { purpose, command: "defib recover --restore-etcd".to_owned() }]

@@ -3,7 +3,7 @@
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::incident::etcd_restore_plan::EtcdCopySource;
 use defib_engine::platform::Platform;
-use defib_presentation::api::{ClusterHeadline, ClusterStateJson};
+use defib_presentation::api::{ClusterHeadline, ClusterStateJson, etcd_backup_file};
 use defib_system::wall_clock::format_utc_time_of_day;
 
 use super::RecoverArgs;
@@ -30,7 +30,7 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
         print_wrapped_text("Do not restore etcd. defib has not found that a majority of its members is missing.");
         return;
     };
-    let mut files = plan.copies.iter().map(|copy| backup_file(&copy.node));
+    let mut files = plan.copies.iter().map(|copy| etcd_backup_file(&copy.node));
     if let Some(file) = files.find(|file| std::fs::symlink_metadata(file).is_ok()) {
         print_wrapped_lines(plan.render_without_commands(format_utc_time_of_day).into_iter());
         print_error(&format!("defib: the steps could overwrite {file}; run this command in another directory"));
@@ -41,7 +41,7 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
     let newest_responding = plan.copies.iter().find(|copy| copy.source == EtcdCopySource::MemberSnapshot.name());
     let source_node = plan.source_node.as_ref().or(newest_responding.map(|copy| &copy.node));
     if let Some(node) = source_node.filter(|_| !args.dry_run) {
-        let file = backup_file(node);
+        let file = etcd_backup_file(node);
         if take_snapshot(cluster, Some(node), Some(file.clone().into())).await == CliExit::Success {
             commands.retain(|step| !step.command.ends_with(&format!(" {file}")));
         } else {
@@ -52,11 +52,6 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
     for line in commands.iter().flat_map(|step| step.render_lines()) {
         print_line(&line);
     }
-}
-
-/// Returns the file name that the plan's commands use.
-fn backup_file(node: &str) -> String {
-    format!("./etcd-{node}.db")
 }
 
 fn print_revert_steps(node: &NodeConfig, headline: &ClusterHeadline) {

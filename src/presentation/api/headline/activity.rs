@@ -9,7 +9,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus, describe_follow_ups};
-use defib_engine::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
+use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
@@ -75,7 +75,7 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
         return ("is waiting until the next approved repair can run.".to_owned(), follow_up_note(status));
     }
     let mut check_results = status.playbook_decisions.iter().map(|decision| &decision.check_results);
-    if check_results.all(|results| results.blockers.iter().any(Blocker::is_not_applicable)) {
+    if check_results.all(|results| results.is_not_applicable()) {
         let has_only_advice = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
         let text = if has_only_advice { "is monitoring the cluster." } else { NO_REPAIR };
         return (text.to_owned(), None);

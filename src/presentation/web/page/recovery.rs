@@ -8,7 +8,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::safety::blocker;
-use defib_engine::safety::blocker::{Blocker, UnblockCondition};
+use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::MonotonicTime;
 use maud::{Markup, html};
@@ -106,7 +106,7 @@ pub(in super::super) fn render_recovery_page(
 /// repairs nothing, and defib never recommends erasing a node.
 fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedPlan<'_>> {
     let is_repair = |(_, plan): &IndexedPlan<'_>| {
-        let not_applicable = plan.check_results.blockers.iter().any(Blocker::is_not_applicable);
+        let not_applicable = plan.check_results.is_not_applicable();
         plan.trigger_finding.is_some()
             && !not_applicable
             && ![ActionRiskLevel::ReadOnly, ActionRiskLevel::ErasesMachine].contains(&plan.risk_level)

@@ -249,7 +249,7 @@ const GENERAL_ADVICE: &[(ErrorClass, &str, &str)] = &[
     ),
     (
         ErrorClass::KubeletCredential,
-        "a missing bootstrap file, which it needs only if its client certificate has expired or is missing",
+        "a bootstrap attempt, so its client certificate has probably expired or is missing",
         "Check the node's clock, then generate a new `kubelet.conf`",
     ),
     (
