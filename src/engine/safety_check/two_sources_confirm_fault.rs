@@ -109,9 +109,12 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             )),
         };
     }
-    if is_working_leader(ctx) {
-        let reason =
-            reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node);
+    if may_be_working_leader(ctx) {
+        let reason = if view.etcd_member_id(target_node).is_some() {
+            reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node)
+        } else {
+            reason!("{patient} has not reported its member ID and may be the active etcd leader", patient = target_node)
+        };
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     // Only the peers can tell a hung member from one that is busy with a defragmentation.
@@ -145,7 +148,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 /// Returns the operator's declaration that the target node has failed. It never counts against a working leader.
 fn operator_declaration(ctx: &SafetyCheckContext<'_>) -> Option<ReasonMessage> {
     let request = ctx.operator_request?;
-    if !request.declared_failed_nodes.contains(ctx.target_node) || is_working_leader(ctx) {
+    if !request.declared_failed_nodes.contains(ctx.target_node) || may_be_working_leader(ctx) {
         return None;
     }
     Some(reason!("operator {by} declared that {node} has failed", by = request.requested_by, node = ctx.target_node))
@@ -175,18 +178,18 @@ fn describe_missing_confirmation(
     )
 }
 
-/// Whether a serving peer follows the target node's member as its leader.
-fn is_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
-    if ctx.assumes_follower {
+/// Whether a serving member reports a leader that is, or may be, the target node's member.
+fn may_be_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
+    if ctx.assumes_follower || !ctx.view.runs_etcd(ctx.target_node) {
         return false;
     }
     let view = &ctx.view;
-    let Some(target_id) = view.observations.etcd_membership.member_id(ctx.target_node) else { return false };
-    let follows_target =
-        |peer: &NodeName| view.node_probe_data::<EtcdStatus>(peer).is_ok_and(|status| status.leader_id == target_id);
-    view.nodes()
-        .iter()
-        .any(|node| node != ctx.target_node && view.etcd_serves_linearizable_reads(node) && follows_target(node))
+    let serving_nodes = view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node));
+    // A cluster's only member has no follower that an election could disrupt.
+    let has_serving_peer = serving_nodes.clone().any(|node| node != ctx.target_node);
+    let mut statuses = serving_nodes.filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok());
+    has_serving_peer
+        && statuses.any(|status| view.observations.etcd_membership.may_be_member_id(ctx.target_node, status.leader_id))
 }
 
 fn check_vip_holder_is_gone(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {

@@ -41,9 +41,13 @@ fn is_up_with_unknown_addresses(ctx: &SafetyCheckContext<'_>, node: &NodeName) -
     if failure.proves_machine_up() || view.lookup_node_probe(node, ProbeKind::Apiserver).has_machine_responded() {
         return true;
     }
-    let Some(member) = view.observations.etcd_membership.member_id(node) else { return false };
+    if !view.runs_etcd(node) {
+        return false;
+    }
+    let membership = &view.observations.etcd_membership;
     view.nodes().iter().any(|peer| {
-        let serving_since = view.observations.etcd_member_liveness.get(peer).serving_since;
-        serving_since.is_some_and(|since| view.observations.sample_windows.has_peer_traffic_from(peer, member, since))
+        let Some(since) = view.observations.etcd_member_liveness.get(peer).serving_since else { return false };
+        let mut member_ids = membership.member_id(node).into_iter().chain(membership.possible_member_ids(node));
+        member_ids.any(|id| view.observations.sample_windows.has_peer_traffic_from(peer, id, since))
     })
 }

@@ -159,6 +159,20 @@ impl EtcdMembership {
         Some(self.last_report(node)?.id)
     }
 
+    /// Whether this can be the ID of a node's member. A member that has not responded since defib started can have any
+    /// ID that no other node reported.
+    pub(crate) fn may_be_member_id(&self, node: &NodeName, id: u64) -> bool {
+        match self.member_id(node) {
+            Some(known_id) => known_id == id,
+            None => id != 0 && self.reports.iter().all(|(_, report)| report.id != id),
+        }
+    }
+
+    /// The IDs in the last member list that can belong to a node.
+    pub(crate) fn possible_member_ids(&self, node: &NodeName) -> impl Iterator<Item = u64> {
+        self.listed.iter().map(|(id, _)| *id).filter(|id| self.may_be_member_id(node, *id))
+    }
+
     /// When defib last saw this learner apply an entry, or else when it first saw the learner.
     pub(crate) fn learner_last_progress_at(&self, member_id: u64) -> Option<MonotonicTime> {
         self.learner_progress.get(&member_id).map(|(_, since)| *since)

@@ -19,7 +19,7 @@ use crate::observation::{
     EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog, LifecycleStage,
     MachineMetrics, NodeName, NodeService, NodeServices, Observation, OomKill, PodStartFailure, ProbeData,
     ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ServiceRole, SnapshotStatus, VirtualMachine, VmState,
-    WorkerPool, is_apiserver_running,
+    WorkerPool, apiserver_runs_without_port_conflict, is_apiserver_running,
 };
 use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
@@ -247,11 +247,24 @@ impl<'a> ClusterView<'a> {
             .ok_or(UnknownVerdictReason::SingleSample(ProbeKind::EtcdMetrics))
     }
 
+    /// Returns the ID that a node's member reported. If only this member has never responded, returns the only listed
+    /// ID that is left.
+    pub(crate) fn etcd_member_id(&self, node: &NodeName) -> Option<u64> {
+        let membership = &self.observations.etcd_membership;
+        membership.member_id(node).or_else(|| {
+            let is_only_unknown = self.etcd_nodes().filter(|peer| membership.member_id(peer).is_none()).eq([node]);
+            match Vec::from_iter(membership.possible_member_ids(node))[..] {
+                [id] if is_only_unknown => Some(id),
+                _ => None,
+            }
+        })
+    }
+
     /// Returns the etcd leader if it received nothing from `node`'s member during the sample window. Send failures do
     /// not reveal this: as long as the kernel of a hung member accepts data, etcd 3.6 waits for a response forever
     /// (measured with a stopped member).
     pub fn leader_receiving_nothing_from(&self, node: &NodeName) -> Option<&'a NodeName> {
-        let member = self.observations.etcd_membership.member_id(node)?;
+        let member = self.etcd_member_id(node)?;
         // A replaced member has another ID, and its messages are counted under that ID.
         let lists_member = |peer: &NodeName| {
             self.node_probe_data::<EtcdMembers>(peer)
@@ -467,6 +480,11 @@ impl<'a> ClusterView<'a> {
     /// Whether the API server's container is running on a node; `None` if unknown.
     pub fn is_apiserver_running(&self, node: &NodeName) -> Option<bool> {
         self.control_plane_containers(node).ok().map(is_apiserver_running)
+    }
+
+    /// Whether the probe of a node's kubelet log is paused, because the API server runs; `None` if unknown.
+    pub(crate) fn is_kubelet_log_paused(&self, node: &NodeName) -> Option<bool> {
+        self.control_plane_containers(node).ok().map(apiserver_runs_without_port_conflict)
     }
 
     pub fn apiserver_pod(&self, node: &NodeName) -> Option<&'a ApiserverPodState> {
