@@ -18,9 +18,10 @@ mod manual_changes;
 use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_vm_maintenance};
-use crate::action::{Action, ActionRiskLevel};
+use crate::action::{Action, ActionRiskLevel, VmOperation};
 use crate::observation::{
     LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, ProbeTarget, ServiceState,
+    VirtualMachine, VmState,
 };
 use crate::reason::{ReasonMessage, reason};
 use crate::state::store::CLUSTER_API_STATE_TTL;
@@ -34,7 +35,9 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   must be true of all nodes, no node may have booted in the last 5 minutes, and the etcd member list \
                   must be unchanged for 10 minutes. Over SSH, automatic repairs are also blocked while any node is \
                   cordoned, runs kubeadm or a package manager, has a cleanly stopped service, or has a static pod \
-                  manifest that is missing or changed in the last 5 minutes",
+                  manifest that is missing or changed in the last 5 minutes. An automatic reboot requires the stage \
+                  of every node that is up. A VM is not reset if it froze during an upgrade or shutdown. defib does \
+                  not wait for a start that cannot finish without the repair",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -145,12 +148,31 @@ fn repairs_learner(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
         )
 }
 
+/// Whether the node cannot finish starting without this repair, so that waiting for the node would never end.
+fn start_depends_on_repair(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
+    match ctx.playbook.mutating_step() {
+        // The surviving nodes wait for a quorum that needs this VM.
+        Some(Action::OperateVm { operation: VmOperation::Start | VmOperation::Resume, .. }) => {
+            let view = &ctx.view;
+            let running_count = view.etcd_nodes().filter(|peer| is_known_to_run(ctx, peer)).count();
+            node != ctx.target_node && view.runs_etcd(ctx.target_node) && running_count < view.quorum_size()
+        }
+        Some(Action::ReplaceEtcdMember { .. }) => node == ctx.target_node,
+        _ => repairs_learner(ctx, node),
+    }
+}
+
+fn is_known_to_run(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
+    ctx.view.node_probe_data::<VirtualMachine>(node).is_ok_and(|vm| vm.state == VmState::Running)
+        || manual_changes::is_node_up(&ctx.view, node)
+}
+
 /// Checks that no service on the node is starting or stopping.
 fn check_no_service_transition(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let Ok(reported) = ctx.view.node_probe_data::<NodeServices>(node) else { return Ok(()) };
     for service in &reported.services {
-        let is_exempt = repairs_learner(ctx, node) && service.state != ServiceState::Stopping;
-        if service.is_starting_or_stopping() && !is_exempt {
+        let is_exempt = || service.state != ServiceState::Stopping && start_depends_on_repair(ctx, node);
+        if service.is_starting_or_stopping() && !is_exempt() {
             return CHECK.fail_with_blocker(describe_transition(node, service), UnblockCondition::ClusterStateChange);
         }
     }
@@ -210,15 +232,14 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
     }
 }
 
-/// Checks that neither the boot stage nor Cluster API indicates maintenance on a node. An unknown stage blocks on the
-/// target node, unless its VM is frozen.
+/// Checks that neither the boot stage nor Cluster API indicates maintenance on a node.
 fn check_stage_and_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen: bool) -> Result<(), Blocker> {
     let kind = ProbeKind::LifecycleStage;
     match ctx.view.lifecycle_stage(node) {
         // A node stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
         // kubelet lets the boot finish (seen on Talos 1.13.9).
         Ok(LifecycleStage::Booting) if ctx.playbook.only_starts_service() && !ctx.view.uses_ssh() => {}
-        Ok(LifecycleStage::Booting) if repairs_learner(ctx, node) => {}
+        Ok(LifecycleStage::Booting) if start_depends_on_repair(ctx, node) => {}
         // Not a real stage: over SSH, it means that kubeadm or a package manager is running, or that a static pod
         // manifest changed. `check_no_manual_change` has handled that already, and lets an operator's own request pass.
         Ok(LifecycleStage::ManualChange(_)) => {}
@@ -230,15 +251,43 @@ fn check_stage_and_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName, is
             let reason = reason!("Talos on {node} is in the \"{stage}\" stage, not \"running\"", node, stage);
             return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
         }
-        Err(cause) if node == ctx.target_node && !is_frozen && ctx.view.settings.enabled_probes.contains(&kind) => {
+        Err(cause) if needs_known_stage(ctx, node, is_frozen) && ctx.view.settings.enabled_probes.contains(&kind) => {
             return CHECK.fail_with_blocker(
                 reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
                 UnblockCondition::ProbeReturnsResult(kind),
             );
         }
+        Err(_) if node == ctx.target_node && ctx.playbook_disruption().stops_etcd => check_last_known_stage(ctx)?,
         _ => {}
     }
     check_cluster_api(ctx, node)
+}
+
+/// Whether an unknown stage blocks. A peer that is up may be about to stop its etcd member for an upgrade.
+fn needs_known_stage(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_target_frozen: bool) -> bool {
+    if node == ctx.target_node {
+        return !is_target_frozen;
+    }
+    ctx.operator_request.is_none()
+        && ctx.playbook_disruption().stops_etcd
+        && manual_changes::is_node_up(&ctx.view, node)
+}
+
+/// A node that stops responding during an upgrade may still be writing to its system disk. A reset only completes a
+/// reboot that hangs.
+fn check_last_known_stage(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    match ctx.view.last_known_lifecycle_stage(node) {
+        Some(stage) if !stage.is_booting_or_running() && *stage != LifecycleStage::Rebooting => {
+            let reason = reason!(
+                "{node} stopped responding in the \"{stage}\" stage. Check its console before a manual reset",
+                node,
+                stage
+            );
+            CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Blocks if Cluster API has paused the node's Machine, or is replacing or updating it. If Cluster API does not

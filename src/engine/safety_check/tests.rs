@@ -546,7 +546,7 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
 }
 
 #[test]
-fn requires_running_stage_and_a_known_stage_on_the_target_node() {
+fn requires_running_stage_and_a_known_stage_on_every_node_that_is_up() {
     let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
     let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::LifecycleStage(LifecycleStage::from_name(name)));
     let evaluate = |node: &str, reported: ProbeOutcome| {
@@ -567,7 +567,13 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
         evaluate("cp2", timeout()).unwrap_err().unblock_condition,
         UnblockCondition::ProbeReturnsResult(ProbeKind::LifecycleStage)
     );
-    assert_eq!(evaluate("cp1", timeout()), no_maintenance);
+    assert!(evaluate("cp1", timeout()).is_err(), "a peer that is up may be upgrading");
+    let mut store = store_with_recent_boot(7_200);
+    for kind in [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::LifecycleStage] {
+        store.observe(observation("cp1", kind, timeout()));
+    }
+    let with_frozen_peer = with_cp2_context(&store, |ctx| run_check(&no_maintenance_in_progress::CHECK, ctx));
+    assert_eq!(with_frozen_peer, no_maintenance);
 }
 
 /// Builds a store in which each node's address is answered by a machine with the given host name.

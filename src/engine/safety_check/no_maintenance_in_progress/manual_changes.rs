@@ -55,7 +55,7 @@ fn find_sign_of_maintenance(view: &ClusterView<'_>, node: &NodeName) -> Option<R
 }
 
 /// A node that is down or frozen must not block repairs. A node that is up and cannot be inspected may hide an upgrade.
-fn is_node_up(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(super) fn is_node_up(view: &ClusterView<'_>, node: &NodeName) -> bool {
     [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::LifecycleStage]
         .map(|kind| view.lookup_node_probe(node, kind))
         .into_iter()
