@@ -57,7 +57,7 @@ impl ClusterEngine {
         let renewal_probes = renewal_kinds.map(|kind| (view.node_probe_target(&run.target_node), kind));
         // defib stops reading the kubelet log when the container runs, which can be before the next read.
         let is_paused =
-            |kind| kind == ProbeKind::KubeletLog && view.is_apiserver_running(&run.target_node) == Some(true);
+            |kind| kind == ProbeKind::KubeletLog && view.is_kubelet_log_paused(&run.target_node) == Some(true);
         let is_scheduled = |kind| self.settings.enabled_probes.contains(&kind) && !is_paused(kind);
         probes.chain(renewal_probes).filter(|(_, kind)| is_scheduled(*kind)).collect()
     }
@@ -247,6 +247,10 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
         Some("is still waiting for etcd")
     } else if unready {
         Some("is still failing /readyz")
+    } else if run.playbook.mutating_step().is_some_and(Action::boots_machine)
+        && view.lookup_node_probe(&run.target_node, ProbeKind::Apiserver).is_connection_refused()
+    {
+        Some("has still not started its API server")
     } else {
         None
     }

@@ -61,6 +61,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
                 ));
             }
             Ok(_) => {}
+            Err(_) if view.is_kubelet_log_paused(node) == Some(true) => {}
             Err(reason) => unknown = Some(reason.on_node(node)),
         }
     }
