@@ -191,6 +191,7 @@ impl SimulationScript {
         events.sort_by_key(|(at, _)| *at);
         let last_s = events.last().map_or(at_s, |(at, _)| *at);
         let duration_secs = last_s + FINAL_RECOVERY_SECS;
+        add_clock_correction(duration_secs - FINDING_CLOSE_SECS, &mut events);
         // systemd restarts a killed defib. The cluster starts before defib does.
         events.extend((7..duration_secs).step_by(7).map(|at| (at, ScriptEvent::StartDefib)));
         if mode == OperatingMode::Ask {
@@ -380,6 +381,15 @@ fn add_daemon_and_operator_events(rng: &mut SplitMix64, at_s: u64, events: &mut 
             ScriptEvent::Command(OperatorCommandPayload::Recover(request)),
         ));
     }
+}
+
+/// Reverses a jump of defib's clock, so that `clock-skewed` resolves.
+fn add_clock_correction(at_s: u64, events: &mut ScriptTimeline) {
+    let correction = events.iter().find_map(|(_, event)| match event {
+        ScriptEvent::ClockJump(by_ms) => Some((at_s, ScriptEvent::ClockJump(-by_ms))),
+        _ => None,
+    });
+    events.extend(correction);
 }
 
 /// One cluster in four runs on a hypervisor, and a third of those have two machines on one host. Uses its own RNG.

@@ -19,7 +19,7 @@ use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::observation::{ClusterId, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
@@ -185,6 +185,15 @@ impl SimulatedDaemon {
         ClockReading { monotonic: self.now, wall: UnixMs(wall) }
     }
 
+    /// The model reports a node's clock relative to the true time, but a real probe compares it with defib's clock.
+    fn apply_wall_clock_offset(&self, event: &mut EngineEvent) {
+        if let EngineEvent::ProbeCompleted(observation) = event
+            && let ProbeOutcome::Healthy(ProbeData::MachineMetrics(machine)) = &mut observation.outcome
+        {
+            machine.clock_offset_ms = machine.clock_offset_ms.map(|offset_ms| offset_ms - self.wall_clock_offset_ms);
+        }
+    }
+
     /// Moves the wall clock forward or back.
     pub(crate) fn jump_wall_clock(&mut self, by_ms: i64) {
         self.wall_clock_offset_ms = self.wall_clock_offset_ms.saturating_add(by_ms);
@@ -262,7 +271,8 @@ impl SimulatedDaemon {
             return false;
         }
         self.now = at;
-        let events = self.world.advance_to(at, self.is_running());
+        let mut events = self.world.advance_to(at, self.is_running());
+        events.iter_mut().for_each(|event| self.apply_wall_clock_offset(event));
         let now = self.now();
         let Some(driver) = &mut self.driver else {
             // defib is not running.
