@@ -10,7 +10,7 @@ use defib_lab::{LabComponent, LabNode};
 use ring::digest::{SHA256, digest};
 
 use crate::daemon::http_get;
-use crate::support::{DEFIB_BIN, E2eContext, inject_until, wait_until};
+use crate::support::{DEFIB_BIN, E2eContext, inject_until, stdout_and_stderr, wait_until};
 
 pub(crate) fn contains_cluster_data(e2e: &E2eContext) {
     let config = e2e.write_config("snapshot", &[]);
@@ -43,7 +43,7 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
         command.arg("--config").arg(&config.config_file).arg("recover").args(arguments).current_dir(&dir);
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(EXIT_REJECTED), "{output:?}");
-        let screen = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let screen = stdout_and_stderr(&output);
         println!("{screen}");
         screen
     };

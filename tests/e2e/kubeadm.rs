@@ -131,6 +131,8 @@ pub(crate) fn restarts_hung_vip_services() {
             cluster.with_new_daemon(|daemon| ssh_repairs::haproxy_hangs(cluster, daemon));
             cluster.with_new_daemon(|daemon| ssh_repairs::keepalived_hangs(cluster, daemon));
         }
+        ssh_repairs::connect_kubelets_through_vip(cluster);
+        cluster.with_new_daemon(|daemon| ssh_repairs::keepalived_hangs_until_leases_stop(cluster, daemon));
     });
 }
 

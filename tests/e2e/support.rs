@@ -228,3 +228,7 @@ pub(crate) fn count_component_reports(metrics: &str) -> usize {
 pub(crate) fn repair_rounds() -> std::ops::RangeInclusive<usize> {
     1..=std::env::var("ROUNDS").map_or(5, |count| count.parse().expect("ROUNDS is a number"))
 }
+
+pub(crate) fn stdout_and_stderr(output: &Output) -> String {
+    [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
+}

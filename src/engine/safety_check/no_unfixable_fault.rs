@@ -29,12 +29,12 @@
 //! stopped, and `is` describes the server that responds at the VIP.
 
 pub(crate) mod correlated_faults;
+mod stale_leases;
 
 use super::certificates_renewable::renews_expired;
 use super::etcd_connection_stale::reconnects_apiserver;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
-use crate::diagnosis::apiserver::node_leases_stopped;
 use crate::diagnosis::etcd::{corrupt, member_unresponsive_since_start, no_space, voter_state};
 use crate::diagnosis::host::hypervisor_quorum_lost;
 use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
@@ -62,7 +62,9 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   leases, and another host using the VIP. Before a reboot, the node's logs must be readable. If the \
                   cause of a crash is unknown, a playbook that did not fix the problem is not repeated on that node \
                   for an hour. An API server may be restarted despite its etcd failure, also a shared one, if the \
-                  playbook requires `etcd-connection-stale` and that check passes",
+                  playbook requires `etcd-connection-stale` and that check passes. Stale leases do not block the \
+                  repair of their likely cause: an endpoint or API server that failed at the same time, or a stale \
+                  API server cache",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -73,8 +75,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if ctx.playbook.steps.iter().any(causes_disk_io) {
         kinds.push(ProbeKind::KernelLog);
     }
-    // defib does not read the kubelet log while the container runs.
-    if targets_apiserver_pod(ctx) && ctx.view.is_apiserver_running(ctx.target_node) == Some(false) {
+    if targets_apiserver_pod(ctx) && ctx.view.is_kubelet_log_paused(ctx.target_node) == Some(false) {
         kinds.push(ProbeKind::KubeletLog);
     }
     if only_speeds_up_apiserver_start(ctx) {
@@ -105,7 +106,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         check_etcd_access(ctx)?;
     }
     check_etcd_writable(ctx)?;
-    check_kubelets_can_write(ctx)?;
+    stale_leases::check_kubelets_can_write(ctx)?;
     check_disks(ctx)?;
     check_no_vip_conflict(ctx)?;
     check_hypervisor_quorum(ctx)?;
@@ -367,32 +368,6 @@ fn check_etcd_writable(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let Some((alarm, rule)) = raised else { return Ok(()) };
     let reason = reason!("etcd is rejecting writes ({alarm} alarm), so no API server can start", alarm);
     CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(rule.name))
-}
-
-/// If most kubelets cannot write, a new kubelet cannot write either, nor can kube-vip.
-fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    let is_restart = |action: &Action| {
-        matches!(action, Action::RestartService { .. } | Action::RestartContainer { .. } | Action::RestartServer { .. })
-    };
-    if !ctx.playbook.steps.iter().any(is_restart) {
-        return Ok(());
-    }
-    if let Some(remaining) = node_leases_stopped::remaining_lease_grace_period(&ctx.view) {
-        let reason = reason!("an API server is ready again, but most nodes have not renewed their leases yet");
-        return CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(ctx.view.now + remaining));
-    }
-    let Ok(Some(leases)) = node_leases_stopped::leases_if_most_stopped(&ctx.view) else { return Ok(()) };
-    CHECK.fail_with_blocker(
-        reason!(
-            "{stopped} of {moved} nodes have not renewed their leases for {still_for}, although an API server is \
-             ready. This repair would not help. Check the kubelet certificates and the API server address that \
-             the kubelets use",
-            stopped = leases.stale_lease_count,
-            moved = leases.renewing_or_stale_lease_count,
-            still_for = leases.time_since_renewals_stopped
-        ),
-        UnblockCondition::WhenFindingResolves(node_leases_stopped::RULE.name),
-    )
 }
 
 /// Without a quorum, Proxmox still resumes and resets a VM.

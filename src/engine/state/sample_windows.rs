@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use crate::observation::{
     APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CertificateFile, CpuTimes, EtcdMetrics, EtcdStatus,
-    HistogramSample, MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure,
-    ProbeKind, ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
+    HistogramSample, MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeKind,
+    ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VirtualMachine, VmState,
 };
+use crate::state::endpoint_history::EndpointHistory;
 use crate::state::node_map::NodeMap;
 use crate::state::quantile::histogram_quantile;
 use crate::time::MonotonicTime;
@@ -56,10 +57,7 @@ pub struct SampleWindows {
     apiserver_ready_since: NodeMap<MonotonicTime>,
     /// Whether each API server was ready at its last probe, and when that last changed.
     readiness: NodeMap<(bool, Option<MonotonicTime>)>,
-    /// When the VIP last led to a closed port, or to an API server that was not ready.
-    pub(crate) vip_hit_unready_apiserver_at: Option<MonotonicTime>,
-    /// When the probe of the VIP last failed.
-    pub(crate) vip_failed_at: Option<MonotonicTime>,
+    pub(crate) endpoint: EndpointHistory,
     /// When the hypervisor last reported CPU usage for a running VM.
     vm_active_at: NodeMap<MonotonicTime>,
 }
@@ -201,7 +199,11 @@ impl SampleWindows {
     pub fn observe(&mut self, observation: &Observation) {
         let at = observation.finished_at;
         let is_via_load_balancer = matches!(observation.access_route, ProbeAccessRoute::LoadBalancer(_));
-        self.observe_vip_probe(observation, is_via_load_balancer);
+        if is_via_load_balancer {
+            // The certificate shows which backend answered, not which node holds the address.
+            self.vip_certificates.clear();
+        }
+        self.endpoint.observe(observation);
         self.observe_readiness(observation);
         let ProbeOutcome::Healthy(probe_data) = &observation.outcome else {
             self.observe_failure(observation);
@@ -266,26 +268,6 @@ impl SampleWindows {
             samples.push(at, machine, |earlier, later| later.cpu_times.total_s() >= earlier.cpu_times.total_s());
         if !counters_continue && !same_boot_time {
             push_bounded(self.boots.get_or_default(node), at);
-        }
-    }
-
-    fn observe_vip_probe(&mut self, observation: &Observation, is_via_load_balancer: bool) {
-        let at = observation.finished_at;
-        if is_via_load_balancer {
-            // The certificate shows which backend answered, not which node holds the address.
-            self.vip_certificates.clear();
-        }
-        let ProbeTarget::Vip(_) = &observation.target else { return };
-        match &observation.outcome {
-            ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused) => {
-                self.vip_hit_unready_apiserver_at = Some(at);
-                self.vip_failed_at = Some(at);
-            }
-            ProbeOutcome::Unhealthy(_) => self.vip_failed_at = Some(at),
-            ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { is_ready: false, .. })) => {
-                self.vip_hit_unready_apiserver_at = Some(at)
-            }
-            _ => {}
         }
     }
 

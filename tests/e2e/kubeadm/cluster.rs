@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::host_state::HostState;
 use super::setup::run_successfully;
-use crate::support::{DEFIB_BIN, DaemonProcess, remove_journal, wait_until};
+use crate::support::{DEFIB_BIN, DaemonProcess, remove_journal, stdout_and_stderr, wait_until};
 use crate::teardown::leftover_lab_resources;
 
 /// Longer than a node's grace period or a container's backoff in these tests, on a busy machine.
@@ -261,10 +261,6 @@ impl KubeadmCluster {
         self.log(&format!("{node}# {line}"));
         self.run_on_node(node, line);
     }
-}
-
-pub(super) fn stdout_and_stderr(output: &Output) -> String {
-    [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
 }
 
 /// Returns the documented exit code of `defib check` for this report.

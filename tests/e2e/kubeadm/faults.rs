@@ -6,9 +6,10 @@ use defib_harness::exit_codes::EXIT_ERROR;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::json;
 
-use super::cluster::{KubeadmCluster, stdout_and_stderr};
+use super::cluster::KubeadmCluster;
 use super::etcd_credential;
 use crate::printed_commands::needs_kubeadm_pods;
+use crate::support::stdout_and_stderr;
 
 /// Returns the shell expression for the ID of a static pod's process.
 pub(super) fn container_pid(name: &str) -> String {

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use defib_harness::exit_codes::EXIT_REJECTED;
 
-use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, TIMEOUT};
 use super::setup::run_successfully;
 use super::ssh_setup::shell_on_defib_host;
-use crate::support::wait_until;
+use crate::support::{stdout_and_stderr, wait_until};
 
 /// What the operator does at a prompt or step. By default, the operator types the requested names.
 #[derive(Clone, Copy)]

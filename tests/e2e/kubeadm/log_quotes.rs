@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
-use super::cluster::{KubeadmCluster, stdout_and_stderr};
+use super::cluster::KubeadmCluster;
 use super::ssh_faults::SCREEN_LINES;
 use super::ssh_repairs::BACKDATE_MANIFESTS;
 use super::{DEFAULT_KUBERNETES_VERSION, run_with_ssh_access};
-use crate::support::{count_component_reports, wait_until};
+use crate::support::{count_component_reports, stdout_and_stderr, wait_until};
 
 const QUOTE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The time for each further expectation, after the wait for the quote.

@@ -11,8 +11,8 @@ use defib_lab::LabNode;
 use defib_lab::layout::{HAPROXY_PORT, VIP};
 use serde_json::{Value, json};
 
-use super::cluster::{KubeadmCluster, stdout_and_stderr};
-use crate::support::DaemonProcess;
+use super::cluster::KubeadmCluster;
+use crate::support::{DaemonProcess, stdout_and_stderr};
 
 pub(super) fn run_successfully(mut command: Command) -> String {
     let output = command.output().unwrap();

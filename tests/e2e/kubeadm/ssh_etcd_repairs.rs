@@ -4,12 +4,12 @@ use std::process::Stdio;
 
 use defib_lab::LabNode::{self, Cp1, Cp3};
 
-use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, TIMEOUT};
 use super::faults::container_pid;
 use super::setup::run_successfully;
 use super::ssh_repairs::{await_blocker, await_verified_runs};
 use super::ssh_setup::edit_config;
-use crate::support::{DaemonProcess, wait_until};
+use crate::support::{DaemonProcess, stdout_and_stderr, wait_until};
 
 /// Defines `etcdctl` for the node's own member, as in the manual.
 const DEFINE_ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \

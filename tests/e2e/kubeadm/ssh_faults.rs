@@ -2,11 +2,11 @@
 
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
-use super::cluster::{KubeadmCluster, TIMEOUT, find_finding, is_finding, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, TIMEOUT, find_finding, is_finding};
 use super::faults::{container_pid, edit_manifest, restore_manifest};
 use super::slow_faults::{ENABLE_SWAP, ETCDCTL, issue_short_lived_certificates};
 use super::ssh_setup::{edit_config, send_request};
-use crate::support::wait_until;
+use crate::support::{stdout_and_stderr, wait_until};
 
 pub(super) const SCREEN_LINES: usize = 24;
 /// Each entry has a node, the unit that is stopped on it, and the expected finding.

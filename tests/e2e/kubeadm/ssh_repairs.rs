@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
-use defib_lab::layout::{NETWORK_DEVICE, VIP};
+use defib_lab::layout::{HAPROXY_PORT, NETWORK_DEVICE, VIP};
 
-use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, TIMEOUT};
 use super::faults::container_pid;
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, send_request, shell_on_defib_host};
-use crate::support::{DaemonProcess, wait_until};
+use crate::support::{DaemonProcess, stdout_and_stderr, wait_until};
 
 const ALLOWED_PLAYBOOKS: &str = "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, \
                                  start-keepalived, restart-haproxy, restart-keepalived]\n";
@@ -117,10 +117,37 @@ pub(super) fn haproxy_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     assert_eq!(vip_holder(cluster), Some(holder), "keepalived moved the VIP before the restart had an effect");
 }
 
-/// Freezes every keepalived and removes the VIP, so that no node takes it over.
 pub(super) fn keepalived_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    freeze_keepalived(cluster);
+    await_keepalived_restart(cluster, daemon);
+}
+
+/// Connects the kubelets through the VIP, as on worker nodes.
+pub(super) fn connect_kubelets_through_vip(cluster: &KubeadmCluster) {
+    cluster.run_on_all_nodes(&format!(
+        "sed -i 's|server: .*|server: https://{VIP}:{HAPROXY_PORT}|' /etc/kubernetes/kubelet.conf; \
+         systemctl restart kubelet"
+    ));
+}
+
+/// Repairs stay paused until the loss of the VIP has stopped the node leases.
+pub(super) fn keepalived_hangs_until_leases_stop(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
+    run_successfully(cluster.defib_command(&["pause", "--reason", "the operator is late"]));
+    freeze_keepalived(cluster);
+    cluster.await_report(cluster.defib_command(&["status"]), "the node leases stop", |report| {
+        report["findings"].as_array().into_iter().flatten().any(|finding| finding["finding"] == "node-leases-stopped")
+    });
+    run_successfully(cluster.defib_command(&["resume"]));
+    await_keepalived_restart(cluster, daemon);
+}
+
+/// Freezes every keepalived and removes the VIP, so that no node takes it over.
+fn freeze_keepalived(cluster: &KubeadmCluster) {
     cluster.run_on_all_nodes("systemctl kill --signal=STOP keepalived");
     cluster.run_on_all_nodes(&format!("ip address flush dev {NETWORK_DEVICE} to {VIP}"));
+}
+
+fn await_keepalived_restart(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     await_repair(cluster, "the VIP is reachable again");
     let actions = daemon.journaled_actions();
     assert!(matches!(&actions[..], [action] if action.starts_with("restart-keepalived ")), "{actions:?}");

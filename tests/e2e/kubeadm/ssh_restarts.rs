@@ -3,11 +3,11 @@
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::layout::{HAPROXY_PORT, NETWORK_DEVICE, VIP};
 
-use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, TIMEOUT};
 use super::faults::edit_manifest;
 use super::ssh_repairs::{BACKDATE_MANIFESTS, await_blocker, await_verified_runs};
 use super::ssh_setup::{edit_config, send_request};
-use crate::support::{DaemonProcess, wait_until};
+use crate::support::{DaemonProcess, stdout_and_stderr, wait_until};
 
 /// Renews kube-vip's lease for cp1.
 const RENEW_VIP_LEASE: &str = r#"while sleep 3; do

@@ -8,8 +8,9 @@ use std::process::Command;
 use defib_harness::exit_codes::EXIT_ERROR;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
-use super::cluster::{KubeadmCluster, find_finding, stdout_and_stderr};
+use super::cluster::{KubeadmCluster, find_finding};
 use super::setup::run_successfully;
+use crate::support::stdout_and_stderr;
 
 /// The nodes see the host's `/proc/stat`, whose CPU steal is no fault of the cluster.
 const IGNORE_HOST_STEAL: &str =

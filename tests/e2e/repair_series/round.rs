@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use defib_lab::LabNode;
 
-use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
+use crate::support::{DaemonProcess, E2eContext, TestConfig, stdout_and_stderr, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(4 * 60);
 /// Covers one playbook's delay, cooldown, veto period and verification.
@@ -110,6 +110,6 @@ impl<'a> Round<'a> {
 
     fn output_of(&self, command: &str) -> String {
         let output = self.e2e.run_defib(&self.config, &Vec::from_iter(command.split(' ')));
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+        stdout_and_stderr(&output)
     }
 }

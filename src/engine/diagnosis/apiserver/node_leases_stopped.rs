@@ -14,6 +14,7 @@ use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageIm
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::endpoint_history::LEASE_RECOVERY_TIME;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -46,9 +47,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assessor: Assessor::Cluster(assess),
 };
 
-/// A kubelet that reaches an API server again renews its lease within this time.
-const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
-
 /// A kubelet renews its lease every 10 s, so on average it last did this long before its fault.
 const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
@@ -65,10 +63,19 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         );
     }
     match leases_if_most_stopped(view) {
+        Ok(None) if finding_was_open && is_hidden_by_later_outage(view) => RuleVerdict::Unknown(
+            reason!("the kubelets cannot renew their leases while their API server is down").into(),
+        ),
         Ok(None) => RuleVerdict::ConditionAbsent,
         Ok(Some(leases)) => stopped_leases_verdict(leases),
         Err(reason) => RuleVerdict::Unknown(reason),
     }
+}
+
+/// Whether the leases are still stale, and already were while the endpoint worked.
+fn is_hidden_by_later_outage(view: &ClusterView<'_>) -> bool {
+    view.observations.sample_windows.endpoint.did_leases_stay_stale_while_ready()
+        && matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped())
 }
 
 fn stopped_leases_verdict(leases: &NodeLeases) -> RuleVerdict {
@@ -140,8 +147,10 @@ fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeL
     let is_recent = |at| view.now.duration_since(at) < LEASE_RECOVERY_TIME;
     let lacks_local_apiserver =
         |node: &&NodeName| view.nodes().contains(node) && windows.apiserver_ready_since(node).is_none_or(is_recent);
+    let is_explained_by_endpoint = windows.endpoint.hit_unready_apiserver_at.is_some_and(is_recent)
+        && !windows.endpoint.did_leases_stay_stale_while_ready();
     leases.have_most_leases_stopped()
-        && !windows.vip_hit_unready_apiserver_at.is_some_and(is_recent)
+        && !is_explained_by_endpoint
         && (leases.nodes_with_stale_lease.iter().filter(lacks_local_apiserver).count() as u64)
             < leases.stale_lease_count
 }

@@ -48,7 +48,7 @@ pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result
 }
 
 /// A restore of etcd leaves every API server with a stale cache. The shared cause is over once all members serve.
-fn clears_stale_cache(ctx: &SafetyCheckContext<'_>) -> bool {
+pub(super) fn clears_stale_cache(ctx: &SafetyCheckContext<'_>) -> bool {
     let restarts_apiserver = matches!(
         ctx.playbook.mutating_step(),
         Some(Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. })

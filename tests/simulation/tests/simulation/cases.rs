@@ -23,7 +23,7 @@ use crate::{
 
 /// Seeds that find a violation when a safety check is disabled, and some that once found one with all checks. Changing
 /// the random draws changes these runs, and requires new seeds. Each comment names the check and the violation.
-const REGRESSION_SEEDS: [u64; 20] = [
+const REGRESSION_SEEDS: [u64; 21] = [
     // authority: an automatic run in observe mode.
     1,
     // quorum: a step starts long after the last etcd member stopped serving.
@@ -66,6 +66,8 @@ const REGRESSION_SEEDS: [u64; 20] = [
     1_797_791_792_000_492,
     // An operator stops another machine after a repair, which is no regression. Then a third member fails, which is.
     1_798_171_345_000_458,
+    // The VIP holder's API server exits long after the leases stopped, which hid them from `curable`.
+    1_798_779_995_000_023,
 ];
 /// Seeds that recover (by a reboot and by a kubelet restart), used for crashing at writes.
 const CRASH_SEEDS: [u64; 2] = [49, 29];

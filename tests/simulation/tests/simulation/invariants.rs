@@ -19,6 +19,7 @@ use defib_simulator::world::SimulatedStep;
 
 use crate::health_before_step::PreStepHealthBaseline;
 use crate::node_history::NodeHistory;
+use crate::rejected_writes::RejectedWrites;
 use crate::simulated_daemon::TraceEntry;
 use crate::vm_invariants::raises_cpu_weight;
 
@@ -30,9 +31,6 @@ pub(crate) const MAX_FINDING_CLEAR_LAG: Duration = Duration::from_secs(30);
 
 /// Slowness is reported for a minute, and somewhat longer to avoid flapping.
 const SLOW_LEADER_WINDOW: Duration = Duration::from_secs(150);
-
-/// Stopped leases are detected after 45 s and one or two probes, and an API server must have been ready for as long.
-const LEASE_DETECTION_LAG: Duration = Duration::from_secs(150);
 
 /// How long a step may still be taking effect if defib was killed before it could verify the result.
 const ORPHANED_RUN_GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -67,8 +65,7 @@ pub(crate) struct InvariantChecker {
     pre_step_baseline: Option<PreStepHealthBaseline>,
     /// Things got worse after a step, and no operator has acknowledged it.
     has_unacknowledged_regression: bool,
-    /// Since when API servers have been ready but rejected kubelet writes, as far as defib can see.
-    kubelet_writes_refused_since: Option<MonotonicTime>,
+    rejected_writes: RejectedWrites,
     serving_voter_count: usize,
     is_any_apiserver_ready: bool,
     /// Whether all probe responses reach defib.
@@ -145,7 +142,7 @@ impl InvariantChecker {
             && ready
             && model.nodes_with_hung_probes.is_empty()
             && model.nodes_with_misrouted_address.is_empty();
-        self.kubelet_writes_refused_since = refuses.then(|| self.kubelet_writes_refused_since.unwrap_or(now));
+        self.rejected_writes.record(refuses, self.vip_serving_since, model.vip.holder.as_ref(), now);
         self.defib_isolated_since = model.is_defib_network_isolated.then(|| self.defib_isolated_since.unwrap_or(now));
         self.update_availability_and_regression(model, now);
     }
@@ -229,7 +226,7 @@ impl InvariantChecker {
                 // The next process does not know what this one had not detected yet.
                 self.pre_step_baseline = None;
                 self.has_unacknowledged_regression = false;
-                self.kubelet_writes_refused_since = None;
+                self.rejected_writes = RejectedWrites::default();
                 Vec::new()
             }
             TraceEntry::PauseChanged(until) => {
@@ -345,7 +342,7 @@ impl InvariantChecker {
                 .push(("curable", format!("{} though {} cannot pull its API server's image", step.id, step.node)));
         }
         if self.is_cluster_observable
-            && self.kubelet_writes_refused_since.is_some_and(|since| now.duration_since(since) > LEASE_DETECTION_LAG)
+            && self.rejected_writes.must_block(step, node, self.operator_runs.contains(run_id_of(step)), now)
             && restarts_lease_writer(step, settings)
         {
             violations.push(("curable", format!("{} though no kubelet can write", step.id)));
@@ -585,7 +582,7 @@ fn restarts_lease_writer(step: &SimulatedStep, settings: &FleetSettings) -> bool
     leases_probed && matches!(step.action, Action::RestartService { .. } | Action::RestartContainer { .. })
 }
 
-fn restarts_kube_vip(step: &SimulatedStep) -> bool {
+pub(crate) fn restarts_kube_vip(step: &SimulatedStep) -> bool {
     matches!(step.action, Action::RestartContainer { container: RestartableContainer::KubeVip, .. })
 }
 

@@ -25,6 +25,7 @@ mod reconnect_invariant;
 mod regret;
 mod regret_counterfactuals;
 mod regret_detection;
+mod rejected_writes;
 mod root_causes;
 mod script;
 mod simulated_daemon;

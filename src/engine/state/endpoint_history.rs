@@ -1,0 +1,102 @@
+//! Remembers when the control plane endpoint worked and failed, and when most kubelets stopped renewing their leases.
+//!
+//! Many kubelets connect through the endpoint, so their leases stop when it fails. The order of these events tells
+//! that consequence from a separate fault, such as expired kubelet certificates.
+
+use std::time::Duration;
+
+use crate::observation::{NodeLeases, Observation, ProbeData, ProbeFailure, ProbeOutcome, ProbeTarget, VipStatus};
+use crate::time::MonotonicTime;
+
+/// A kubelet that reaches an API server again renews its lease within this time.
+pub(crate) const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
+
+/// The last renewal can precede a fault by the renewal interval of 10 s, plus jitter.
+const MAX_LEASE_AGE: Duration = Duration::from_secs(12);
+
+/// defib can see the last renewal this long after a fault: two intervals of the lease probe.
+const RENEWAL_DETECTION_LAG: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EndpointHistory {
+    /// When the endpoint last led to a closed port, or to an API server that was not ready.
+    pub(crate) hit_unready_apiserver_at: Option<MonotonicTime>,
+    /// When the probe of the endpoint last failed.
+    pub(crate) failed_at: Option<MonotonicTime>,
+    ready_since: Option<MonotonicTime>,
+    /// When the endpoint had last been ready for [`LEASE_RECOVERY_TIME`] without interruption.
+    stable_at: Option<MonotonicTime>,
+    /// The last renewal before most leases stopped. Not cleared when the renewals resume.
+    leases_stopped_at: Option<MonotonicTime>,
+}
+
+impl EndpointHistory {
+    pub(super) fn observe(&mut self, observation: &Observation) {
+        let at = observation.finished_at;
+        match (&observation.target, &observation.outcome) {
+            (_, ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(leases))) => self.observe_leases(Some(leases), at),
+            (_, ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(objects))) => {
+                self.observe_leases(objects.node_leases.as_ref(), at);
+            }
+            (_, ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { is_ready: true, .. }))) => {
+                let ready_since = *self.ready_since.get_or_insert(at);
+                if at.duration_since(ready_since) >= LEASE_RECOVERY_TIME {
+                    self.stable_at = Some(at);
+                }
+            }
+            (_, ProbeOutcome::Healthy(ProbeData::Vip(_))) => {
+                self.ready_since = None;
+                self.hit_unready_apiserver_at = Some(at);
+            }
+            (ProbeTarget::Vip(_), ProbeOutcome::Unhealthy(failure)) => {
+                self.ready_since = None;
+                self.failed_at = Some(at);
+                if *failure == ProbeFailure::ConnectionRefused {
+                    self.hit_unready_apiserver_at = Some(at);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn observe_leases(&mut self, leases: Option<&NodeLeases>, at: MonotonicTime) {
+        let Some(leases) = leases.filter(|leases| leases.have_most_leases_stopped()) else { return };
+        let reported = at - leases.time_since_renewals_stopped;
+        let known = self.leases_stopped_at.unwrap_or(reported);
+        let earlier = known.min(reported);
+        let later = known.max(reported);
+        // Each source sees the same renewal with its own delay, so the earlier time is more accurate. A much earlier
+        // time belongs to a previous fault.
+        let is_same_fault = later.duration_since(earlier) < NodeLeases::STALE_AFTER;
+        self.leases_stopped_at = Some(if is_same_fault { earlier } else { later });
+    }
+
+    /// Returns how long after the last renewal the endpoint was still stable.
+    fn time_stable_without_renewals(&self) -> Duration {
+        let (Some(stable_at), Some(stopped_at)) = (self.stable_at, self.leases_stopped_at) else {
+            return Duration::ZERO;
+        };
+        stable_at.duration_since(stopped_at)
+    }
+
+    /// Whether the kubelets had enough time to renew their leases through a working endpoint, but did not.
+    pub(crate) fn did_leases_stay_stale_while_ready(&self) -> bool {
+        self.time_stable_without_renewals() >= LEASE_RECOVERY_TIME
+    }
+
+    /// Whether the endpoint failed so recently that the kubelets may not have reconnected.
+    pub(crate) fn has_failed_recently(&self, now: MonotonicTime) -> bool {
+        let failed_at = self.failed_at.max(self.hit_unready_apiserver_at);
+        failed_at.is_some_and(|at| now.duration_since(at) < LEASE_RECOVERY_TIME)
+    }
+
+    /// Whether the leases stopped before the endpoint failed. `false` if it has been failing since defib started.
+    pub(crate) fn did_leases_stop_first(&self) -> bool {
+        self.time_stable_without_renewals() > MAX_LEASE_AGE
+    }
+
+    /// Whether the leases stopped at about this time.
+    pub(crate) fn did_leases_stop_at(&self, time: MonotonicTime) -> bool {
+        self.leases_stopped_at.is_some_and(|at| (time - MAX_LEASE_AGE..=time + RENEWAL_DETECTION_LAG).contains(&at))
+    }
+}
