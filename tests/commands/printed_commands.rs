@@ -55,7 +55,7 @@ const IGNORED_NON_COMMANDS: [&str; 7] = [
 ];
 
 /// Sample values for uppercase words and for names in braces. `@` stands for an address.
-const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 11] = [
+const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 12] = [
     ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {source_address} {node_list}"),
     ("https://127.0.0.1:6443", "'{server}' {server}"),
     ("101", "VMID {vm} {id}"),
@@ -64,6 +64,7 @@ const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 11] = [
     ("2Gi", "SIZE"),
     ("8e9e05c52164694d", "ID"),
     ("cp1", "SNAPSHOT GOOD BAD {node} {} {pool}"),
+    ("./etcd-cp1.db", "{backup_file}"),
     ("kubelet", "{service}"),
     ("init --no-talos", "{init} {init_command}"),
     ("", "{hash_check_flag}"),

@@ -108,15 +108,15 @@ fn talos_commands(
     let new_command = |purpose: String, command: String| RestoreCommand { purpose, command };
     let backup_command = |copy: &etcd_restore_plan::EtcdDataCopy| {
         let node = &copy.node;
-        let file = etcd_backup_file(node);
+        let backup_file = etcd_backup_file(node);
         let address = address(&copy.node);
         let command = match copy.retrieval_method {
             EtcdCopySource::Unavailable => return None,
             EtcdCopySource::MemberSnapshot => {
-                format!("talosctl -n {address} -e {address} etcd snapshot {file}")
+                format!("talosctl -n {address} -e {address} etcd snapshot {backup_file}")
             }
             EtcdCopySource::DatabaseFile => {
-                format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > {file}")
+                format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > {backup_file}")
             }
         };
         let purpose = format!("Back up the etcd data on {node} (read-only) and verify that the file exists");
@@ -143,9 +143,9 @@ fn talos_commands(
         "Wait until etcd is in the Preparing state on every node".to_owned(),
         format!("talosctl -n {node_list} service etcd"),
     ));
+    let backup_file = etcd_backup_file(&source_copy.node);
     let recover = format!(
-        "talosctl -n {source_address} -e {source_address} bootstrap --recover-from={}{hash_check_flag}",
-        etcd_backup_file(&source_copy.node)
+        "talosctl -n {source_address} -e {source_address} bootstrap --recover-from={backup_file}{hash_check_flag}"
     );
     commands.push(new_command("Restore on this node only; the other nodes rejoin automatically".to_owned(), recover));
     commands
@@ -162,17 +162,17 @@ fn non_talos_commands(
     environment: ClusterEnvironment,
 ) -> Vec<RestoreCommand> {
     let node = &source_copy.node;
-    let file = etcd_backup_file(node);
+    let backup_file = etcd_backup_file(node);
     let etcd_responds = source_copy.retrieval_method == EtcdCopySource::MemberSnapshot;
     let snapshot =
-        |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} {file}") };
+        |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} {backup_file}") };
     match environment.etcd_platform() {
         Platform::Kubeadm => {
             let backup = if etcd_responds {
                 snapshot(format!("Back up the etcd data on {node} (read-only)"))
             } else {
                 let purpose = format!("As root on {node}, back up the etcd data");
-                RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db {file}") }
+                RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db {backup_file}") }
             };
             let purpose = "Review and confirm the restore. This uses your own SSH login".to_owned();
             vec![backup, RestoreCommand { purpose, command: "defib recover --restore-etcd".to_owned() }]
