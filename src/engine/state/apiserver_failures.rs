@@ -35,6 +35,12 @@ pub(crate) struct ApiserverFailure {
 }
 
 impl ApiserverFailure {
+    /// Whether its port was closed a moment ago, and it has not been ready since.
+    pub(crate) fn is_starting(&self, now: MonotonicTime) -> bool {
+        self.last_ready_at < self.port_closed_at
+            && self.port_closed_at.is_some_and(|at| now.duration_since(at) < STUCK_AFTER)
+    }
+
     /// Whether its last response listed etcd among the failing checks.
     pub(crate) fn failed_etcd_check(&self) -> bool {
         self.failing_checks.iter().any(|check| is_etcd_readyz_check(check))
