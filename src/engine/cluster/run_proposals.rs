@@ -56,7 +56,7 @@ struct PendingProposal {
 }
 
 impl PendingProposal {
-    fn to_status(&self, now: ClockReading) -> ProposedRun {
+    fn to_status(&self, is_approvable: bool, now: ClockReading) -> ProposedRun {
         ProposedRun {
             run_id: self.run_id.clone(),
             playbook: self.playbook.clone(),
@@ -65,6 +65,19 @@ impl PendingProposal {
             follow_ups: self.follow_ups.clone(),
             can_gain_nodes: self.can_gain_nodes,
             risk_level: self.risk_level,
+            is_approvable,
+        }
+    }
+
+    fn run_options(&self, approved_by: String) -> ManualRunOptions {
+        ManualRunOptions {
+            requested_by: approved_by,
+            requested_at: self.proposed_at,
+            skip_trigger_wait: false,
+            ignore_limits: false,
+            allows_manual_only_playbook: false,
+            declared_failed_nodes: Vec::new(),
+            exemptions: ManualRunExemptions::AllChecks,
         }
     }
 
@@ -165,7 +178,8 @@ impl ClusterEngine {
         };
         let warning = chosen.playbook.test_evidence.untested_playbook_warning();
         let mut text = format!("waiting up to {} for approval{warning}.", HumanDuration(PROPOSAL_TTL));
-        let status = proposal.to_status(poll.now);
+        let is_approvable = true;
+        let status = proposal.to_status(is_approvable, poll.now);
         if let Some(follow_ups) = status.describe_follow_ups() {
             text.push_str(&format!(" The plan continues with {follow_ups}."));
         }
@@ -219,12 +233,15 @@ impl ClusterEngine {
     }
 
     /// Returns the proposal that is waiting for approval.
-    pub(super) fn proposal_status(&self, now: ClockReading) -> Option<ProposedRun> {
+    pub(super) fn proposal_status(&self, poll: &PollContext) -> Option<ProposedRun> {
         let proposal = self.run_state.proposals.current.as_ref()?;
-        if now.monotonic >= proposal.expires_at {
+        if poll.now.monotonic >= proposal.expires_at {
             return None;
         }
-        Some(proposal.to_status(now))
+        let request = RecoveryRequest::for_playbook(&self.id, &proposal.playbook, &proposal.node);
+        let candidates = self.recovery_candidates(&request, &proposal.run_options(String::new()), poll);
+        let is_approvable = candidates.iter().any(|candidate| candidate.plan.has_no_blockers());
+        Some(proposal.to_status(is_approvable, poll.now))
     }
 
     /// Approves a proposal. Returns `None` if the reply is deferred until the journal has stored the approval.
@@ -246,15 +263,7 @@ impl ClusterEngine {
             let text = format!("{run_id} is not waiting for approval (the proposal has ended or never existed)");
             return Some(CommandReply::Refused(text));
         };
-        let run_options = ManualRunOptions {
-            requested_by: approved_by.clone(),
-            requested_at: proposal.proposed_at,
-            skip_trigger_wait: false,
-            ignore_limits: false,
-            allows_manual_only_playbook: false,
-            declared_failed_nodes: Vec::new(),
-            exemptions: ManualRunExemptions::AllChecks,
-        };
+        let run_options = proposal.run_options(approved_by.clone());
         let request = RecoveryRequest::for_playbook(&self.id, &proposal.playbook, &proposal.node);
         let candidates = self.recovery_candidates(&request, &run_options, poll);
         let Some(chosen) = candidates.first().filter(|candidate| candidate.plan.has_no_blockers()) else {

@@ -60,7 +60,7 @@ impl ClusterEngine {
             playbook_decisions: evaluations.into_iter().map(to_playbook_decision).collect(),
             rate_limit_usage: self.limit_usage(now),
             active_run: self.active_run_status(),
-            proposed_run: self.proposal_status(now),
+            proposed_run: self.proposal_status(poll),
             approved_follow_ups: self.approved_follow_ups(),
             etcd_restore_plan: if quorum_lost {
                 etcd_restore_plan::build_restore_plan(&self.cluster_view(poll))

@@ -265,6 +265,8 @@ pub struct ProposedRun {
     /// Until the approval, `follow_ups` gains this playbook on every other node that needs it.
     pub can_gain_nodes: bool,
     pub risk_level: ActionRiskLevel,
+    /// Whether an approval would pass the safety checks now. A proposal stays open if one of them fails later.
+    pub is_approvable: bool,
 }
 
 impl ProposedRun {

@@ -122,8 +122,10 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNot
         (OperatingMode::Observe, None, Some(_)) => {
             (format!("takes no action in observe mode, but would run {runnable}."), recover_hint)
         }
+        (OperatingMode::Ask, ..) if status.proposed_run.as_ref().is_some_and(|proposal| proposal.is_approvable) => {
+            (describe_proposal(status, &plans), None)
+        }
         (OperatingMode::Ask | OperatingMode::Act, _, None) => describe_plan_closest_to_running(&plans),
-        (OperatingMode::Ask, ..) if status.proposed_run.is_some() => (describe_proposal(status, &plans), None),
         (OperatingMode::Act, ..) if !unblocked.is_empty() => (format!("is about to run {unblocked}."), None),
         (OperatingMode::Ask | OperatingMode::Act, _, Some(ready)) => {
             let reason = ready.blockers.first().map_or("", |blocker| blocker.text.as_str());

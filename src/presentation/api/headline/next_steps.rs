@@ -224,10 +224,7 @@ fn approval_step(status: &ClusterStatus) -> Option<String> {
     let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
     let is_lab_tested =
         plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_only_tested_in_simulation);
-    // A proposal stays open if a safety check blocks it later, but its approval would be rejected.
-    let mut decisions = status.playbook_decisions.iter();
-    let decision = decisions.find(|decision| decision.playbook == proposal.playbook && decision.node == proposal.node);
-    if !is_lab_tested || decision.is_some_and(|decision| !decision.would_run_if_permitted()) {
+    if !is_lab_tested || !proposal.is_approvable {
         return None;
     }
     let scope = proposal.describe_follow_ups().map(|runs| format!(" on {}, followed by {runs}", proposal.node));

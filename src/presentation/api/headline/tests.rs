@@ -56,6 +56,7 @@ fn commands_name_the_cluster_if_several_are_configured() {
         expires_at,
         follow_ups: Vec::new(),
         can_gain_nodes: false,
+        is_approvable: true,
         risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
     };
     let awaiting =
@@ -333,6 +334,7 @@ fn approving_a_lab_tested_playbook_is_the_first_step() {
         expires_at: UnixMs(0),
         follow_ups: Vec::new(),
         can_gain_nodes: false,
+        is_approvable: true,
         risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
     });
     let mut status = ClusterStatus { proposed_run, playbook_decisions, ..incident_status(&["vip-lost"]) };
