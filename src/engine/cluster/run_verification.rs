@@ -247,10 +247,12 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
         Some("is still waiting for etcd")
     } else if unready {
         Some("is still failing /readyz")
-    } else if run.playbook.mutating_step().is_some_and(Action::boots_machine)
-        && view.lookup_node_probe(&run.target_node, ProbeKind::Apiserver).is_connection_refused()
-    {
-        Some("has still not started its API server")
+    } else if run.playbook.mutating_step().is_some_and(Action::boots_machine) {
+        match view.lookup_node_probe(&run.target_node, ProbeKind::Apiserver).failure()? {
+            failure if failure.is_port_closed() => Some("has still not started its API server"),
+            failure if failure.is_inconclusive() => None,
+            _ => Some("still has an unresponsive API server"),
+        }
     } else {
         None
     }
