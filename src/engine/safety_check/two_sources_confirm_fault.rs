@@ -113,7 +113,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         let reason = if view.etcd_member_id(target_node).is_some() {
             reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node)
         } else {
-            reason!("{patient} has not reported its member ID and may be the active etcd leader", patient = target_node)
+            reason!("{node} has not reported its member ID and may be the active etcd leader", node = target_node)
         };
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
