@@ -21,7 +21,7 @@ const RENEWAL_DETECTION_LAG: Duration = Duration::from_secs(20);
 pub(crate) struct EndpointHistory {
     /// When the endpoint last led to a closed port, or to an API server that was not ready.
     pub(crate) hit_unready_apiserver_at: Option<MonotonicTime>,
-    /// When the probe of the endpoint last failed.
+    /// When the endpoint was last unreachable or not ready.
     pub(crate) failed_at: Option<MonotonicTime>,
     ready_since: Option<MonotonicTime>,
     /// When the endpoint had last been ready for [`LEASE_RECOVERY_TIME`] without interruption.
@@ -46,6 +46,7 @@ impl EndpointHistory {
             }
             (_, ProbeOutcome::Healthy(ProbeData::Vip(_))) => {
                 self.ready_since = None;
+                self.failed_at = Some(at);
                 self.hit_unready_apiserver_at = Some(at);
             }
             (ProbeTarget::Vip(_), ProbeOutcome::Unhealthy(failure)) => {
@@ -86,8 +87,7 @@ impl EndpointHistory {
 
     /// Whether the endpoint failed so recently that the kubelets may not have reconnected.
     pub(crate) fn has_failed_recently(&self, now: MonotonicTime) -> bool {
-        let failed_at = self.failed_at.max(self.hit_unready_apiserver_at);
-        failed_at.is_some_and(|at| now.duration_since(at) < LEASE_RECOVERY_TIME)
+        self.failed_at.is_some_and(|at| now.duration_since(at) < LEASE_RECOVERY_TIME)
     }
 
     /// Whether the leases stopped before the endpoint failed. `false` if it has been failing since defib started.

@@ -72,9 +72,11 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     }
 }
 
-/// Whether the leases are still stale, and already were while the endpoint worked.
+/// Whether the leases are still stale, and already were while the endpoint worked. Without an endpoint to probe, the
+/// open finding itself shows that they were stale while an API server was ready.
 fn is_hidden_by_later_outage(view: &ClusterView<'_>) -> bool {
-    view.observations.sample_windows.endpoint.did_leases_stay_stale_while_ready()
+    let has_endpoint = view.settings.enabled_probes.contains(&ProbeKind::Vip);
+    (!has_endpoint || view.observations.sample_windows.endpoint.did_leases_stay_stale_while_ready())
         && matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped())
 }
 

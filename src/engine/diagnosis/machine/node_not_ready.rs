@@ -146,6 +146,6 @@ fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);
     (view.is_apiserver_ready(node) || apiserver.is_port_open_without_credential())
         && !is_recent(windows.apiserver_readiness_changed_at(node))
-        && !is_recent(windows.endpoint.failed_at.max(windows.endpoint.hit_unready_apiserver_at))
+        && !is_recent(windows.endpoint.failed_at)
         && !leases.is_some_and(NodeLeases::have_most_leases_stopped)
 }
