@@ -342,7 +342,7 @@ impl InvariantChecker {
                 .push(("curable", format!("{} though {} cannot pull its API server's image", step.id, step.node)));
         }
         if self.is_cluster_observable
-            && self.rejected_writes.must_block(step, node, self.operator_runs.contains(run_id_of(step)), now)
+            && self.rejected_writes.must_block(step, &self.nodes, self.operator_runs.contains(run_id_of(step)), now)
             && restarts_lease_writer(step, settings)
         {
             violations.push(("curable", format!("{} though no kubelet can write", step.id)));

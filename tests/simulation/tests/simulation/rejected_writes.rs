@@ -3,8 +3,10 @@
 //! defib sees only that the node leases have stopped. They also stop if the VIP, or the API server that the kubelets
 //! use, fails at the same time. defib must then attempt that repair.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use defib_engine::observation::NodeName;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::world::SimulatedStep;
 
@@ -22,6 +24,7 @@ const SIMULTANEOUS_WITHIN_MS: u64 = 25_000;
 pub(crate) struct RejectedWrites {
     /// Since when API servers have been ready but rejected kubelet writes, as far as defib can see.
     since: Option<MonotonicTime>,
+    is_vip_stable: bool,
     is_vip_ruled_out: bool,
     last_vip_holder: Option<String>,
 }
@@ -39,26 +42,31 @@ impl RejectedWrites {
             return;
         }
         let since = *self.since.get_or_insert(now);
-        self.is_vip_ruled_out |= now.0 > since.0 + SIMULTANEOUS_WITHIN_MS
-            && vip_serving_since.is_some_and(|serving_since| now.duration_since(serving_since) > VIP_STABLE_AFTER);
+        self.is_vip_stable =
+            vip_serving_since.is_some_and(|serving_since| now.duration_since(serving_since) > VIP_STABLE_AFTER);
+        self.is_vip_ruled_out |= self.is_vip_stable && now.0 > since.0 + SIMULTANEOUS_WITHIN_MS;
         if vip_holder.is_some() {
             self.last_vip_holder = vip_holder.cloned();
         }
     }
 
-    /// Whether defib has the evidence that this restart cannot help. An operator may always repair the VIP.
+    /// Whether defib has the evidence that this restart cannot help. An operator may always repair a failing VIP.
     pub(crate) fn must_block(
         &self,
         step: &SimulatedStep,
-        target: &NodeHistory,
+        nodes: &BTreeMap<NodeName, NodeHistory>,
         by_operator: bool,
         now: MonotonicTime,
     ) -> bool {
         let Some(since) = self.since else { return false };
         let repairs_vip = restarts_kube_vip(step) || self.last_vip_holder.as_ref() == Some(&step.node);
-        let failed_simultaneously =
-            target.apiserver_unready_since.is_some_and(|at| at.0.abs_diff(since.0) <= SIMULTANEOUS_WITHIN_MS);
-        let may_repair_cause = failed_simultaneously || (repairs_vip && (by_operator || !self.is_vip_ruled_out));
+        let may_be_vip_fault = !self.is_vip_stable && (by_operator || !self.is_vip_ruled_out);
+        let target_failed_at = nodes.get(&step.node).and_then(|target| target.apiserver_unready_since);
+        let may_be_apiserver_fault = target_failed_at.is_some_and(|failed_at| {
+            let stayed_ready = |peer: &NodeHistory| peer.apiserver_ready_since.is_some_and(|at| at < failed_at);
+            failed_at.0.abs_diff(since.0) <= SIMULTANEOUS_WITHIN_MS && nodes.values().any(stayed_ready)
+        });
+        let may_repair_cause = may_be_apiserver_fault || (repairs_vip && may_be_vip_fault);
         now.duration_since(since) > LEASE_DETECTION_LAG && !may_repair_cause
     }
 }
