@@ -5,7 +5,7 @@ use std::time::Instant;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::layout::{HAPROXY_PORT, NETWORK_DEVICE, VIP};
 
-use super::cluster::{KubeadmCluster, TIMEOUT};
+use super::cluster::{KubeadmCluster, TIMEOUT, find_finding};
 use super::faults::container_pid;
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, send_request, shell_on_defib_host};
@@ -133,9 +133,11 @@ pub(super) fn connect_kubelets_through_vip(cluster: &KubeadmCluster) {
 /// Repairs stay paused until the loss of the VIP has stopped the node leases.
 pub(super) fn keepalived_hangs_until_leases_stop(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     run_successfully(cluster.defib_command(&["pause", "--reason", "the operator is late"]));
+    // The daemon counts only leases that it has seen renewed, so wait for three renewals of each.
+    cluster.run_on_node(Cp1, "timeout 120 kubectl -n kube-node-lease get leases --watch-only -o name | sed 9q");
     freeze_keepalived(cluster);
     cluster.await_report(cluster.defib_command(&["status"]), "the node leases stop", |report| {
-        report["findings"].as_array().into_iter().flatten().any(|finding| finding["finding"] == "node-leases-stopped")
+        find_finding(report, "node-leases-stopped", "cluster").is_some()
     });
     run_successfully(cluster.defib_command(&["resume"]));
     await_keepalived_restart(cluster, daemon);

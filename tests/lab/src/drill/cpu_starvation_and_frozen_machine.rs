@@ -53,8 +53,9 @@ const API_FALLBACK_TIMEOUT_MS: u64 = 2_000;
 const VIP_LOSS_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long one machine is starved before it freezes.
 const FREEZE_DELAY: Duration = Duration::from_secs(30);
-/// The timeout for both back-offs to be long enough: a starved machine starts containers slowly.
-const BACK_OFF_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout for both back-offs to be long enough: a starved machine starts containers slowly. On a
+/// 2 GHz core, the required crashes can take over five minutes.
+const BACK_OFF_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout for defib to raise the shares, once it is allowed to.
 const CPU_SHARE_RAISE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for the VIP to serve again, with defib.
