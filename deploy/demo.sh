@@ -65,6 +65,7 @@ logged make demo-programs
 "${as_root[@]}" rm -rf target/demo
 
 echo "== three real control plane nodes; only the Talos API and kube-vip are simulated"
+echo "== the playbook waits 20 s for an unchanged pod, instead of the default 5 min"
 echo
 if [ -n "${KEEP:-}" ]; then
   trap 'echo "the demo failed to start; clean up with: make demo-down" >&2' ERR
