@@ -389,7 +389,8 @@ impl DetectionBench<'_> {
                 notes.push(format!("{} not found within {} s", series.missed, DETECTION_DEADLINE.as_secs()));
             }
             let note = notes.join(", ");
-            measurements.push(Measurement::from_samples(name, "ms", series.samples, goal).with_note(note));
+            let measurement = Measurement::from_samples(name, "ms", series.samples, goal).with_note(note);
+            measurements.push(Measurement { has_wrong_result: series.missed > 0, ..measurement });
         }
         let lost = self.detections.iter().filter(|detection| detection.fault == InjectedFault::VipLoss);
         let bypass_delays_ms: Vec<f64> =

@@ -191,7 +191,10 @@ fn false_findings_measurement<'a>(name: String, findings: impl IntoIterator<Item
         *counts.entry(&finding.name).or_default() += 1;
     }
     let summary = counts.iter().map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ");
-    Measurement::with_upper_limit(name, "findings", counts.values().sum::<usize>() as f64, 0.0).with_note(summary)
+    let measurement = Measurement::with_upper_limit(name, "findings", counts.values().sum::<usize>() as f64, 0.0);
+    // On a slow machine, defib's finding about its own overload misses the goal, but is correct.
+    let has_wrong_result = counts.keys().any(|name| *name != overload::OVERLOAD_FINDING);
+    Measurement { has_wrong_result, ..measurement.with_note(summary) }
 }
 
 /// Waits until a cluster's quorum is reported as lost, and returns the seconds since `fault_at_ms`. Returns the timeout

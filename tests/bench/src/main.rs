@@ -2,8 +2,8 @@
 //!
 //! It starts and stops its own labs in turn: one without kubelets for repeated fault injection (`detection_time`), and
 //! a full one (`full_lab`). The engine alone (`engine`) and the benchmarks with mock clusters (`fleet`) need no lab,
-//! and only `fleet::overload` needs root. Only the goals listed next to the measurements are checked;
-//! docs/performance.md explains them. The machine must be otherwise idle.
+//! and only `fleet::overload` needs root. A wrong result fails the run. A missed time or resource goal is only marked;
+//! docs/performance.md explains those goals. The machine must be otherwise idle.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
 mod daemon;
@@ -23,7 +23,8 @@ use std::time::Duration;
 use clap::Parser;
 use error::BenchError;
 use fleet::overload::OverloadSettings;
-use measurement::{Measurement, render_table};
+use measurement::{Measurement, check_no_wrong_results, render_table};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
 /// Benchmarks defib against the test lab's real components and against mock clusters
@@ -124,6 +125,7 @@ fn measure(cli: &BenchArgs) -> Result<Vec<Measurement>, BenchError> {
 }
 
 fn run(cli: BenchArgs) -> Result<(), BenchError> {
+    raise_open_file_limit().map_err(BenchError::OpenFileLimit)?;
     let initial_load_average = procfs::load_average()?;
     let machine = procfs::describe_machine()?;
     println!("{machine}; initial load average {initial_load_average}");
@@ -146,7 +148,13 @@ fn run(cli: BenchArgs) -> Result<(), BenchError> {
     }
     std::fs::write(&cli.json, text).map_err(BenchError::wrap_io_error(&cli.json))?;
     println!("\nJSON written to {}", cli.json.display());
-    Ok(())
+    check_no_wrong_results(&report.measurements)
+}
+
+/// The mock servers hold nine connections for each cluster, and a shell's default is 1,024 files.
+fn raise_open_file_limit() -> nix::Result<()> {
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)
 }
 
 fn print_progress(line: &str) {

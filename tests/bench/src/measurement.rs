@@ -5,6 +5,8 @@
 
 use serde::Serialize;
 
+use crate::error::BenchError;
+
 /// One line of the table, one object of the JSON.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement {
@@ -25,6 +27,9 @@ pub(crate) struct Measurement {
     /// Whether the goal is met. `None` without a goal.
     #[serde(rename = "met")]
     pub(crate) is_goal_met: Option<bool>,
+    /// Whether defib gave a wrong result. Unlike a missed time or resource goal, that fails the benchmark.
+    #[serde(skip)]
+    pub(crate) has_wrong_result: bool,
     /// Every value, from the smallest to the largest.
     pub(crate) samples: Vec<f64>,
     /// Additional information, such as the findings that were counted.
@@ -69,6 +74,7 @@ impl Measurement {
             unit,
             goal,
             is_goal_met,
+            has_wrong_result: false,
             samples,
             note: String::new(),
         }
@@ -79,10 +85,21 @@ impl Measurement {
         Self::from_samples(name, unit, vec![value], Some(MeasurementGoal::MedianAtMost(limit)))
     }
 
+    /// A number of wrong results, which must be zero on any machine.
+    pub(crate) fn wrong_result_count(name: impl Into<String>, unit: &'static str, count: usize) -> Self {
+        Self { has_wrong_result: count > 0, ..Self::with_upper_limit(name, unit, count as f64, 0.0) }
+    }
+
     pub(crate) fn with_note(mut self, note: impl Into<String>) -> Self {
         self.note = note.into();
         self
     }
+}
+
+pub(crate) fn check_no_wrong_results(measurements: &[Measurement]) -> Result<(), BenchError> {
+    let failed = measurements.iter().filter(|measurement| measurement.has_wrong_result);
+    let names = Vec::from_iter(failed.map(|measurement| measurement.name.clone()));
+    if names.is_empty() { Ok(()) } else { Err(BenchError::WrongResults(names)) }
 }
 
 /// The smallest sample that at least `percent` of the sorted samples do not exceed; NaN without samples.
@@ -167,6 +184,17 @@ mod tests {
         assert_eq!(met(&[1.0, 3.0], MeasurementGoal::MedianAtMost(1.0)), Some(true));
         assert_eq!(met(&[1.0], MeasurementGoal::MedianAtMost(0.5)), Some(false));
         assert_eq!(met(&[], MeasurementGoal::P99AtMost(2.0)), None);
+    }
+
+    #[test]
+    fn only_wrong_results_fail_the_benchmark() {
+        let check = |count| {
+            let missed_goal = Measurement::with_upper_limit("memory", "MB", 25.0, 16.0);
+            let findings = Measurement::wrong_result_count("false findings", "findings", count);
+            check_no_wrong_results(&[missed_goal, findings])
+        };
+        assert!(check(0).is_ok());
+        assert!(matches!(check(1), Err(BenchError::WrongResults(names)) if names == ["false findings"]));
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(crate) fn measure_cluster_size_cost(
         )
         .with_note(format!("{large:.1} and {small:.1} {unit}"))
     };
-    let findings = Measurement::with_upper_limit(name("false findings"), "findings", findings as f64, 0.0);
+    let findings = Measurement::wrong_result_count(name("false findings"), "findings", findings);
     Ok(COST_LABELS_AND_UNITS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
 }
 

@@ -19,7 +19,7 @@ use crate::daemon::now_ms;
 use crate::error::{BenchError, poll_until};
 use crate::measurement::{Measurement, MeasurementGoal};
 
-const OVERLOAD_FINDING: &str = "observer-overloaded";
+pub(super) const OVERLOAD_FINDING: &str = "observer-overloaded";
 /// A fault or a recovery that takes longer counts as this time.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// At full pace, 99 % of the intervals between two etcd status requests are at most this long.
@@ -68,11 +68,14 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
     let name = |label: &str| format!("overload: {label}");
     Ok(vec![
         false_findings_measurement(name("false findings"), false_findings),
-        Measurement::with_upper_limit(name("runs in healthy clusters"), "runs", run_count as f64, 0.0),
+        Measurement::wrong_result_count(name("runs in healthy clusters"), "runs", run_count),
         Measurement::with_upper_limit(name("findings about defib"), "findings", overload_count as f64, 1.0),
         Measurement::from_samples(name("etcd probe interval"), "ms", limited_intervals_ms, None)
             .with_note(format!("{clusters} clusters, {cpu_quota} % of a core")),
-        Measurement::with_upper_limit(name("lost quorum -> finding"), "s", detection_s, 15.0),
+        Measurement {
+            has_wrong_result: detection_s >= MAX_WAIT.as_secs_f64(),
+            ..Measurement::with_upper_limit(name("lost quorum -> finding"), "s", detection_s, 15.0)
+        },
         Measurement::with_upper_limit(name("end of the limit -> full pace"), "s", recovery_s, 30.0),
     ])
 }
