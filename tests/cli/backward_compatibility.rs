@@ -356,8 +356,12 @@ fn released_interfaces_are_not_removed() {
         let facts: String = (&binary.static_facts() | &stable).iter().map(|fact| format!("{fact}\n")).collect();
         return std::fs::write(output_file, facts).unwrap();
     }
-    let released = &parse_facts(&read_file(&released_baseline_path("bdcaaef6/surface.txt")))
-        | &parse_facts(&read_file(&released_baseline_path("d08f6dbb/surface.txt")));
+    let releases = std::fs::read_dir(released_baseline_path("")).unwrap().map(|entry| entry.unwrap().path());
+    // The two oldest versions predate the recorded interfaces.
+    let released: SurfaceFacts = releases
+        .filter(|release| release.is_dir() && !release.ends_with("6ca263c") && !release.ends_with("360212b"))
+        .flat_map(|release| parse_facts(&read_file(&release.join("surface.txt"))))
+        .collect();
     let corrected = read_file(&released_baseline_path("corrected.txt"));
     let corrected: SurfaceFacts =
         corrected.lines().filter_map(|line| Some(line.split_once("  # ")?.0.to_owned())).collect();
