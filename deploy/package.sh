@@ -45,7 +45,7 @@ stage_shared_files() {
   install -d "$documents"
   cp -r README.md CONTRIBUTING.md SECURITY.md CHANGELOG.md LICENSE docs playbooks "$documents"
   # Keep the paths that the documentation links to.
-  find deploy \( -name '*.yaml' -o -name '*.json' -o -name defib-node.sh \) ! -name '*.test.yaml' -exec cp --parents {} "$documents" \;
+  find deploy \( -name '*.yaml' -o -name '*.json' -o -path 'deploy/node/*.sh' \) ! -name '*.test.yaml' -exec cp --parents {} "$documents" \;
   list_licenses > "$documents/copyright"
 }
 
