@@ -23,7 +23,8 @@ RUN_TESTS := target/debug/defib-test
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
   test-programs test test-lab ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
   cargo-install-test install-test lab-up lab-down \
-  drill drill-ten drill-lost-caller starved healthy repairs kubeadm kills bench simulate fuzz mutants clean
+  drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other lab-programs \
+  kills bench simulate fuzz mutants clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -88,11 +89,13 @@ ci: ## run every check that a change must pass; requires root and Go
 	$(SUDO) env "PATH=$$PATH" .ci/run
 
 # .github/workflows/nightly.yaml lists the same parts.
-PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm bench
+PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm-repairs kubeadm-other bench
 NIGHTLY_SETTINGS_kills := KILLS=100
 NIGHTLY_SETTINGS_simulate := SEEDS=3000
 NIGHTLY_SETTINGS_starved := CHECK_TIME_LIMITS=1 LONG=
 NIGHTLY_SETTINGS_kubeadm := CHECK_TIME_LIMITS=1
+NIGHTLY_SETTINGS_kubeadm-repairs := CHECK_TIME_LIMITS=1
+NIGHTLY_SETTINGS_kubeadm-other := CHECK_TIME_LIMITS=1
 nightly: ## run the slow checks, which take hours (PARTS="msrv kills" runs only those targets)
 	@failed=; $(foreach part,$(PARTS),$(MAKE) $(part) $(NIGHTLY_SETTINGS_$(part)) || failed+=" $(part)";) \
 	  [ -z "$$failed" ] || { echo "failed parts:$$failed" >&2; exit 1; }
@@ -181,15 +184,18 @@ drill-lost-caller: build ## interrupt defib during a kubelet restart, 100 times 
 	@$(BIN)/defib-lab build
 	@$(SUDO) $(BIN)/defib-lab lost-caller --rounds $(ROUNDS) --keep target/drill-lost-caller
 
+# The tests would otherwise compile these programs under sudo, beside a running lab.
+lab-programs: build
+	@deploy/setup.sh judges
+	@$(BIN)/defib-lab build --judges
+
 MINUTES ?= 10
 # With LONG= it plays every long case, those on real Talos too.
 LONG ?= defib_cpu_starvation::
-starved: build ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
-	@$(BIN)/defib-lab build
+starved: lab-programs ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
 	STARVED_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) --ignored --skip kubeadm:: --skip repair_series:: $(LONG)
 
-healthy: build ## monitor a healthy cluster with and without Talos and check that there are no findings (MINUTES=10)
-	@$(BIN)/defib-lab build
+healthy: lab-programs ## monitor a healthy cluster with and without Talos and check that there are no findings (MINUTES=10)
 	HEALTHY_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) healthy_cluster::
 	HEALTHY_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) talos::repairs_real_nodes
 
@@ -197,10 +203,15 @@ repairs: build ## run the reboots and other slow playbooks five times each on re
 	@$(BIN)/defib-lab build
 	$(OPTIMIZED_E2E_TESTS) --ignored repair_series::
 
-kubeadm: build ## run all faults on a real kubeadm cluster, and check a healthy one with the oldest Kubernetes (requires micromamba)
+kubeadm: lab-programs ## run all tests on real kubeadm clusters; takes hours and requires micromamba (ONLY=PREFIX selects tests)
 	@deploy/setup.sh kubeadm
-	@$(BIN)/defib-lab build --judges
-	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 kubeadm::
+	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 $(SKIP:%=--skip kubeadm::%) kubeadm::$(ONLY)
+
+# Each half fits into one job of the nightly workflow. Most repair tests begin with "re", as in `restores_etcd`.
+kubeadm-repairs:
+	@$(MAKE) kubeadm ONLY=re
+kubeadm-other:
+	@$(MAKE) kubeadm SKIP=re
 
 KILLS ?= 1000
 kills: build-tools ## kill the journal writer and the notifier 1000 times each and check that nothing is lost (KILLS=1000); takes a few minutes

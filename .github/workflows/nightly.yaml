@@ -29,7 +29,8 @@ jobs:
           - healthy
           - starved
           - repairs
-          - kubeadm
+          - kubeadm-repairs
+          - kubeadm-other
           - bench
     steps:
       - uses: actions/checkout@v5
