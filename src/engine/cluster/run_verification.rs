@@ -10,6 +10,7 @@ use super::renewal_verification::RENEWAL_PROBE_KINDS;
 use super::{ClusterEngine, PollContext};
 use crate::action::Action;
 use crate::diagnosis::DiagnosisRule;
+use crate::diagnosis::apiserver::{down, hung};
 use crate::diagnosis::etcd::voter_state;
 use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::diagnosis::vip::holder_apiserver_not_ready;
@@ -87,6 +88,24 @@ impl ClusterEngine {
         self.tracked_findings.get(key).is_some_and(|finding| !finding.may_be_active())
     }
 
+    /// Describes an API server that was down or hung when its state was last known. One that defib cannot reach at all,
+    /// as behind a firewall, is neither.
+    fn apiserver_problem(&self, node: &NodeName) -> Option<&'static str> {
+        let was_last_present = |rule: &'static DiagnosisRule| {
+            self.tracked_findings.get(&rule.finding_key(node)).is_some_and(|finding| {
+                let debouncer = finding.debouncer();
+                debouncer.open_since().or(debouncer.pending_since()).is_some() && debouncer.clear_since().is_none()
+            })
+        };
+        if was_last_present(&hung::RULE) {
+            Some("still has an unresponsive API server")
+        } else if was_last_present(&down::RULE) {
+            Some("has still not started its API server")
+        } else {
+            None
+        }
+    }
+
     /// Waits until the run's findings have cleared and stay clear. Returns the run while it is still being verified.
     pub(super) fn verify_run(&mut self, mut run: ActiveRun, poll: &mut PollContext) -> Option<ActiveRun> {
         let now = poll.now;
@@ -126,7 +145,7 @@ impl ClusterEngine {
         let node_problem = if run.playbook.renews_certificates() {
             self.remaining_renewal_problem(&view, &run)
         } else if booted {
-            remaining_problem(&view, &run)
+            remaining_problem(&view, &run, self.apiserver_problem(&run.target_node))
         } else {
             Some("has still not booted")
         };
@@ -221,7 +240,11 @@ impl ClusterEngine {
 
 /// Returns why the node is not serving although the run's findings may have cleared, as text to append to the node's
 /// name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server itself.
-fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
+fn remaining_problem(
+    view: &ClusterView<'_>,
+    run: &ActiveRun,
+    apiserver_problem: Option<&'static str>,
+) -> Option<&'static str> {
     if run.playbook.prepares_repair() {
         return remaining_transfer_problem(view, &run.target_node);
     }
@@ -248,11 +271,7 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
     } else if unready {
         Some("is still failing /readyz")
     } else if run.playbook.mutating_step().is_some_and(Action::boots_machine) {
-        match view.lookup_node_probe(&run.target_node, ProbeKind::Apiserver).failure()? {
-            failure if failure.is_port_closed() => Some("has still not started its API server"),
-            failure if failure.is_inconclusive() => None,
-            _ => Some("still has an unresponsive API server"),
-        }
+        apiserver_problem
     } else {
         None
     }
