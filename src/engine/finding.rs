@@ -170,6 +170,8 @@ pub struct Evidence {
     pub time_since_last_severe: Option<Duration>,
     /// Adjustments to the finding's links in the causal map.
     pub causal_link_modifiers: CausalLinkModifiers,
+    /// The condition may still be normal, so the finding does not open yet. Safety checks see it as pending.
+    pub keeps_finding_pending: bool,
 }
 
 /// How a finding's evidence narrows or widens its links in the causal map.
@@ -204,6 +206,11 @@ impl RuleVerdict {
             evidence.onset_age = evidence.onset_age.max(age);
             evidence.time_since_last_severe = Some(age);
         })
+    }
+
+    /// See [`Evidence::keeps_finding_pending`].
+    pub fn keep_pending_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.keeps_finding_pending = condition)
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.

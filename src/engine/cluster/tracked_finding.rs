@@ -243,6 +243,7 @@ impl TrackedFinding {
         timing: impl FnOnce() -> DebounceTiming,
         now: ClockReading,
     ) -> Option<JournalRecord> {
+        let stays_pending = matches!(&verdict, RuleVerdict::Raised(evidence) if evidence.keeps_finding_pending);
         let (signal, unknown) = match verdict {
             RuleVerdict::Raised(evidence) => {
                 self.apply_evidence(evidence, now);
@@ -270,7 +271,11 @@ impl TrackedFinding {
         }
         let finding_was_open = self.open_since().is_some();
         self.apply_log_evidence(log_evidence, now);
-        self.history_mut().advance_timers(signal, timing(), now);
+        let mut timing = timing();
+        if stays_pending {
+            timing.open_after = Duration::MAX;
+        }
+        self.history_mut().advance_timers(signal, timing, now);
         let record = match (finding_was_open, self.open_since()) {
             (false, Some(_)) => Some(self.on_open(key, now)),
             (true, None) => Some(self.on_close(key, now)),
@@ -298,7 +303,7 @@ impl TrackedFinding {
 
     fn apply_evidence(
         &mut self,
-        Evidence { text, onset_age, time_since_last_severe, causal_link_modifiers }: Evidence,
+        Evidence { text, onset_age, time_since_last_severe, causal_link_modifiers, .. }: Evidence,
         now: ClockReading,
     ) {
         let is_open = self.is_open_ignoring_flapping();

@@ -9,7 +9,6 @@ use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, TimeoutStage};
-use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -43,17 +42,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A healthy server responds long before the probe timeout, so a hang is at least this old when it is detected.
 const MIN_HANG_AGE: Duration = Duration::from_secs(2);
 
-fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
-    let is_starting = || view.observations.apiserver_failures.get(node).is_some_and(|last| last.is_starting(view.now));
     match lookup.failure() {
-        // An API server opens its port several seconds before it serves TLS.
-        Some(ProbeFailure::Timeout(TimeoutStage::Handshake)) if !finding_was_open && is_starting() => {
-            RuleVerdict::Unknown(reason!("the API server is starting").into())
-        }
         Some(failure) if failure.is_process_unresponsive() => {
+            // An API server opens its port several seconds before it serves TLS.
+            let may_be_starting = *failure == ProbeFailure::Timeout(TimeoutStage::Handshake)
+                && view.observations.apiserver_failures.get(node).is_some_and(|last| last.is_starting(view.now));
             RuleVerdict::raised(format!("the port accepts connections, but there is no response ({failure})"))
                 .with_time_since_onset(MIN_HANG_AGE)
+                .keep_pending_if(may_be_starting)
         }
         Some(failure) if failure.proves_machine_up() => RuleVerdict::ConditionAbsent,
         None if lookup.has_target_process_responded() => RuleVerdict::ConditionAbsent,
