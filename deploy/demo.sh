@@ -60,7 +60,7 @@ as_root=()
 [ "$(id -u)" = 0 ] || as_root=(sudo -E)
 mkdir -p target
 : > "$log"
-echo "== building (6 to 10 minutes on the first run). Log: $log"
+echo "== building (6 to 12 minutes on the first run). Log: $log"
 logged make demo-programs
 "${as_root[@]}" rm -rf target/demo
 
