@@ -231,8 +231,7 @@ impl ClusterEngine {
             if key.subject == FindingSubject::Cluster {
                 return None;
             }
-            let debouncer = self.tracked_findings.get(&key)?.debouncer();
-            debouncer.open_since().or(debouncer.pending_since())
+            self.tracked_findings.get(&key)?.debouncer().open_or_pending_since()
         };
         let Some(own_onset) = finding_onset(node) else { return Vec::new() };
         let peer_offset = |peer: &NodeName| {

@@ -88,13 +88,48 @@ impl ClusterEngine {
         self.tracked_findings.get(key).is_some_and(|finding| !finding.may_be_active())
     }
 
+    /// Returns why the node is not serving although the run's findings may have cleared, as text to append to the
+    /// node's name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server.
+    fn remaining_problem(&self, view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
+        if run.playbook.prepares_repair() {
+            return remaining_transfer_problem(view, &run.target_node);
+        }
+        // `vip-split` also clears if all of defib's connections happen to reach the same holder.
+        if matches!(run.playbook.mutating_step(), Some(Action::RemoveVip { .. }))
+            && view.reports_holding_vip(&run.target_node) != Some(false)
+        {
+            return Some("may still hold the VIP");
+        }
+        let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
+        // A transfer takes the slow node out of the write path, but does not make that node faster.
+        let moves_leader = matches!(run.playbook.mutating_step(), Some(Action::MoveEtcdLeader { .. }));
+        if moves_leader
+            || run.playbook.only_raises_cpu_weight()
+            || !has_quorum && run.playbook.trigger.rule.layer() != StackLayer::Apiserver
+        {
+            return None;
+        }
+        let unready = view.node_probe_data::<ApiserverStatus>(&run.target_node).is_ok_and(|server| !server.is_ready);
+        // A VIP repair moves the VIP away from an unready API server, and is not expected to fix that server.
+        let unready = unready && run.playbook.trigger.rule.layer() != StackLayer::Vip;
+        if voter_state::is_member_starting(view, &run.target_node) {
+            Some("is still waiting for etcd")
+        } else if unready {
+            Some("is still failing /readyz")
+        } else if run.playbook.mutating_step().is_some_and(Action::boots_machine) {
+            self.apiserver_problem(&run.target_node)
+        } else {
+            None
+        }
+    }
+
     /// Describes an API server that was down or hung when its state was last known. One that defib cannot reach at all,
     /// as behind a firewall, is neither.
     fn apiserver_problem(&self, node: &NodeName) -> Option<&'static str> {
         let was_last_present = |rule: &'static DiagnosisRule| {
             self.tracked_findings.get(&rule.finding_key(node)).is_some_and(|finding| {
                 let debouncer = finding.debouncer();
-                debouncer.open_since().or(debouncer.pending_since()).is_some() && debouncer.clear_since().is_none()
+                debouncer.open_or_pending_since().is_some() && debouncer.clear_since().is_none()
             })
         };
         if was_last_present(&hung::RULE) {
@@ -145,7 +180,7 @@ impl ClusterEngine {
         let node_problem = if run.playbook.renews_certificates() {
             self.remaining_renewal_problem(&view, &run)
         } else if booted {
-            remaining_problem(&view, &run, self.apiserver_problem(&run.target_node))
+            self.remaining_problem(&view, &run)
         } else {
             Some("has still not booted")
         };
@@ -235,45 +270,6 @@ impl ClusterEngine {
             ));
         }
         text
-    }
-}
-
-/// Returns why the node is not serving although the run's findings may have cleared, as text to append to the node's
-/// name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server itself.
-fn remaining_problem(
-    view: &ClusterView<'_>,
-    run: &ActiveRun,
-    apiserver_problem: Option<&'static str>,
-) -> Option<&'static str> {
-    if run.playbook.prepares_repair() {
-        return remaining_transfer_problem(view, &run.target_node);
-    }
-    // `vip-split` also clears if all of defib's connections happen to reach the same holder.
-    if matches!(run.playbook.mutating_step(), Some(Action::RemoveVip { .. }))
-        && view.reports_holding_vip(&run.target_node) != Some(false)
-    {
-        return Some("may still hold the VIP");
-    }
-    let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
-    // A transfer takes the slow node out of the write path, but does not make that node faster.
-    let moves_leader = matches!(run.playbook.mutating_step(), Some(Action::MoveEtcdLeader { .. }));
-    if moves_leader
-        || run.playbook.only_raises_cpu_weight()
-        || !has_quorum && run.playbook.trigger.rule.layer() != StackLayer::Apiserver
-    {
-        return None;
-    }
-    let unready = view.node_probe_data::<ApiserverStatus>(&run.target_node).is_ok_and(|server| !server.is_ready);
-    // A VIP repair moves the VIP away from an unready API server, and is not expected to fix that server.
-    let unready = unready && run.playbook.trigger.rule.layer() != StackLayer::Vip;
-    if voter_state::is_member_starting(view, &run.target_node) {
-        Some("is still waiting for etcd")
-    } else if unready {
-        Some("is still failing /readyz")
-    } else if run.playbook.mutating_step().is_some_and(Action::boots_machine) {
-        apiserver_problem
-    } else {
-        None
     }
 }
 

@@ -199,8 +199,7 @@ impl TrackedFinding {
 
     /// Whether the finding is open, pending or unknown.
     pub(crate) fn may_be_active(&self) -> bool {
-        self.debouncer().open_since().or(self.debouncer().pending_since()).is_some()
-            || self.last_unknown_reason.is_some()
+        self.debouncer().open_or_pending_since().is_some() || self.last_unknown_reason.is_some()
     }
 
     /// Whether the finding is raised, pending or open, or has closed before and may count as recurring.

@@ -121,6 +121,11 @@ impl Debouncer {
         if self.open_since.is_none() { self.differs_since } else { None }
     }
 
+    /// Since when the finding is open, or else since when it is pending.
+    pub fn open_or_pending_since(&self) -> Option<MonotonicTime> {
+        self.open_since().or(self.pending_since())
+    }
+
     /// Since when the condition is absent while the finding is still open.
     pub fn clear_since(&self) -> Option<MonotonicTime> {
         if self.open_since.is_some() { self.differs_since } else { None }
