@@ -7,8 +7,8 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
 use defib_journal::{JournalError, UnnumberedRecord};
 use defib_presentation::report::journal_record_line;
+use defib_system::descriptor_limit;
 use defib_system::wall_clock;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{CliExit, build_tokio_runtime, credentials, init_logging, print_error, print_error_chain, print_line};
 use crate::daemon::{self, DaemonError, DaemonExit};
@@ -26,7 +26,9 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         ));
     }
     init_logging(DEFAULT_LOG_FILTER);
-    raise_open_file_limit();
+    if let Err(error) = descriptor_limit::raise_to_maximum() {
+        tracing::debug!(%error, "failed to raise the open file limit");
+    }
     for text in engine_settings_from_config::config_warnings(&config, &playbooks) {
         tracing::warn!("{text}");
     }
@@ -60,15 +62,6 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
                 _ => CliExit::UsageError,
             }
         }
-    }
-}
-
-/// Raises the limit on open files as far as the system allows: each cluster needs nine connections, and a shell's
-/// default is 1,024 files.
-fn raise_open_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::debug!(%error, "failed to raise the open file limit");
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) enum BenchError {
     #[error("request to {peer} failed")]
     Request { peer: String, source: std::io::Error },
     #[error("cannot raise the limit on open files")]
-    OpenFileLimit(#[source] nix::Error),
+    OpenFileLimit(#[source] std::io::Error),
     /// The names of the measurements that counted a wrong result.
     #[error("defib gave wrong results ({})", .0.join("; "))]
     WrongResults(Vec<String>),

@@ -21,10 +21,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use defib_system::descriptor_limit;
 use error::BenchError;
 use fleet::overload::OverloadSettings;
 use measurement::{Measurement, check_no_wrong_results, render_table};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
 /// Benchmarks defib against the test lab's real components and against mock clusters
@@ -125,7 +125,7 @@ fn measure(cli: &BenchArgs) -> Result<Vec<Measurement>, BenchError> {
 }
 
 fn run(cli: BenchArgs) -> Result<(), BenchError> {
-    raise_open_file_limit().map_err(BenchError::OpenFileLimit)?;
+    descriptor_limit::raise_to_maximum().map_err(BenchError::OpenFileLimit)?;
     let initial_load_average = procfs::load_average()?;
     let machine = procfs::describe_machine()?;
     println!("{machine}; initial load average {initial_load_average}");
@@ -149,12 +149,6 @@ fn run(cli: BenchArgs) -> Result<(), BenchError> {
     std::fs::write(&cli.json, text).map_err(BenchError::wrap_io_error(&cli.json))?;
     println!("\nJSON written to {}", cli.json.display());
     check_no_wrong_results(&report.measurements)
-}
-
-/// The mock servers hold nine connections for each cluster, and a shell's default is 1,024 files.
-fn raise_open_file_limit() -> nix::Result<()> {
-    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)
 }
 
 fn print_progress(line: &str) {
