@@ -45,6 +45,9 @@ pub struct ProposedRunJson {
     /// nodes. Absent if it is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub follow_ups: Vec<FollowUpRunJson>,
+    /// A safety check would reject an approval now. The proposal stays open until it expires. Absent if it is false.
+    #[serde(default, rename = "blocked", skip_serializing_if = "std::ops::Not::not")]
+    pub is_blocked: bool,
 }
 
 /// A low-risk repair that runs after another one if it is still needed.
@@ -75,6 +78,7 @@ pub(super) fn proposal_to_json(
         expires_at_ms: proposal.expires_at.0,
         approve_command: context.add_cluster_flag_if_needed(&format!("defib approve {}", proposal.run_id)),
         follow_ups: proposal.follow_ups.iter().map(FollowUpRunJson::from).collect(),
+        is_blocked: !proposal.is_approvable,
     })
 }
 

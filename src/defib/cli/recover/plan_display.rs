@@ -56,10 +56,12 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
     }
     if let Some(proposal) = &state.proposed_run {
         let until = wall_clock::format_utc_date_time(proposal.expires_at_ms);
-        lines.push(format!(
-            "  PROPOSED  {} on {} until {until}: `{}`",
-            proposal.playbook, proposal.node, proposal.approve_command
-        ));
+        let approval = if proposal.is_blocked {
+            "currently blocked by a safety check".to_owned()
+        } else {
+            format!("`{}`", proposal.approve_command)
+        };
+        lines.push(format!("  PROPOSED  {} on {} until {until}: {approval}", proposal.playbook, proposal.node));
         if state
             .playbook_evaluations
             .iter()

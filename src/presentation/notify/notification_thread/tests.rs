@@ -310,6 +310,7 @@ fn repeated_actions_send_few_notifications() {
 fn proposal_is_reported_once_with_its_run() {
     let mut fixture = ThreadFixture::new();
     fixture.state.proposed_run = Some(api::ProposedRunJson {
+        is_blocked: false,
         run: "R-3".to_owned(),
         playbook: "restart-kubelet".to_owned(),
         node: "cp1".to_owned(),
