@@ -149,7 +149,8 @@ on_machine '
   echo "    arm: [restart-kubelet]" >> /etc/defib/defib.yaml
   systemctl reload defib
   defib status | grep -F "ask mode"
-  ls /usr/share/man/man1/defib.1* /usr/share/bash-completion/completions/defib /usr/share/doc/defib'
+  ls /usr/share/man/man1/defib{,-check}.1* /usr/share/bash-completion/completions/defib
+  ls /usr/share/doc/defib/deploy/node/etcd-recovery.sh'
 
 step "the systemd watchdog restarts a hung defib"
 on_machine '
@@ -168,13 +169,13 @@ on_machine '
 
 step "an upgrade keeps the journal"
 on_machine '
-  defib pause --reason "the next version" --for 1h
+  defib pause --reason upgrade-test --for 1h
   before=$(systemctl show defib --property=MainPID)
   apt-get install -y ./next.deb
   [ "$before" != "$(systemctl show defib --property=MainPID)" ]
   systemctl is-active defib
   defib status' 2>&1 | tee "$work/output"
-expect "the next version"
+expect upgrade-test
 
 step "removal keeps the configuration and the journal, and purge deletes both"
 on_machine '

@@ -158,8 +158,12 @@ fn test_filters_in_scripts_name_existing_tests() -> Result<(), String> {
         (word.contains("::") || word.contains('_'))
             && word.chars().all(|letter| letter.is_ascii_lowercase() || "_:".contains(letter))
     };
-    let filters: Vec<&str> =
-        scripts.lines().filter(runs_tests).flat_map(|line| line.split([' ', '='])).filter(is_filter).collect();
+    let filters: Vec<&str> = scripts
+        .lines()
+        .filter(runs_tests)
+        .flat_map(|line| line.split([' ', '=', '$', '%']))
+        .filter(is_filter)
+        .collect();
     assert!(filters.len() >= 8, "only {filters:?} were found");
     for filter in filters {
         let exists = match filter.split_once("::") {

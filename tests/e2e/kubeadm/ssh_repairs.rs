@@ -134,7 +134,9 @@ pub(super) fn connect_kubelets_through_vip(cluster: &KubeadmCluster) {
 pub(super) fn keepalived_hangs_until_leases_stop(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     run_successfully(cluster.defib_command(&["pause", "--reason", "the operator is late"]));
     // The daemon counts only leases that it has seen renewed, so wait for three renewals of each.
-    cluster.run_on_node(Cp1, "timeout 120 kubectl -n kube-node-lease get leases --watch-only -o name | sed 9q");
+    let renewals =
+        cluster.run_on_node(Cp1, "timeout 120 kubectl -n kube-node-lease get leases --watch-only -o name | sed 9q");
+    assert_eq!(renewals.lines().filter(|line| line.starts_with("lease")).count(), 9, "{renewals}");
     freeze_keepalived(cluster);
     cluster.await_report(cluster.defib_command(&["status"]), "the node leases stop", |report| {
         find_finding(report, "node-leases-stopped", "cluster").is_some()
