@@ -139,7 +139,7 @@ pub(crate) struct FindingReader {
     reader: JournalReader,
     last_seq: i64,
     open: BTreeSet<(String, String)>,
-    route_bypasses_vip: bool,
+    pub(crate) route_bypasses_vip: bool,
     /// How often each finding was raised.
     raise_counts: BTreeMap<(String, String), usize>,
     /// A finding has flapped so often that defib may keep it open and report no further recurrence.

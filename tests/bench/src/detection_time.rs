@@ -195,7 +195,8 @@ fn measure_on(
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
     let rng_state = now_ms().unsigned_abs();
-    let mut bench = DetectionBench { lab, config, session: None, detections: Vec::new(), rng_state };
+    let mut bench =
+        DetectionBench { lab, config, session: None, detections: Vec::new(), missed_vip_bypasses: 0, rng_state };
     bench.await_findings_cleared()?;
     for (index, kind) in kinds.iter().enumerate() {
         if index > 0 {
@@ -242,6 +243,8 @@ struct DetectionBench<'a> {
     config: PathBuf,
     session: Option<DaemonSession>,
     detections: Vec<Detection>,
+    /// How often defib kept routing through a lost VIP.
+    missed_vip_bypasses: usize,
     rng_state: u64,
 }
 
@@ -278,6 +281,8 @@ impl DetectionBench<'_> {
     fn run_round(&mut self, faults: &[InjectedFault]) -> Result<(), BenchError> {
         std::thread::sleep(SETTLE_TIME + self.jitter());
         self.read_new_events()?;
+        let expects_route = faults.contains(&InjectedFault::VipLoss)
+            && self.session.as_ref().is_some_and(|session| !session.findings.route_bypasses_vip);
         let mut injected = Vec::new();
         for fault in faults {
             let at_ms = now_ms();
@@ -289,17 +294,19 @@ impl DetectionBench<'_> {
         let result = poll_until("a finding", DETECTION_DEADLINE, POLL_INTERVAL, || {
             events.extend(self.read_new_events()?);
             let is_detected = |(fault, _): &(InjectedFault, i64)| events.iter().any(|event| fault.matches(event));
-            Ok(injected.iter().all(is_detected).then_some(()))
+            let awaits_route = expects_route && !events.iter().any(is_direct_route);
+            Ok((injected.iter().all(is_detected) && !awaits_route).then_some(()))
         });
         match result {
             Ok(()) | Err(BenchError::Timeout { .. }) => {}
             Err(error) => return Err(error),
         }
+        self.missed_vip_bypasses += usize::from(expects_route && !events.iter().any(is_direct_route));
         for (fault, at_ms) in injected {
             let event = events.iter().find(|event| fault.matches(event) && event.at_ms >= at_ms);
             let detection_ms =
                 event.map_or(DETECTION_DEADLINE.as_secs_f64() * 1_000.0, |event| elapsed_ms(event, at_ms));
-            let route = events.iter().find(|event| event.name == "route" && event.is_raised && event.at_ms >= at_ms);
+            let route = events.iter().find(|event| is_direct_route(event) && event.at_ms >= at_ms);
             let vip_bypass_ms = route.filter(|_| fault == InjectedFault::VipLoss).map(|event| elapsed_ms(event, at_ms));
             detections.push(Detection {
                 fault,
@@ -395,6 +402,13 @@ impl DetectionBench<'_> {
         let lost = self.detections.iter().filter(|detection| detection.fault == InjectedFault::VipLoss);
         let bypass_delays_ms: Vec<f64> =
             lost.filter_map(|detection| Some(detection.vip_bypass_ms? - detection.detection_ms)).collect();
+        if self.missed_vip_bypasses > 0 {
+            measurements.push(Measurement::wrong_result_count(
+                "VIP lost, no direct route",
+                "faults",
+                self.missed_vip_bypasses,
+            ));
+        }
         if !bypass_delays_ms.is_empty() {
             measurements.push(Measurement::from_samples(
                 "VIP finding -> direct route",
@@ -405,6 +419,10 @@ impl DetectionBench<'_> {
         }
         measurements
     }
+}
+
+fn is_direct_route(event: &FindingEvent) -> bool {
+    event.name == "route" && event.is_raised
 }
 
 fn elapsed_ms(event: &FindingEvent, at_ms: i64) -> f64 {

@@ -142,7 +142,11 @@ impl Drop for BenchTempDir {
 
 fn get(path: &str) -> Result<String, BenchError> {
     let response = http::get(SocketAddr::from(LISTEN_ADDRESS), path, REQUEST_TIMEOUT);
-    let (_, body) = response.map_err(|source| BenchError::Request { peer: format!("defib's {path}"), source })?;
+    let request_error = |source| BenchError::Request { peer: format!("defib's {path}"), source };
+    let (status, body) = response.map_err(request_error)?;
+    if status != 200 {
+        return Err(request_error(std::io::Error::other(format!("HTTP status {status}"))));
+    }
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 

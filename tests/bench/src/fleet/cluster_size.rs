@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::mock_fleet::{ClusterNodeCounts, MockFleet};
-use super::{BenchTempDir, HEALTHY_STATUS_FRAGMENT, read_raised_findings, start_daemon};
+use super::{
+    BenchTempDir, HEALTHY_STATUS_FRAGMENT, RaisedFinding, false_findings_measurement, read_raised_findings,
+    start_daemon,
+};
 use crate::error::BenchError;
 use crate::measurement::{Measurement, MeasurementGoal};
 use crate::procfs;
@@ -20,8 +23,8 @@ pub(crate) fn measure_cluster_size_cost(
     duration: Duration,
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
-    let (small, _) = measure_costs(ClusterNodeCounts::DEFAULT, duration, progress)?;
-    let (large, findings) = measure_costs(LARGE_CLUSTER, duration, progress)?;
+    let (small, small_findings) = measure_costs(ClusterNodeCounts::DEFAULT, duration, progress)?;
+    let (large, large_findings) = measure_costs(LARGE_CLUSTER, duration, progress)?;
     let name = |label: &str| {
         format!(
             "{} control planes and {} workers: {label}",
@@ -37,16 +40,16 @@ pub(crate) fn measure_cluster_size_cost(
         )
         .with_note(format!("{large:.1} and {small:.1} {unit}"))
     };
-    let findings = Measurement::wrong_result_count(name("false findings"), "findings", findings);
+    let findings = false_findings_measurement(name("false findings"), small_findings.iter().chain(&large_findings));
     Ok(COST_LABELS_AND_UNITS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
 }
 
-/// The costs of one cluster, in the order of [`COST_LABELS_AND_UNITS`], and the number of false findings.
+/// The costs of one cluster, in the order of [`COST_LABELS_AND_UNITS`], and the findings that defib raised.
 fn measure_costs(
     node_counts: ClusterNodeCounts,
     duration: Duration,
     progress: fn(&str),
-) -> Result<([f64; 3], usize), BenchError> {
+) -> Result<([f64; 3], Vec<RaisedFinding>), BenchError> {
     progress(&format!(
         "monitoring {} control planes and {} workers",
         node_counts.control_plane_count, node_counts.worker_count
@@ -68,5 +71,5 @@ fn measure_costs(
     daemon.check_running()?;
     let resident = procfs::process_memory(daemon.pid())?.resident_mb();
     let costs = [cpu_time_used.as_secs_f64() / seconds * 100.0, resident, requests as f64 / seconds * 60.0];
-    Ok((costs, read_raised_findings(&dir.journal())?.len()))
+    Ok((costs, read_raised_findings(&dir.journal())?))
 }

@@ -93,8 +93,11 @@ pub(crate) fn compare_with_prometheus(duration: Duration, progress: fn(&str)) ->
     Ok(vec![
         compare("CPU", "% of a core", &cpu_percents),
         compare("resident memory", "MB", &memory_mb),
-        Measurement::from_samples(name("lost quorum -> first alert"), "ratio", vec![defib_s / prometheus_s], None)
-            .with_note(format!("defib {defib_s:.1} s, Prometheus {prometheus_s:.1} s ({alert})")),
+        Measurement {
+            has_wrong_result: defib_s >= ALERT_TIMEOUT.as_secs_f64(),
+            ..Measurement::from_samples(name("lost quorum -> first alert"), "ratio", vec![defib_s / prometheus_s], None)
+                .with_note(format!("defib {defib_s:.1} s, Prometheus {prometheus_s:.1} s ({alert})"))
+        },
     ])
 }
 
