@@ -359,7 +359,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
                 uses_real_talos: talos,
                 has_workers: workers,
             })?;
-            print_result(json, &lab.metadata(), &usage(lab.layout()));
+            print_result(json, &lab.metadata(), &usage(lab.layout(), talos));
         }
         LabCommand::Down => {
             Lab::tear_down_if_present()?;
@@ -551,10 +551,10 @@ fn print_result(json: bool, object: &impl Serialize, text: &str) {
     println!("{}", line.as_deref().unwrap_or(text.trim_end()));
 }
 
-fn usage(layout: &LabLayout) -> String {
+fn usage(layout: &LabLayout, uses_real_talos: bool) -> String {
     let run = layout.run_dir().display();
     let nodes: Vec<String> = layout.nodes().map(|node| format!("{node} {}", node.address())).collect();
-    format!(
+    let common = format!(
         "
 The lab is up: {nodes}; VIP {VIP}:{API_SERVER_PORT}; gateway and connectivity test address {GATEWAY_ADDRESS}.
 The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
@@ -564,18 +564,24 @@ The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
   defib-lab exec ops -- talosctl --talosconfig {talos} -e {cp1} -n {cp1} version   (contexts lab, reader, admin)
   defib-lab exec ops -- kubectl --kubeconfig {kube} get nodes
   defib-lab break freeze cp3 · break hang-etcd cp2 · break kill-kube-apiserver cp1 · heal
-  defib-lab break noisy-neighbours · break hang-qemu cp1
-  defib-lab status · drill back-off · down
-
-The nodes are VMs on a mock Proxmox VE at https://{pve1}:{PROXMOX_PORT} and https://{pve2}:{PROXMOX_PORT}, with
-{pki}/pve-root-ca.crt; the secrets of defib@pve!watch and defib@pve!act are in {pki}/pve-*.secret.
-Logs: {run}/cpN/*.log; Talos API calls: {run}/cpN/calls.jsonl; certificates: {pki}
+  defib-lab status · down
 ",
         nodes = nodes.join(", "),
         config = layout.observe_mode_config_file().display(),
         talos = layout.talosconfig_file().display(),
         cp1 = LabNode::Cp1.address(),
         kube = layout.kubeconfig_file().display(),
+    );
+    if uses_real_talos {
+        return common;
+    }
+    format!(
+        "{common}  defib-lab break noisy-neighbours · break hang-qemu cp1 · drill back-off
+
+The nodes are VMs on a mock Proxmox VE at https://{pve1}:{PROXMOX_PORT} and https://{pve2}:{PROXMOX_PORT}, with
+{pki}/pve-root-ca.crt; the secrets of defib@pve!watch and defib@pve!act are in {pki}/pve-*.secret.
+Logs: {run}/cpN/*.log; Talos API calls: {run}/cpN/calls.jsonl; certificates: {pki}
+",
         pki = layout.pki_dir().display(),
         pve1 = LabHypervisorHost::Pve1.address(),
         pve2 = LabHypervisorHost::Pve2.address(),
