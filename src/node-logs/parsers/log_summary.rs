@@ -40,7 +40,8 @@ const EXIT_NOTICE_PHRASES: &str = "restarting failed container|main process exit
 /// Healthy clusters log these too, often too rarely to be recognized as background.
 const ROUTINE_PHRASES: &str = "nameserver limits|service account token has expired|the object has been modified|\
     rejected connection: eof|invalid capacity 0|garbage collection failed once|may not have completed yet|\
-    system container stats|required revision has been compacted|with oom score|not running in cis mode";
+    system container stats|required revision has been compacted|with oom score|not running in cis mode|\
+    request stats";
 /// Talos logs these when a service has exited or could not be started.
 const TALOS_SERVICE_FAILURE_PHRASES: &str = "](failed): |](waiting): error running";
 

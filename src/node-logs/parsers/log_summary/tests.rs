@@ -77,6 +77,8 @@ fn flag_names_in_an_informational_line_are_not_a_problem() {
 fn routine_errors_are_not_problems() {
     let line = r#"E0101 01:09:00.000000 1 dns.go:1] "Nameserver limits exceeded" err="some were omitted""#;
     assert_eq!(messages_in(line), []);
+    // etcd logs this for any request that takes 300 ms, including defib's probe.
+    assert_eq!(messages_in(r#"{"level":"warn","msg":"request stats","time spent":"328ms"}"#), []);
 }
 
 #[test]
