@@ -373,6 +373,7 @@ impl ClusterEngine {
         let unblock_at = next_unblock_time(&evaluations, now.monotonic);
         let mut status = self.build_status(&open_findings, evaluations, &poll);
         status.latest_outage = self.outages.update(&status);
+        status.recent_outage_count = self.outages.recent_count();
         self.update_component_evidence(&mut status, &mut poll);
         let PollContext { journal_batch: batch, mut output, .. } = poll;
         self.flush_replies(&mut output);

@@ -38,7 +38,7 @@ pub(crate) use self::graph::{CausalGraphNode, ClusterTopology, FindingPresence};
 use self::messages::{RESOLUTION_UNKNOWN_MESSAGE, describe_changes, incident_record};
 use self::root_cause::{RootRank, find_root, root_rank};
 use crate::diagnosis::{self, Component, causal_map};
-use crate::finding::{FindingKey, Severity, StackLayer};
+use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{IncidentState, JournalRecord};
 use crate::interface::saved_state::OpenIncident;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
@@ -171,21 +171,6 @@ impl IncidentTracker {
             self.tracked.iter().filter(|tracked| tracked.is_open()).map(|tracked| tracked.current.clone()).collect();
         open.sort_by(|a, b| (a.last_opened_at, &a.id).cmp(&(b.last_opened_at, &b.id)));
         open
-    }
-
-    /// How many outages ended in the last ten minutes.
-    pub fn recent_outage_count(&self, now: MonotonicTime) -> u32 {
-        let ended_outages = |tracked: &TrackedIncident| {
-            let outages = tracked.history.iter().filter(|(key, history)| {
-                let is_outage =
-                    diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity == Severity::Outage);
-                is_outage
-                    && !tracked.current.open_findings.contains(key)
-                    && now.duration_since(history.last_seen) <= RECURRENCE_WINDOW
-            });
-            outages.map(|(_, history)| history.join_count).max().unwrap_or_default()
-        };
-        self.tracked.iter().map(ended_outages).sum()
     }
 
     /// When the next change will have lasted long enough to be written.

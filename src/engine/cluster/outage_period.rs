@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use crate::interface::status::{ClusterStatus, OutagePeriod};
-use crate::time::ClockReading;
+use crate::time::{ClockReading, MonotonicTime};
 
 /// An outage that has ended is shown for this long.
 const ENDED_OUTAGE_RETENTION: Duration = Duration::from_secs(3_600);
+/// An outage counts as recent for this long after its end.
+const RECENT_OUTAGE_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Default)]
 pub(super) struct OutageTracker {
     newest: Option<OutagePeriod>,
     /// When the last outage ended, or defib last lost its network. No later outage began before that.
     earliest_next_start: Option<ClockReading>,
+    recent_end_times: Vec<MonotonicTime>,
 }
 
 impl OutageTracker {
@@ -36,6 +39,7 @@ impl OutageTracker {
             }
             (None, Some(outage)) => {
                 self.newest = Some(OutagePeriod { ended_at: Some(now.wall), ..outage });
+                self.recent_end_times.push(now.monotonic);
                 self.earliest_next_start = Some(now);
             }
             (None, None)
@@ -47,6 +51,12 @@ impl OutageTracker {
             }
             _ => {}
         }
+        self.recent_end_times.retain(|ended_at| now.monotonic.duration_since(*ended_at) <= RECENT_OUTAGE_WINDOW);
         self.newest
+    }
+
+    /// Returns how many outages ended recently. One outage can span several incidents.
+    pub(super) fn recent_count(&self) -> u32 {
+        u32::try_from(self.recent_end_times.len()).unwrap_or(u32::MAX)
     }
 }

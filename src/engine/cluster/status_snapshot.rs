@@ -50,7 +50,7 @@ impl ClusterEngine {
                 && open_findings.keys().any(|key| key.rule_name == network_isolated::RULE.name),
             unevaluated_findings: self.unevaluated_findings(open_findings),
             open_incidents: self.incidents.open_incidents(),
-            recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
+            recent_outage_count: 0,
             latest_outage: None,
             pending_findings: self.tracked_findings.detected_keys_where(TrackedFinding::is_pending).collect(),
             findings_from_unauthenticated_logs: self
