@@ -457,11 +457,11 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
     match write_atomically(&args.output, &with_schema_comment(&text), args.force) {
         Ok(()) => {
             let hint = if draft.control_plane.endpoint_that_listed_nodes.is_some() {
-                ""
+                "To check the cluster, run"
             } else {
-                "correct the node names, then run: "
+                "Correct the node names, then run"
             };
-            print_line(&format!("wrote {output}; {hint}defib check --config {output}"));
+            print_line(&format!("Wrote {output}. {hint}:\n  defib check --config {output}"));
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             return report_usage_error(&format!(

@@ -82,7 +82,9 @@ impl SetupFiles {
             format!("    kubernetes: {}", credential_map(CREDENTIAL_FILE_NAMES)),
         ];
         if cluster.is_etcd_reachable {
-            lines.push("    # Add this to monitor etcd directly (see `defib help credentials issue`):".to_owned());
+            lines.push(
+                "    # Without `defib node install --etcd`, add this (see `defib help credentials issue`):".to_owned(),
+            );
             lines.push(format!("    # etcd: {}", credential_map(["etcd-ca.crt", "etcd.crt", "etcd.key"])));
         }
         lines.join("\n") + "\n"

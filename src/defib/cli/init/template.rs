@@ -15,7 +15,7 @@ pub(super) const DEFAULT_APISERVER_PORT: u16 = 6_443;
 
 /// The start of every generated configuration. `arm` lists the playbooks that may run.
 pub(super) const CONFIG_PREAMBLE_LINES: [&str; 4] = [
-    "mode: observe                 # read-only; `act` runs the playbooks listed under `arm`",
+    "mode: observe                 # read-only; `ask` proposes the playbooks under `arm`, `act` runs them",
     "listen: 127.0.0.1:9870",
     "# canaries: [\"192.0.2.254:53\"]  # an address outside the cluster, used to check defib's own connectivity",
     "clusters:",

@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          device: /dev/watchdog0, timeout: 1m}'`.",
     ],
     kubeadm_steps_override: &[
-        "If {node} has no `/dev/watchdog`, add a watchdog device to the VM or enable it in the machine's firmware.",
+        "If the node has no `/dev/watchdog`, add a watchdog device to the VM or enable it in the machine's firmware.",
         "Set `RuntimeWatchdogSec=60` in `/etc/systemd/system.conf`. The setting applies after the next reboot.",
     ],
     component: Component::Machine,
