@@ -38,6 +38,7 @@ mod not_cpu_starved;
 mod old_apiserver_running;
 mod one_run_at_a_time;
 mod operator_confirmed;
+mod operator_override;
 mod playbook_permitted;
 mod quorum_preserved;
 mod server_restart_needed;
@@ -321,8 +322,15 @@ impl SafetyCheckContext<'_> {
             return results;
         }
         for (check, duration) in self.checks() {
-            match (check.evaluate)(&SafetyCheckContext { check_duration_argument: duration, ..*self }) {
-                Ok(reason) => results.passed_checks.push((check.name, reason)),
+            let ctx = SafetyCheckContext { check_duration_argument: duration, ..*self };
+            match (check.evaluate)(&ctx) {
+                Ok(reason) => {
+                    let override_reason = operator_override::describe_override(check, &ctx);
+                    if override_reason.is_some() {
+                        results.overridden_check_names.push(check.name);
+                    }
+                    results.passed_checks.push((check.name, override_reason.unwrap_or(reason)));
+                }
                 Err(mut blocker) => {
                     if let UnblockCondition::ProbeReturnsResult(kind) = blocker.unblock_condition {
                         blocker.unblock_condition = self.unblock_condition_for_probe(kind);

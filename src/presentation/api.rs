@@ -231,6 +231,7 @@ impl From<&UnblockCondition> for UnblockCategory {
             | UnblockCondition::RunEnds
             | UnblockCondition::JournalWritable
             | UnblockCondition::ClusterStateChange
+            | UnblockCondition::ManualWorkEnds
             | UnblockCondition::NotApplicableToNode => UnblockCategory::StateChanges,
             UnblockCondition::OperatorIntervention
             | UnblockCondition::ObserveModeDisabled

@@ -25,7 +25,7 @@ const UNBLOCK_PHRASES: [(&str, &str); 11] = [
     ("when a run ends", "; defib is waiting for the other repair to finish"),
     ("when the journal is writable", "; the playbook is blocked until the journal is writable"),
     ("only by an operator", "; operator action is required"),
-    ("by an approval", "; the repair is waiting for `defib approve`"),
+    ("by an approval", "; a proposed repair needs `defib approve`"),
     ("by an acknowledgement", "; the playbook is blocked until you run `defib ack`"),
     ("with the node", "; the playbook is blocked until this changes"),
     ("on another node", "; the playbook does not apply to this node"),

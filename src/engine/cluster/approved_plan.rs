@@ -194,6 +194,7 @@ impl ClusterEngine {
                 || blocker.unblock_condition == UnblockCondition::OperatorApproval;
             if !is_exempt && !results.blockers.contains(&blocker) {
                 results.passed_checks.retain(|(name, _)| *name != blocker.check_name);
+                results.overridden_check_names.retain(|name| *name != blocker.check_name);
                 results.blockers.push(blocker);
             }
         }

@@ -77,7 +77,7 @@ impl PendingProposal {
             ignore_limits: false,
             allows_manual_only_playbook: false,
             declared_failed_nodes: Vec::new(),
-            exemptions: ManualRunExemptions::AllChecks,
+            exemptions: ManualRunExemptions::AllExceptManualWork,
         }
     }
 

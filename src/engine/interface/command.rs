@@ -129,6 +129,8 @@ pub struct ManualRunOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ManualRunExemptions {
     AllChecks,
+    /// For an approval, which shows no plan: the operator would not see that work on a node began after the proposal.
+    AllExceptManualWork,
     /// The other checks must also pass as they would for an approved automatic run.
     OnlyChecks(Vec<&'static str>),
 }

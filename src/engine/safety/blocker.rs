@@ -13,6 +13,8 @@ use crate::time::{HumanDuration, MonotonicTime};
 pub struct SafetyCheckResults {
     /// Each check that passed, with its message.
     pub passed_checks: Vec<(&'static str, ReasonMessage)>,
+    /// The passed checks whose message names a condition that the operator overrides.
+    pub overridden_check_names: Vec<&'static str>,
     /// Each check that did not pass.
     pub blockers: Vec<Blocker>,
 }
@@ -95,6 +97,8 @@ pub enum UnblockCondition {
     OperatorAck,
     /// When the blocker's reason no longer applies; defib cannot be more specific.
     ClusterStateChange,
+    /// When no node shows a sign of manual work. `defib recover` does not wait for that.
+    ManualWorkEnds,
     /// Never: the playbook has nothing to do on this node.
     NotApplicableToNode,
     /// When an operator allows the playbook.
@@ -121,9 +125,11 @@ impl UnblockCondition {
             UnblockCondition::OperatorIntervention | UnblockCondition::ObserveModeDisabled => {
                 "operator action is required".to_owned()
             }
-            UnblockCondition::OperatorApproval => "the repair is waiting for `defib approve`".to_owned(),
+            UnblockCondition::OperatorApproval => "a proposed repair needs `defib approve`".to_owned(),
             UnblockCondition::OperatorAck => "the playbook is blocked until you run `defib ack`".to_owned(),
-            UnblockCondition::ClusterStateChange => "the playbook is blocked until this changes".to_owned(),
+            UnblockCondition::ClusterStateChange | UnblockCondition::ManualWorkEnds => {
+                "the playbook is blocked until this changes".to_owned()
+            }
             UnblockCondition::NotApplicableToNode => "the playbook does not apply to this node".to_owned(),
             UnblockCondition::PlaybookAllowed => "an operator must allow the playbook".to_owned(),
         }

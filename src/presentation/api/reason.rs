@@ -229,7 +229,9 @@ impl UnblockConditionJson {
             }
             UnblockCondition::OperatorApproval => UnblockConditionJson::Approval,
             UnblockCondition::OperatorAck => UnblockConditionJson::Acknowledgement,
-            UnblockCondition::ClusterStateChange => UnblockConditionJson::NodeChanges,
+            UnblockCondition::ClusterStateChange | UnblockCondition::ManualWorkEnds => {
+                UnblockConditionJson::NodeChanges
+            }
             UnblockCondition::NotApplicableToNode => UnblockConditionJson::RequiresAnotherNode,
             UnblockCondition::PlaybookAllowed => UnblockConditionJson::PlaybookAllowed,
         }

@@ -207,6 +207,7 @@ pub(super) fn render_follow_up_plans(follow_ups: &[OnDemandPlanJson]) -> Vec<Str
         if plan.is_only_tested_in_simulation {
             lines.push(plan_display::SIMULATION_ONLY_PLAYBOOK_WARNING.to_owned());
         }
+        lines.extend(plan_display::render_overridden_checks(plan));
     }
     if !follow_ups.is_empty() {
         let minutes = CONSENT_TTL.as_secs() / 60;
@@ -372,6 +373,19 @@ mod tests {
         for line in ["recover --yes --until-well", "recover --yes --confirm cp1", "recover --pass-limits"] {
             assert_eq!(follow_ups(line, "reboot"), [""; 0], "{line}");
         }
+    }
+
+    #[test]
+    fn plans_warn_about_overridden_checks() {
+        let checks = json!([{ "check": "fresh", "text": "recent" }, { "check": "undisturbed", "text": "overridden" }]);
+        let plan = OnDemandPlanJson {
+            passed_checks: serde_json::from_value(checks).unwrap(),
+            overridden_check_names: vec!["undisturbed".to_owned()],
+            ..runnable_plan("restart-kubelet", "cp1", "service")
+        };
+        let warning = "    ! undisturbed: overridden";
+        assert_eq!(plan_display::render_plan(&plan)[2..4], [warning, "    ✓ fresh: recent"]);
+        assert_eq!(render_follow_up_plans(&[plan])[1], warning);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 use std::io::Write;
 
 use defib_engine::action::ActionRiskLevel;
+use defib_engine::diagnosis::{RuleTag, find_rule};
 use defib_engine::safety::blocker::{
     LEADERSHIP_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, TWO_SOURCES_CHECK_NAME,
 };
@@ -77,7 +78,11 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
             .api_route
             .vip_bypassed_since_ms
             .map_or(String::new(), |since| format!(" (since {})", wall_clock::format_utc_time_of_day(since)));
-        lines.push(if state.vip_holder.is_some() {
+        // Behind a load balancer, no node is known as the holder.
+        let mut open_rules = state.open_findings.iter().filter_map(|finding| find_rule(&finding.key.finding));
+        let is_endpoint_up = !matches!(state.headline.health_level, HealthLevel::Outage | HealthLevel::Unknown)
+            && !open_rules.any(|rule| rule.has_tag(RuleTag::MakesDefibBypassVip));
+        lines.push(if state.vip_holder.is_some() || is_endpoint_up {
             "  access  the VIP is working again".to_owned()
         } else if let Some(address) = state.api_route.describe_apiserver_access() {
             format!("  access  the API is reachable at {address} but not through the VIP{since}")
@@ -121,13 +126,20 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
     for blocker in &plan.blockers {
         lines.push(format!("    ✗ {}: {}", blocker.safety_check_name, blocker.text_with_unblock_clause()));
     }
-    for passed in &plan.passed_checks {
+    lines.extend(render_overridden_checks(plan));
+    for passed in plan.passed_checks.iter().filter(|passed| !plan.overridden_check_names.contains(&passed.check)) {
         lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
     }
     lines.push(format!("    risk: {}", describe_risk_level(&plan.risk_level)));
     lines.push(format!("    limits: {}", plan.remaining_runs_text));
     lines.push(format!("    verification: {}", plan.verification_text));
     lines
+}
+
+/// Renders a warning for each check that would block an automatic run.
+pub(super) fn render_overridden_checks(plan: &OnDemandPlanJson) -> impl Iterator<Item = String> {
+    let overridden = plan.passed_checks.iter().filter(|passed| plan.overridden_check_names.contains(&passed.check));
+    overridden.map(|passed| format!("    ! {}: {}", passed.check, passed.text))
 }
 
 /// Selects the plans that a command's arguments name.

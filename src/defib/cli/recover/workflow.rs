@@ -127,8 +127,9 @@ impl RecoverSession<'_> {
         }
         if self.args.dry_run {
             let OnDemandPlanJson { playbook, node, .. } = &plan;
-            let text =
-                format!("all safety checks passed, so defib would run the {playbook} playbook on {node} (dry run)");
+            let text = format!(
+                "no safety check blocks the repair, so defib would run the {playbook} playbook on {node} (dry run)"
+            );
             return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Success, RESULT_DRY_RUN, text)));
         }
         // --yes applied to the earlier plan, so only a prompt can confirm the changed one.

@@ -4,6 +4,7 @@
 //! them. An operator's own request is not blocked.
 
 use super::{CHECK, repairs_learner};
+use crate::interface::command::ManualRunExemptions;
 use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety_check::{Blocker, SafetyCheckContext, UnblockCondition};
@@ -17,7 +18,9 @@ pub(super) fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget,
 }
 
 pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    if !ctx.view.uses_ssh() || ctx.operator_request.is_some() {
+    let is_exempt =
+        ctx.operator_request.is_some_and(|request| request.exemptions != ManualRunExemptions::AllExceptManualWork);
+    if !ctx.view.uses_ssh() || is_exempt {
         return Ok(());
     }
     // A promotion ignores an unfinished start, so a cordon may be the only sign of an upgrade.
@@ -29,7 +32,7 @@ pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(),
     for node in ctx.view.nodes() {
         if let Some(sign) = find_sign_of_maintenance(&ctx.view, node) {
             let reason = reason!("{node} may be under maintenance ({why})", node, why = sign);
-            return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ManualWorkEnds);
         }
     }
     Ok(())

@@ -9,7 +9,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus, describe_follow_ups};
-use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
+use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, UnblockCondition};
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
@@ -125,7 +125,7 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNot
         (OperatingMode::Ask, ..) if status.proposed_run.as_ref().is_some_and(|proposal| proposal.is_approvable) => {
             (describe_proposal(status, &plans), None)
         }
-        (OperatingMode::Ask | OperatingMode::Act, _, None) => describe_plan_closest_to_running(&plans),
+        (OperatingMode::Ask | OperatingMode::Act, _, None) => describe_plan_closest_to_running(status, &plans),
         (OperatingMode::Act, ..) if !unblocked.is_empty() => (format!("is about to run {unblocked}."), None),
         (OperatingMode::Ask | OperatingMode::Act, _, Some(ready)) => {
             let reason = ready.blockers.first().map_or("", |blocker| blocker.text.as_str());
@@ -202,7 +202,7 @@ fn describe_missing_repair(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
 }
 
 /// Describes the playbook that would run first, and what it waits for.
-fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
+fn describe_plan_closest_to_running(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
     let Some((plan, blocker)) = first_applicable_plan(plans) else {
         return describe_missing_repair(plans);
     };
@@ -222,9 +222,12 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
             // defib does not suggest a playbook that was tested only in simulation.
             let skip_wait_hint = (needs_only_wait_or_permission && !plan.is_only_tested_in_simulation)
                 .then(|| "To skip the wait, run `defib recover --waive-for`.".to_owned());
+            let needs_approval =
+                plan.blockers.iter().any(|blocker| blocker.unblock_condition == UnblockConditionJson::Approval);
+            let verb = if needs_approval { "propose" } else { "run" };
             let wait = match blocker.unblock_condition {
                 UnblockConditionJson::TimePasses { remaining_ms } => format!(
-                    "will run {label} in {} if the problem persists.",
+                    "will {verb} {label} in {} if the problem persists.",
                     HumanDuration(Duration::from_millis(remaining_ms))
                 ),
                 _ => format!("cannot run {label} yet ({}).", blocker.unblock_text),
@@ -240,9 +243,24 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
             )
         }
         // Does not use `label`, because its "(tested only in simulation)" would read as the reason.
-        Some(blocker) => (format!("cannot run {} on {} because {}.", plan.playbook, plan.node, blocker.text), None),
+        Some(blocker) => (
+            format!("cannot run {} on {} because {}.", plan.playbook, plan.node, blocker.text),
+            manual_work_hint(status, plan),
+        ),
         None => (format!("cannot run {label} now."), None),
     }
+}
+
+/// Suggests `defib recover` for a lab-tested playbook that only a sign of manual work blocks.
+fn manual_work_hint(status: &ClusterStatus, plan: &PlaybookDecisionJson) -> Option<String> {
+    let mut decisions = status.playbook_decisions.iter();
+    let decision = decisions.find(|decision| decision.playbook == plan.playbook && decision.node == plan.node)?;
+    let conditions = decision.check_results.blockers.iter().map(|blocker| &blocker.unblock_condition);
+    let is_only_blocker = conditions
+        .filter(|condition| **condition != UnblockCondition::OperatorApproval)
+        .eq([&UnblockCondition::ManualWorkEnds]);
+    (is_only_blocker && !plan.is_only_tested_in_simulation)
+        .then(|| "If nobody is working on the nodes, try `defib recover`.".to_owned())
 }
 
 /// Returns the applicable playbook closest to running, and the blocker that the list of all playbooks shows for it.

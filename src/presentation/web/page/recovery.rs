@@ -184,6 +184,7 @@ impl RecoveryPage<'_> {
                     dt { "Warning" }
                     dd.warning { "This playbook has been tested only in simulation or with mock components." }
                 }
+                (override_warnings(plan))
                 @if !plan.has_no_blockers() {
                     dt { "Why blocked" }
                     dd {
@@ -208,6 +209,7 @@ impl RecoveryPage<'_> {
         let text = condition.describe(self.engine_time);
         match condition {
             UnblockCondition::ClusterStateChange
+            | UnblockCondition::ManualWorkEnds
             | UnblockCondition::ProbeReturnsResult(_)
             | UnblockCondition::OperatorIntervention => String::new(),
             _ => format!(" {}", components::to_sentence(&text)),
@@ -284,6 +286,9 @@ fn follow_up_checkbox(first_plan: &RecoveryPlan, follow_ups: &[&RecoveryPlan]) -
                         @if plan.playbook != first_plan.playbook {
                             ". " span.quiet { "Can it be undone? " (description.reversibility_notes.join(" ")) }
                         }
+                        @if !plan.check_results.overridden_check_names.is_empty() {
+                            dl.facts { (override_warnings(plan)) }
+                        }
                     }
                 }
             }
@@ -295,12 +300,27 @@ fn follow_up_checkbox(first_plan: &RecoveryPlan, follow_ups: &[&RecoveryPlan]) -
     }
 }
 
+/// Renders a definition list entry for each check that starting the plan would override.
+fn override_warnings(plan: &RecoveryPlan) -> Markup {
+    let results = &plan.check_results;
+    html! {
+        @for (check, text) in &results.passed_checks {
+            @if results.overridden_check_names.contains(check) {
+                dt { "Warning" }
+                dd.warning { "The safety check " code { (check) } " will be " (text) "." }
+            }
+        }
+    }
+}
+
 /// Renders the checks that passed (CSS class `holds`), and the playbook's steps, limits and success condition.
 fn passed_checks(plan: &RecoveryPlan) -> Markup {
     html! {
         ul.holds {
             @for (check, text) in &plan.check_results.passed_checks {
-                li { (components::health_level_symbol(HealthLevel::Healthy)) " " code { (check) } ": " (text) }
+                @let is_overridden = plan.check_results.overridden_check_names.contains(check);
+                @let level = if is_overridden { HealthLevel::Risk } else { HealthLevel::Healthy };
+                li { (components::health_level_symbol(level)) " " code { (check) } ": " (text) }
             }
         }
         p.quiet {

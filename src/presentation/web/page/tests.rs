@@ -140,6 +140,7 @@ fn blocked_decisions() -> Vec<PlaybookDecision> {
         trigger_finding: finding_key("apiserver-down", Some(node)),
         check_results: SafetyCheckResults {
             passed_checks: vec![("fresh", reason("7 probes, the oldest 2.1s"))],
+            overridden_check_names: Vec::new(),
             blockers,
         },
         test_evidence: PlaybookTestEvidence::SimulatedOnly,
@@ -550,6 +551,7 @@ fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCon
         playbook_test_evidence: PlaybookTestEvidence::SimulatedOnly,
         check_results: SafetyCheckResults {
             passed_checks: vec![("fresh", reason("7 probes"))],
+            overridden_check_names: Vec::new(),
             blockers: blocked_by
                 .map(|(check_name, unblock_condition)| Blocker {
                     check_name,
@@ -563,6 +565,25 @@ fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCon
         verification_text: "apiserver-crash-looping gone within 3m".to_owned(),
         fingerprint: "f1".to_owned(),
     }
+}
+
+#[test]
+fn recovery_page_warns_about_overridden_checks() {
+    let mut plan = restart_kubelet_plan("cp1", None);
+    plan.check_results.passed_checks.push(("undisturbed", reason("overridden")));
+    plan.check_results.overridden_check_names.push("undisturbed");
+    let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: vec![plan] };
+    let page = render_recovery_page(
+        &prod_cluster(),
+        &StatusHubSettings::default(),
+        &[],
+        PAGE_TIMESTAMPS,
+        Some(&outage_status()),
+        (Ok(&preview), Default::default()),
+        None,
+    );
+    assert!(page.contains("The safety check <code>undisturbed</code> will be overridden."), "{page}");
+    assert!(!page.contains("The safety check <code>fresh"), "{page}");
 }
 
 #[test]

@@ -1,0 +1,31 @@
+//! Describes a safety check that passes only because an operator requested the run.
+//!
+//! Such a check skips a condition, so its usual message, such as "no maintenance is in progress", would be false.
+
+use super::{
+    SafetyCheck, SafetyCheckContext, api_availability_preserved, leadership_blocks_repair, operator_confirmed,
+    playbook_permitted, two_sources_confirm_fault, within_rate_limits,
+};
+use crate::reason::{ReasonMessage, reason};
+
+/// The messages of these checks already say what the operator accepts.
+static SELF_DESCRIBING_CHECKS: [&SafetyCheck; 4] = [
+    &api_availability_preserved::CHECK,
+    &operator_confirmed::CHECK,
+    &playbook_permitted::CHECK,
+    &within_rate_limits::CHECK,
+];
+
+/// For a check that passed, returns the reason why it would block an automatic run.
+pub(super) fn describe_override(check: &SafetyCheck, ctx: &SafetyCheckContext<'_>) -> Option<ReasonMessage> {
+    let request = ctx.operator_request?;
+    let names_declaration =
+        check.name == two_sources_confirm_fault::CHECK.name && request.declared_failed_nodes.contains(ctx.target_node);
+    // This check passes or fails with another playbook's checks, and `defib recover` reads its values.
+    let is_indirect = check.name == leadership_blocks_repair::CHECK.name;
+    if names_declaration || is_indirect || SELF_DESCRIBING_CHECKS.iter().any(|other| other.name == check.name) {
+        return None;
+    }
+    let blocker = (check.evaluate)(&SafetyCheckContext { operator_request: None, ..*ctx }).err()?;
+    Some(reason!("overridden by the operator; {why}", why = blocker.reason))
+}
