@@ -2,6 +2,7 @@
 //! the user who started the process.
 
 use std::fs::{DirBuilder, File, OpenOptions};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,12 @@ pub fn create_private_dir_all(path: &Path) -> io::Result<()> {
 /// The system's error; `AlreadyExists` if something has that name, even a broken link.
 pub fn create_new_private_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Returns a random suffix for a temporary name. A process ID would collide with the leftovers of a killed run, because
+/// every run in a container has the same ID.
+pub fn random_name_suffix() -> String {
+    format!("{:08x}", RandomState::new().hash_one(()) >> 32)
 }
 
 /// If root has just created the file at `path`, changes its owner to that of its directory.

@@ -31,6 +31,7 @@ use defib_clusters::client::talos::{TalosEndpoint, read_talosconfig_summary};
 use defib_config::{KubeconfigUser, TalosCredential};
 use defib_engine::observation::EtcdMembers;
 use defib_formats::yaml::YamlErrors;
+use defib_system::private_files::random_name_suffix;
 use defib_transport::credential_cache::CredentialCache;
 use kube_context::SelectedKubeContext;
 use template::{ConfigDraft, KubeApiAccess};
@@ -498,7 +499,7 @@ fn write_atomically(file: &Path, text: &str, overwrite: bool) -> std::io::Result
     };
     match file.symlink_metadata() {
         Ok(metadata) if overwrite && metadata.is_file() => {
-            let temp_path = file.with_file_name(format!(".defib-init-{}", std::process::id()));
+            let temp_path = file.with_file_name(format!(".defib-init-{}", random_name_suffix()));
             write(&temp_path)?;
             std::fs::rename(&temp_path, file).inspect_err(|_| drop(std::fs::remove_file(&temp_path)))
         }

@@ -519,7 +519,7 @@ impl RehearsalDir {
         let is_temporary = args.journal.is_none();
         let path = match &args.journal {
             Some(path) => std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?,
-            None => std::env::temp_dir().join(format!("defib-rehearsal-{}", std::process::id())),
+            None => std::env::temp_dir().join(format!("defib-rehearsal-{}", private_files::random_name_suffix())),
         };
         let to_message = |error: std::io::Error| format!("cannot create the journal in {}: {error}", path.display());
         if !is_temporary && path.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {

@@ -20,7 +20,7 @@ impl StagedFile {
         set_owner_and_mode: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<StagedFile> {
         let name = destination.file_name().unwrap_or_default().display();
-        let temp_path = destination.with_file_name(format!(".{name}.{}.new", std::process::id()));
+        let temp_path = destination.with_file_name(format!(".{name}.{}.new", private_files::random_name_suffix()));
         let mut file = private_files::create_new_private_file(&temp_path)?;
         let staged = StagedFile { temp_path, destination: destination.to_owned() };
         set_owner_and_mode(&file)?;
@@ -41,5 +41,19 @@ impl StagedFile {
 impl Drop for StagedFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.temp_path);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leftover_file_from_same_process_id_does_not_block_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let destination = dir.path().join("kubeconfig");
+        let _leftover = StagedFile::write(&destination, "old", |_| Ok(())).unwrap();
+        StagedFile::write(&destination, "new", |_| Ok(())).unwrap().commit().unwrap();
+        assert_eq!(std::fs::read_to_string(destination).unwrap(), "new");
     }
 }
