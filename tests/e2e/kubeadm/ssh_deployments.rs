@@ -21,8 +21,7 @@ pub(super) fn install_config(cluster: &KubeadmCluster) {
     let jump_host = Cp2.address();
     let script = format!(
         "mkdir flat; cp pki/* ssh/* admin admin-hosts flat; \
-         sed -E 's,(pki|ssh)/,,g; s/known-hosts:/config: jump-config, &/; \
-           s,^journal:.*,journal: /var/lib/defib/journal,' defib.yaml > flat/defib.yaml; \
+         sed -E 's,(pki|ssh)/,,g; s/known-hosts:/config: jump-config, &/' defib.yaml > flat/defib.yaml; \
          printf '%s\n' 'Host jump' 'HostName {jump_host}' 'User admin' 'BatchMode yes' \
            'IdentityFile /etc/defib/admin' 'UserKnownHostsFile /etc/defib/admin-hosts' \
            'Host * !jump' 'ProxyJump jump' > flat/jump-config; \

@@ -160,6 +160,10 @@ pub(super) fn etcd_loses_its_disk(cluster: &KubeadmCluster) {
     await_cause(cluster, "machine-disk-full", "cp3", "/var/lib/etcd");
     cluster.run_on_node(Cp3, "rm /var/lib/etcd/filler; systemctl restart kubelet");
     cluster.await_recovery();
+    // The finding closes after a delay. Until then, it would be the likely cause of the next fault.
+    cluster.await_report(cluster.defib_command(&["status"]), "the disk has free space", |report| {
+        find_finding(report, "machine-disk-full", "cp3").is_none()
+    });
 
     // A new leader would send the member a snapshot, and so repair it.
     let endpoints = [Cp1, Cp2, Cp3].map(|node| format!("https://{}:2379", node.address())).join(",");
