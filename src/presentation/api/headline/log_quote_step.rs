@@ -25,6 +25,11 @@ pub(super) fn is_problem_named(status: &ClusterStatus) -> bool {
     best.is_some_and(|quote| quote.needs_own_step && quote.class.is_specific())
 }
 
+/// Whether the best quote reports damaged data.
+pub(super) fn quotes_damaged_data(status: &ClusterStatus) -> bool {
+    status.component_evidence.log_quotes.first().is_some_and(|quote| quote.class == ErrorClass::DamagedData)
+}
+
 /// Returns the quotes that get a step, in the order of their steps.
 fn select_quotes(quotes: &[LogQuote]) -> Vec<&LogQuote> {
     let mut selected: Vec<&LogQuote> = Vec::new();
