@@ -9,6 +9,7 @@ use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
+use super::component_of;
 use crate::api::health_level::{self, HealthLevel};
 
 /// The text used if defib cannot evaluate the cluster.
@@ -77,13 +78,23 @@ fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option
     let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
     let machine_failures = status
         .currently_occurring_findings()
-        .filter(|finding| finding.severity.is_outage_or_degraded() && is_machine(finding.layer));
+        .filter(|finding| finding.severity.is_outage_or_degraded() && is_machine(finding.layer))
+        .filter(|finding| component_of(&finding.key) != Some(Component::Keepalived));
     let nodes = machine_failures.filter_map(|finding| finding.key.subject.node()).map(String::as_str);
     let nodes: BTreeSet<&str> = nodes.filter(|node| status.topology.runs_apiserver(node)).collect();
     if nodes.is_empty() || control_plane_impact(status, active_rules).is_some() {
         return None;
     }
     Some(format!("pods on {} may be affected", join_with_and(&Vec::from_iter(nodes))))
+}
+
+/// Whether every instance fails. The cluster-wide finding opens only after a minute without a working instance.
+fn fails_on_every_node(status: &ClusterStatus, component: Component) -> bool {
+    let failures = status
+        .currently_occurring_findings()
+        .filter(|finding| finding.severity.is_outage_or_degraded() && component_of(&finding.key) == Some(component));
+    let nodes: BTreeSet<_> = failures.filter_map(|finding| finding.key.subject.node()).collect();
+    !nodes.is_empty() && nodes.len() >= status.apiserver_nodes().count()
 }
 
 /// Names what the control plane's faults affect, or returns `None` if it fully works.
@@ -123,6 +134,10 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         "rollouts and kubectl may fail intermittently"
     } else if active_rules.iter().any(|rule| rule.has_tag(RuleTag::MakesDefibBypassVip)) {
         "the VIP is unreachable from defib's host and possibly from other clients"
+    } else if fails_on_every_node(status, Component::ControllerManager) {
+        "rollouts, scaling and pod replacement may stall, but kubectl works"
+    } else if fails_on_every_node(status, Component::Scheduler) {
+        "new pods may stay Pending, but kubectl works"
     } else if has_slow_apiserver {
         "rollouts and kubectl may be slow"
     } else {
