@@ -14,7 +14,8 @@ use self::fault_scope::FaultScope;
 use crate::interface::component_evidence::ComponentEvidence;
 use crate::interface::status::ClusterStatus;
 use crate::observation::{
-    ClusterChange, ComponentReport, ConfigSummary, LogSummary, NodeName, NodeProgram, ProbeKind, ProbeOutcome,
+    ClusterChange, ComponentReport, ConfigSummary, LogSummary, NodeName, NodeProgram, ProbeData, ProbeKind,
+    ProbeOutcome, ServiceState,
 };
 use crate::state::store::ObservationStore;
 use crate::time::{MonotonicTime, UnixMs};
@@ -45,7 +46,8 @@ pub(crate) struct EvidenceTracker {
 struct NodeReports {
     /// Each log with the time at which it was read.
     logs: BTreeMap<NodeProgram, (UnixMs, LogSummary)>,
-    configs: BTreeMap<NodeProgram, ConfigSummary>,
+    /// Each configuration with the time at which it was read.
+    configs: BTreeMap<NodeProgram, (UnixMs, ConfigSummary)>,
     /// When each message in the last report of the healthy node was first logged, by fingerprint.
     messages_while_healthy: BTreeMap<u64, UnixMs>,
     last_read_while_healthy_at: Option<UnixMs>,
@@ -76,7 +78,7 @@ impl EvidenceTracker {
             if let Some(previous) = reports.configs.get(&config.program) {
                 changes.extend(differences::find_config_change(node, previous, &config, read_at));
             }
-            reports.configs.insert(config.program, config);
+            reports.configs.insert(config.program, (read_at, config));
         }
         changes
     }
@@ -100,7 +102,7 @@ impl EvidenceTracker {
         if std::mem::take(&mut self.has_new_report) || has_fault_changed {
             let (series_began_at, _) = self.fault_series.unwrap_or_default();
             let collect = |fault| ComponentEvidence {
-                log_quotes: log_quotes::select_quotes(fault, series_began_at, &self.nodes),
+                log_quotes: log_quotes::select_quotes(fault, series_began_at, &self.nodes, store),
                 differences: differences::compare_with_healthy_nodes(fault, &self.nodes, store),
             };
             self.evidence = Arc::new(self.fault.as_ref().map(collect).unwrap_or_default());
@@ -142,6 +144,13 @@ impl EvidenceTracker {
     }
 }
 
+/// Returns `None` if the program has no systemd unit, or the node does not respond.
+fn systemd_unit_state(store: &ObservationStore, node: &NodeName, program: NodeProgram) -> Option<ServiceState> {
+    let latest = store.latest_by_node.get(node)?.get(&ProbeKind::NodeServices)?;
+    let ProbeOutcome::Healthy(ProbeData::NodeServices(listed)) = &latest.outcome else { return None };
+    Some(listed.services.iter().find(|service| service.id.strip_suffix(".service") == Some(program.name()))?.state)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -154,6 +163,26 @@ mod tests {
         let mut tracker = EvidenceTracker { fault, ..EvidenceTracker::default() };
         let times = (0..3_600).map(|second| MonotonicTime(second * 1_000));
         times.filter(|now| tracker.take_due_request(&"cp1".to_owned(), &store, false, *now)).count()
+    }
+
+    #[test]
+    fn deleted_file_is_dated_between_two_reports() {
+        let mut tracker = EvidenceTracker::default();
+        let mut record = |checksum: &str, modified_s: i64, read_s: i64| {
+            let config = ConfigSummary {
+                program: NodeProgram::Kubelet,
+                image: String::new(),
+                option_names: [].into(),
+                checksum: checksum.to_owned(),
+                modified_age: Duration::from_secs(read_s.abs_diff(modified_s)),
+            };
+            let report = ComponentReport { logs: Vec::new(), configs: vec![config] };
+            let change = tracker.record_report(&"cp1".to_owned(), report, UnixMs(read_s * 1_000)).pop();
+            change.map(|change| (change.earliest_at.0 / 1_000, change.latest_at.0 / 1_000))
+        };
+        assert_eq!(record("one file", 0, 1_000), None);
+        assert_eq!(record("two files", 1_500, 2_000), Some((1_440, 1_500)));
+        assert_eq!(record("one file", 0, 3_000), Some((2_000, 3_000)));
     }
 
     #[test]

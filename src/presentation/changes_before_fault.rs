@@ -26,6 +26,9 @@ const UNAFFECTED_BY_WORKLOADS: [Component; 9] = [
     Component::EtcdPeers,
 ];
 
+/// If the time of a change is less certain than this, only its earliest time is shown.
+const MAX_TIME_UNCERTAINTY: Duration = Duration::from_secs(600);
+
 /// The root cause of a fault, and when the fault began.
 pub(crate) struct FaultOnset<'a> {
     /// The root finding's name.
@@ -80,6 +83,10 @@ impl FaultOnset<'_> {
 
     /// Formats how long before the fault a change happened, such as `12m before the problem began`.
     pub(crate) fn format_time_before_fault(&self, change: &ClusterChange) -> String {
+        if change.latest_at.min(self.began_at).duration_since(change.earliest_at) > MAX_TIME_UNCERTAINTY {
+            let minutes = self.began_at.duration_since(change.earliest_at).as_secs().div_ceil(60);
+            return format!("at most {} before the problem began", HumanDuration(Duration::from_secs(minutes * 60)));
+        }
         match self.began_at.duration_since(change.latest_at).as_secs() {
             0 => "around the time the problem began".to_owned(),
             seconds @ ..60 => format!("{seconds}s before the problem began"),
@@ -205,6 +212,15 @@ mod tests {
             "version 30s before the problem began; there was 1 other change"
         );
         assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "workloads 12m before the problem began");
+    }
+
+    #[test]
+    fn uncertain_time_is_shown_as_a_bound() {
+        let upgrade = change(ClusterChangeKind::SoftwareVersion, Some("cp1"), -3_270, 5);
+        assert_eq!(
+            summary_for("apiserver-down", &[upgrade]).unwrap(),
+            "version at most 55m before the problem began (possible trigger)"
+        );
     }
 
     #[test]

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::NodeReports;
 use super::fault_scope::FaultScope;
+use super::{NodeReports, systemd_unit_state};
 use crate::interface::component_evidence::{ConfigDifference, DifferenceKind, NodeDifference};
 use crate::observation::{
-    ClusterChange, ClusterChangeKind, ConfigSummary, MachineMetrics, NodeName, ProbeData, ProbeKind, ProbeOutcome,
+    ClusterChange, ClusterChangeKind, ConfigSummary, MachineMetrics, NodeName, NodeProgram, ProbeData, ProbeKind,
+    ProbeOutcome, ServiceState,
 };
 use crate::reason::join_with_and;
 use crate::state::store::ObservationStore;
@@ -20,6 +21,8 @@ const MIN_CLOCK_DIFFERENCE_MS: u64 = 2_000;
 const BOOT_LOOKBACK: Duration = Duration::from_secs(600);
 /// An upgrade often stops a program first, and then writes its new configuration.
 const MAX_STOP_BEFORE_CHANGE: Duration = Duration::from_secs(60);
+/// Modification times are whole seconds, and a report takes several seconds to read.
+const MODIFICATION_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 const MAX_DESCRIBED_DIFFERENCES: usize = 3;
 
 fn compare_configs(actual: &ConfigSummary, expected: &ConfigSummary) -> Vec<ConfigDifference> {
@@ -39,7 +42,7 @@ fn compare_configs(actual: &ConfigSummary, expected: &ConfigSummary) -> Vec<Conf
 
 pub(super) fn find_config_change(
     node: &NodeName,
-    previous: &ConfigSummary,
+    (previous_read_at, previous): &(UnixMs, ConfigSummary),
     current: &ConfigSummary,
     read_at: UnixMs,
 ) -> Option<ClusterChange> {
@@ -58,11 +61,17 @@ pub(super) fn find_config_change(
         phrases.push("had other changes".to_owned());
     }
     let modified_at = read_at.earlier_by(current.modified_age);
+    // After a file is deleted, the remaining files show only the time of an older change.
+    let (earliest_at, latest_at) = if modified_at.later_by(MODIFICATION_TIME_TOLERANCE) < *previous_read_at {
+        (*previous_read_at, read_at)
+    } else {
+        (modified_at.earlier_by(MAX_STOP_BEFORE_CHANGE), modified_at)
+    };
     Some(ClusterChange {
         kind: ClusterChangeKind::MachineConfig,
         node: Some(node.clone()),
-        earliest_at: modified_at.earlier_by(MAX_STOP_BEFORE_CHANGE),
-        latest_at: modified_at,
+        earliest_at,
+        latest_at,
         description: format!("{} on {node} {}", current.program.name(), join_with_and(&phrases)),
     })
 }
@@ -74,7 +83,7 @@ pub(super) fn compare_with_healthy_nodes(
     store: &ObservationStore,
 ) -> Vec<NodeDifference> {
     for node in &fault.failing_nodes {
-        let mut kinds = find_config_differences(node, fault, nodes);
+        let mut kinds = find_config_differences(node, fault, nodes, store);
         kinds.extend(find_version_differences(node, fault, store));
         kinds.extend(find_clock_and_boot_differences(node, fault, store));
         if !kinds.is_empty() {
@@ -88,14 +97,20 @@ fn find_config_differences(
     node: &NodeName,
     fault: &FaultScope,
     nodes: &BTreeMap<NodeName, NodeReports>,
+    store: &ObservationStore,
 ) -> Vec<DifferenceKind> {
     let mut kinds = Vec::new();
     for (_, program) in fault.logs.keys().filter(|(affected, _)| affected == node) {
-        let config_on = |node: &NodeName| nodes.get(node)?.configs.get(program);
+        let config_on = |node: &NodeName| nodes.get(node)?.configs.get(program).map(|(_, config)| config);
         let healthy = Vec::from_iter(fault.healthy_nodes.iter().filter_map(config_on));
         let (Some(actual), [first, others @ ..]) = (config_on(node), &healthy[..]) else { continue };
+        let has_crashed = || {
+            matches!(systemd_unit_state(store, node, *program), Some(ServiceState::Failed | ServiceState::Restarting))
+        };
         for difference in compare_configs(actual, first) {
             let is_unusual = match &difference {
+                // The preferred VIP holder has its own `state` and `priority`.
+                ConfigDifference::OtherContent if *program == NodeProgram::Keepalived && !has_crashed() => false,
                 // Many files contain the node's own address, so two healthy nodes must show that this one does not.
                 ConfigDifference::OtherContent => {
                     !others.is_empty() && others.iter().all(|other| other.checksum == first.checksum)

@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::NodeReports;
 use super::fault_scope::{FaultScope, LogRelevance};
+use super::{NodeReports, systemd_unit_state};
 use crate::interface::component_evidence::LogQuote;
-use crate::observation::{ErrorClass, LogLevel, LogMessage, LogSummary, NodeName, NodeProgram};
+use crate::observation::{ErrorClass, LogLevel, LogMessage, LogSummary, NodeName, NodeProgram, ServiceState};
+use crate::state::store::ObservationStore;
 use crate::time::UnixMs;
 
 const MAX_QUOTES: usize = 3;
@@ -16,6 +17,8 @@ const MAX_LEAD_TIME: Duration = Duration::from_secs(120);
 const MAX_LEAD_TIME_IN_OTHER_LOGS: Duration = Duration::from_secs(20);
 /// A program that has kept logging for this long has recovered from an error. Exceeds the longest restart backoff.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(330);
+/// The same for a service that was then stopped. Exceeds the `RestartSec` of the usual systemd units.
+const RECOVERY_PERIOD_BEFORE_STOP: Duration = Duration::from_secs(20);
 /// A stack trace and the supervisor's messages follow a fatal line within this time.
 const EXIT_DURATION: Duration = Duration::from_secs(5);
 const MIN_REPEAT_DURATION: Duration = Duration::from_secs(5);
@@ -32,13 +35,15 @@ pub(super) fn select_quotes(
     fault: &FaultScope,
     series_began_at: UnixMs,
     nodes: &BTreeMap<NodeName, NodeReports>,
+    store: &ObservationStore,
 ) -> Vec<LogQuote> {
     let background = find_background_messages(fault, series_began_at, nodes);
     let mut candidates = Vec::new();
     for ((node, program), relevance) in &fault.logs {
         let Some(reports) = nodes.get(node) else { continue };
         let Some((read_at, log)) = reports.logs.get(program) else { continue };
-        for message in &log.messages {
+        let is_stopped = systemd_unit_state(store, node, *program) == Some(ServiceState::Stopped);
+        for message in log.messages.iter().filter(|message| !is_recovered_crash(message, log, is_stopped)) {
             let is_background = message.level != LogLevel::Fatal && background.contains(&message.fingerprint);
             let logged_at = read_at.earlier_by(message.last_age);
             let was_healthy_since = Some(logged_at) < reports.last_read_while_healthy_at;
@@ -146,6 +151,11 @@ fn is_last_error(message: &LogMessage, log: &LogSummary) -> bool {
     message.level >= LogLevel::Error && message.last_age.saturating_sub(log.last_line_age) <= EXIT_DURATION
 }
 
+fn is_recovered_crash(message: &LogMessage, log: &LogSummary, is_service_stopped: bool) -> bool {
+    let period = if is_service_stopped { RECOVERY_PERIOD_BEFORE_STOP } else { RECOVERY_PERIOD };
+    message.level == LogLevel::Fatal && message.last_age.saturating_sub(log.last_line_age) > period
+}
+
 fn is_recent(
     message: &LogMessage,
     log: &LogSummary,
@@ -154,9 +164,6 @@ fn is_recent(
     fault: &FaultScope,
 ) -> bool {
     let is_fatal = message.level == LogLevel::Fatal;
-    if is_fatal && message.last_age.saturating_sub(log.last_line_age) > RECOVERY_PERIOD {
-        return false;
-    }
     let lead_time = match relevance {
         LogRelevance::RootCause if fault.predates_monitoring && is_last_error(message, log) => return true,
         LogRelevance::RootCause => MAX_LEAD_TIME,

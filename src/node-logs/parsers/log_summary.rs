@@ -42,6 +42,8 @@ const ROUTINE_PHRASES: &str = "nameserver limits|service account token has expir
     rejected connection: eof|invalid capacity 0|garbage collection failed once|may not have completed yet|\
     system container stats|required revision has been compacted|with oom score|not running in cis mode|\
     request stats";
+/// HAProxy logs this at its highest level whenever it is stopped.
+const CLEAN_STOP_PHRASE: &str = "exited with code 143 (terminated)";
 /// Talos logs these when a service has exited or could not be started.
 const TALOS_SERVICE_FAILURE_PHRASES: &str = "](failed): |](waiting): error running";
 
@@ -151,7 +153,7 @@ fn is_continuation(line: &str) -> bool {
 fn new_message(level: LogLevel, text: String, age: Duration) -> Option<LogMessage> {
     let lowercase = text.to_lowercase();
     let is_uninformative = contains_any(&lowercase, EXIT_NOTICE_PHRASES) || contains_any(&lowercase, ROUTINE_PHRASES);
-    if level != LogLevel::Fatal && is_uninformative {
+    if level != LogLevel::Fatal && is_uninformative || lowercase.contains(CLEAN_STOP_PHRASE) {
         return None;
     }
     let mut hasher = DefaultHasher::new();

@@ -8,6 +8,8 @@ use super::contains_any;
 const PHRASES_BY_CLASS: &[(ErrorClass, &str)] = &[
     // The rest of this message is the discarded event, which can contain any phrase.
     (ErrorClass::ControlPlaneConnection, "unable to write event (retry limit exceeded"),
+    // The kubelet logs the cause of each attempt separately.
+    (ErrorClass::ControlPlaneConnection, "update node status exceeds retry count"),
     (ErrorClass::PortInUse, "address already in use"),
     (
         ErrorClass::ResourceLimit,
@@ -128,6 +130,7 @@ mod tests {
             ("open /var/lib/kubelet/config.yaml: no such file or directory", ErrorClass::MissingFile),
             ("stat /etc/kubernetes/bootstrap-kubelet.conf: no such file or directory", ErrorClass::KubeletCredential),
             ("unable to write event (retry limit exceeded!) reason:cgroupv1", ErrorClass::ControlPlaneConnection),
+            ("update node status exceeds retry count", ErrorClass::ControlPlaneConnection),
             ("open /etc/encryption.yaml: permission denied", ErrorClass::FileAccess),
             ("failed to open database: permission denied", ErrorClass::FileAccess),
             ("cannot apply -experimental-initial-corrupt-check", ErrorClass::Other),
