@@ -62,7 +62,7 @@ use crate::platform::Disruption;
 use crate::playbook::Playbook;
 use crate::reason::{ReasonMessage, reason};
 use crate::safety::action_ledger::ActionLedger;
-use crate::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
+use crate::safety::blocker::{Blocker, PassedCheck, SafetyCheckResults, UnblockCondition};
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::state::view::ClusterView;
@@ -326,10 +326,11 @@ impl SafetyCheckContext<'_> {
             match (check.evaluate)(&ctx) {
                 Ok(reason) => {
                     let override_reason = operator_override::describe_override(check, &ctx);
-                    if override_reason.is_some() {
-                        results.overridden_check_names.push(check.name);
-                    }
-                    results.passed_checks.push((check.name, override_reason.unwrap_or(reason)));
+                    results.passed_checks.push(PassedCheck {
+                        check_name: check.name,
+                        is_overridden: override_reason.is_some(),
+                        reason: override_reason.unwrap_or(reason),
+                    });
                 }
                 Err(mut blocker) => {
                     if let UnblockCondition::ProbeReturnsResult(kind) = blocker.unblock_condition {

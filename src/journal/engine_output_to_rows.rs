@@ -8,6 +8,7 @@ use defib_engine::interface::record::{
     FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand,
     RunOutcome, StepIntent, StepOutcome,
 };
+use defib_engine::safety::blocker::PassedCheck;
 use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::UnixMs;
@@ -131,7 +132,7 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             node: node.clone(),
             requested_by: operator.clone(),
             is_only_tested_in_simulation: *is_only_tested_in_simulation,
-            passed_checks: passed_checks.iter().map(|(check, text)| passed_check(check, text)).collect(),
+            passed_checks: passed_checks.iter().map(passed_check).collect(),
         }),
         JournalRecord::StepEnded { run_id, step_id, action_description, outcome } => {
             outcome_body(run_id, step_id, action_description, outcome)
@@ -210,8 +211,12 @@ fn outcome_body(run_id: &str, step: &PlaybookStepId, action: &str, outcome: &Ste
     })
 }
 
-fn passed_check(check: &str, text: &str) -> record_body::PassedCheckEntry {
-    record_body::PassedCheckEntry { check: check.to_owned(), text: text.to_owned() }
+fn passed_check(passed: &PassedCheck) -> record_body::PassedCheckEntry {
+    record_body::PassedCheckEntry {
+        check: passed.check_name.to_owned(),
+        text: passed.reason.to_string(),
+        is_overridden: passed.is_overridden,
+    }
 }
 
 pub(super) fn unresolved_entry(unresolved: &FindingsLeftOpenByPlaybook) -> record_body::UnresolvedFindingsEntry {

@@ -334,6 +334,9 @@ pub struct PassedCheckEntry {
     pub check: String,
     /// The measured values.
     pub text: String,
+    /// The check passed only because an operator requested the run. Absent if false, and in older records.
+    #[serde(rename = "overridden", skip_serializing_if = "std::ops::Not::not")]
+    pub is_overridden: bool,
 }
 
 /// The outcome of a step.

@@ -6,8 +6,7 @@
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::PlaybookDecision;
-use defib_engine::reason::ReasonMessage;
-use defib_engine::safety::blocker::{Blocker, UnblockCondition};
+use defib_engine::safety::blocker::{Blocker, PassedCheck, UnblockCondition};
 use defib_engine::time::MonotonicTime;
 use defib_journal::record_body;
 use schemars::JsonSchema;
@@ -169,6 +168,10 @@ pub struct PassedCheckJson {
     #[serde(default)]
     #[serde(rename = "figures")]
     pub message_values: Value,
+    /// The check skips a condition because an operator starts the run. Permissions, confirmations and explicit options
+    /// do not count. Absent if false.
+    #[serde(default, rename = "overridden", skip_serializing_if = "std::ops::Not::not")]
+    pub is_overridden: bool,
 }
 
 /// A blocker: a check that did not pass.
@@ -266,11 +269,12 @@ fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> Playbook
     }
 }
 
-fn passed_check_to_json((check, message): &(&'static str, ReasonMessage)) -> PassedCheckJson {
+fn passed_check_to_json(passed: &PassedCheck) -> PassedCheckJson {
     PassedCheckJson {
-        check: (*check).to_owned(),
-        text: message.to_string(),
-        message_values: reason::message_values_to_json(message),
+        check: passed.check_name.to_owned(),
+        text: passed.reason.to_string(),
+        message_values: reason::message_values_to_json(&passed.reason),
+        is_overridden: passed.is_overridden,
     }
 }
 

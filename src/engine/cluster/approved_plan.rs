@@ -193,8 +193,7 @@ impl ClusterEngine {
             let is_exempt = exempt_checks.contains(&blocker.check_name)
                 || blocker.unblock_condition == UnblockCondition::OperatorApproval;
             if !is_exempt && !results.blockers.contains(&blocker) {
-                results.passed_checks.retain(|(name, _)| *name != blocker.check_name);
-                results.overridden_check_names.retain(|name| *name != blocker.check_name);
+                results.passed_checks.retain(|passed| passed.check_name != blocker.check_name);
                 results.blockers.push(blocker);
             }
         }

@@ -586,7 +586,7 @@ impl PlaybookEvaluation {
 /// detects that the plan changed after the operator saw it, and a collision gains an attacker nothing.
 fn plan_fingerprint(playbook: &str, node: &str, steps: &[String], results: &SafetyCheckResults) -> String {
     let label = |mark: char, name: &str| format!("{mark}{name}");
-    let passed = results.passed_checks.iter().map(|(name, _)| label('+', name));
+    let passed = results.passed_checks.iter().map(|passed| label('+', passed.check_name));
     let blockers = results.blockers.iter().map(|blocker| label('-', blocker.check_name));
     let names = [playbook.to_owned(), node.to_owned()].into_iter().chain(steps.iter().cloned());
     let parts: Vec<String> = names.chain(passed).chain(blockers).collect();

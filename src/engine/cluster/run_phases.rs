@@ -282,7 +282,7 @@ impl ClusterEngine {
             node: run.target_node.clone(),
             operator: run.operator_request.as_ref().map(|operator| operator.requested_by.clone()),
             passed_checks: evaluation
-                .map(|evaluation| evaluation.check_results.passed_check_messages())
+                .map(|evaluation| evaluation.check_results.passed_checks.clone())
                 .unwrap_or_default(),
             is_only_tested_in_simulation: !run.playbook.test_evidence.is_lab_tested_or_read_only(),
         });

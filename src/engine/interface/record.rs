@@ -11,6 +11,7 @@ use std::fmt;
 use crate::action::{Action, ActionRiskLevel};
 use crate::finding::FindingKey;
 use crate::observation::{ClusterChange, ClusterId, NodeName};
+use crate::safety::blocker::PassedCheck;
 use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::state::apiserver_route::ApiRoute;
 use crate::time::UnixMs;
@@ -82,7 +83,7 @@ pub enum JournalRecord {
         /// The operator who started the run; `None` if defib started it.
         operator: Option<String>,
         /// Each check that passed, with its measured values.
-        passed_checks: Vec<(&'static str, String)>,
+        passed_checks: Vec<PassedCheck>,
         /// The playbook was tested only in simulation.
         is_only_tested_in_simulation: bool,
     },

@@ -11,10 +11,7 @@ use crate::time::{HumanDuration, MonotonicTime};
 /// The results of all checks for one playbook on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SafetyCheckResults {
-    /// Each check that passed, with its message.
-    pub passed_checks: Vec<(&'static str, ReasonMessage)>,
-    /// The passed checks whose message names a condition that the operator overrides.
-    pub overridden_check_names: Vec<&'static str>,
+    pub passed_checks: Vec<PassedCheck>,
     /// Each check that did not pass.
     pub blockers: Vec<Blocker>,
 }
@@ -24,11 +21,16 @@ impl SafetyCheckResults {
     pub fn is_not_applicable(&self) -> bool {
         self.blockers.iter().any(Blocker::is_not_applicable)
     }
+}
 
-    /// Returns each check that passed, with its rendered message.
-    pub fn passed_check_messages(&self) -> Vec<(&'static str, String)> {
-        self.passed_checks.iter().map(|(check, reason)| (*check, reason.to_string())).collect()
-    }
+/// A check that does not block the run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PassedCheck {
+    pub check_name: &'static str,
+    /// Why the check passed, with the measured values.
+    pub reason: ReasonMessage,
+    /// The check passed only because an operator requested the run. `reason` names the overridden condition.
+    pub is_overridden: bool,
 }
 
 /// The check that blocks until an operator allows the playbook.

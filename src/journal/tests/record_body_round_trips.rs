@@ -215,7 +215,8 @@ fn arb_playbook_blocker() -> impl Strategy<Value = RecordBody> {
 
 fn arb_run_starting() -> impl Strategy<Value = RecordBody> {
     let fields = any::<(Strings3, Option<String>, Option<String>, bool)>();
-    let passed_checks = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
+    let to_entry = |(check, text, is_overridden)| PassedCheckEntry { check, text, is_overridden };
+    let passed_checks = vec(any::<(String, String, bool)>().prop_map(to_entry), 0..3);
     (fields, passed_checks).prop_map(
         |(((run_id, playbook, node), incident, requested_by, is_only_tested_in_simulation), passed_checks)| {
             RecordBody::RunStarting(RunStartingBody {

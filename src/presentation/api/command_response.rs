@@ -83,10 +83,6 @@ pub struct OnDemandPlanJson {
     /// The checks that passed.
     #[serde(rename = "passed")]
     pub passed_checks: Vec<PassedCheckJson>,
-    /// The passed checks that skip a condition because an operator starts the run. Permissions, confirmations and
-    /// explicit options do not count. Absent if there are none.
-    #[serde(default, rename = "overridden", skip_serializing_if = "Vec::is_empty")]
-    pub overridden_check_names: Vec<String>,
     /// The checks that block it.
     #[serde(rename = "holds")]
     pub blockers: Vec<BlockerJson>,
@@ -161,7 +157,6 @@ fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OnDemandPlanJson {
         is_runnable: plan.has_no_blockers(),
         is_only_tested_in_simulation: !playbook_test_evidence.is_lab_tested_or_read_only(),
         passed_checks: check_results.passed_checks.iter().map(super::passed_check_to_json).collect(),
-        overridden_check_names: check_results.overridden_check_names.iter().map(ToString::to_string).collect(),
         blockers: check_results.blockers.iter().map(|blocker| super::blocker_to_json(blocker, now)).collect(),
         remaining_runs_text: remaining_runs_text.clone(),
         verification_text: verification_text.clone(),

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_engine::interface::settings::OperatingMode;
+use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::time::MonotonicTime;
 use defib_journal::record_body::{
     BlockerRecordBody, ConditionChange, ConfigReloadBody, FindingBody, OperatorCommandKind, OperatorCommandRecordBody,
-    ProcessStartBody, RegressionBody, RunEndBody, RunStartingBody, StepOutcomeBody,
+    PassedCheckEntry, ProcessStartBody, RegressionBody, RunEndBody, RunStartingBody, StepOutcomeBody,
 };
 use defib_journal::{RecordBody, StepIntentOutcome};
 use defib_system::wall_clock;
@@ -217,7 +218,21 @@ fn describe_allowed(allowed: &BTreeSet<String>, simulation_tested: &BTreeSet<Str
     }
 }
 
-/// Shows only the number of checks: the record has each check with its values.
+/// Counts a run's checks and names the overridden ones. The record has each check with its values.
+pub(super) fn summarize_checks(checks: &[PassedCheckEntry]) -> String {
+    let overridden: Vec<String> =
+        checks.iter().filter(|entry| entry.is_overridden).map(|entry| format!("`{}`", entry.check)).collect();
+    let total = checks.len();
+    if overridden.is_empty() {
+        return format!("all {total} safety checks passed");
+    }
+    format!(
+        "{} of {total} safety checks passed, with {} overridden",
+        total - overridden.len(),
+        join_with_and(&overridden)
+    )
+}
+
 fn describe_run_start(start: &RunStartingBody) -> String {
     let RunStartingBody {
         run_id: run,
@@ -231,8 +246,8 @@ fn describe_run_start(start: &RunStartingBody) -> String {
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
     let requester = requested_by.as_ref().map_or(String::new(), |operator| format!(", requested by {operator}"));
     let caveat = if *is_only_tested_in_simulation { ". This playbook has been tested only in simulation" } else { "" };
-    let check_count = passed_checks.len();
-    format!("{run} {playbook} on {node}{incident}: all {check_count} safety checks passed{requester}{caveat}")
+    let checks = summarize_checks(passed_checks);
+    format!("{run} {playbook} on {node}{incident}: {checks}{requester}{caveat}")
 }
 
 /// Who gave which command.
@@ -329,6 +344,18 @@ mod tests {
             "passed": [{"check": "fresh", "text": "x"}, {"check": "budget", "text": "y"}],
         });
         assert_eq!(render("decision", &body), "R-1 restart-kubelet on cp2 for I-4: all 2 safety checks passed");
+    }
+
+    #[test]
+    fn run_start_names_overridden_checks() {
+        let body = json!({
+            "run": "R-1", "playbook": "start-haproxy", "node": "cp2", "by": "root",
+            "passed": [{"check": "fresh"}, {"check": "budget"}, {"check": "undisturbed", "overridden": true}],
+        });
+        assert_eq!(
+            render("decision", &body),
+            "R-1 start-haproxy on cp2: 2 of 3 safety checks passed, with `undisturbed` overridden, requested by root"
+        );
     }
 
     #[test]

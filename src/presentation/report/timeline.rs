@@ -337,10 +337,8 @@ impl TimelineBuilder {
             self.reported.insert(record.run_id.clone());
             // A safety check that has passed once needs no explanation later.
             self.reported.extend(passed_checks.iter().map(|result| result.check.clone()));
-            self.push_defib_entry(
-                at,
-                format!("started playbook {playbook} on {node} (all {} safety checks passed)", passed_checks.len()),
-            );
+            let checks = journal_record_line::summarize_checks(passed_checks);
+            self.push_defib_entry(at, format!("started playbook {playbook} on {node} ({checks})"));
         } else {
             let is_first = self.reported.insert(format!("evidence {playbook}"));
             self.push_or_omit(is_first, at, format!("started saving logs from {node} (read-only)"));

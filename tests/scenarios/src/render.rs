@@ -151,9 +151,9 @@ fn record_lines(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFind
             let mut lines =
                 single_line("decision", format!("{run_id} {playbook} {node} for {incident}{operator_suffix}"));
             let (detailed, brief): (Vec<_>, Vec<_>) =
-                passed_checks.iter().partition(|(check, _)| verbose.contains(check));
-            lines.extend(detailed.iter().map(|(check, text)| format!("{:17}{check}: {text}", "")));
-            let names: Vec<_> = brief.iter().map(|(check, _)| check.to_string()).collect();
+                passed_checks.iter().partition(|passed| passed.is_overridden || verbose.contains(passed.check_name));
+            lines.extend(detailed.iter().map(|passed| format!("{:17}{}: {}", "", passed.check_name, passed.reason)));
+            let names: Vec<_> = brief.iter().map(|passed| passed.check_name).collect();
             lines.extend(names.chunks(CHECKS_PER_LINE).map(|names| format!("{:17}{}", "", names.join(", "))));
             lines
         }

@@ -377,10 +377,12 @@ mod tests {
 
     #[test]
     fn plans_warn_about_overridden_checks() {
-        let checks = json!([{ "check": "fresh", "text": "recent" }, { "check": "undisturbed", "text": "overridden" }]);
+        let checks = json!([
+            { "check": "fresh", "text": "recent" },
+            { "check": "undisturbed", "text": "overridden", "overridden": true },
+        ]);
         let plan = OnDemandPlanJson {
             passed_checks: serde_json::from_value(checks).unwrap(),
-            overridden_check_names: vec!["undisturbed".to_owned()],
             ..runnable_plan("restart-kubelet", "cp1", "service")
         };
         let warning = "    ! undisturbed: overridden";

@@ -127,7 +127,7 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
         lines.push(format!("    ✗ {}: {}", blocker.safety_check_name, blocker.text_with_unblock_clause()));
     }
     lines.extend(render_overridden_checks(plan));
-    for passed in plan.passed_checks.iter().filter(|passed| !plan.overridden_check_names.contains(&passed.check)) {
+    for passed in plan.passed_checks.iter().filter(|passed| !passed.is_overridden) {
         lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
     }
     lines.push(format!("    risk: {}", describe_risk_level(&plan.risk_level)));
@@ -138,7 +138,7 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
 
 /// Renders a warning for each check that would block an automatic run.
 pub(super) fn render_overridden_checks(plan: &OnDemandPlanJson) -> impl Iterator<Item = String> {
-    let overridden = plan.passed_checks.iter().filter(|passed| plan.overridden_check_names.contains(&passed.check));
+    let overridden = plan.passed_checks.iter().filter(|passed| passed.is_overridden);
     overridden.map(|passed| format!("    ! {}: {}", passed.check, passed.text))
 }
 

@@ -16,7 +16,7 @@ use super::time_format::format_duration;
 use super::would_have_run::is_permission_blocker;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
-use crate::report::journal_record_line::{describe_run_outcome, describe_step};
+use crate::report::journal_record_line::{describe_run_outcome, describe_step, summarize_checks};
 
 /// Maximum number of reasons listed for why nothing was done.
 const MAX_REASONS: usize = 8;
@@ -69,12 +69,8 @@ impl IncidentRun<'_> {
             Some(other_incident) if other_incident != incident => format!(" for {other_incident}"),
             _ => String::new(),
         };
-        let checks = start.passed_checks.len();
-        let text = format!(
-            "{prefix} playbook {} on {}{other_incident} (all {checks} safety checks passed)",
-            self.playbook(),
-            self.node()
-        );
+        let checks = summarize_checks(&start.passed_checks);
+        let text = format!("{prefix} playbook {} on {}{other_incident} ({checks})", self.playbook(), self.node());
         let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..cited_statement(text, [row.seq]) }];
         let nested =
             |text, row: &RecordSeqAndTime| ReportStatement { indent_level: 1, ..cited_statement(text, [row.seq]) };

@@ -286,7 +286,7 @@ fn follow_up_checkbox(first_plan: &RecoveryPlan, follow_ups: &[&RecoveryPlan]) -
                         @if plan.playbook != first_plan.playbook {
                             ". " span.quiet { "Can it be undone? " (description.reversibility_notes.join(" ")) }
                         }
-                        @if !plan.check_results.overridden_check_names.is_empty() {
+                        @if plan.check_results.passed_checks.iter().any(|passed| passed.is_overridden) {
                             dl.facts { (override_warnings(plan)) }
                         }
                     }
@@ -302,13 +302,10 @@ fn follow_up_checkbox(first_plan: &RecoveryPlan, follow_ups: &[&RecoveryPlan]) -
 
 /// Renders a definition list entry for each check that starting the plan would override.
 fn override_warnings(plan: &RecoveryPlan) -> Markup {
-    let results = &plan.check_results;
     html! {
-        @for (check, text) in &results.passed_checks {
-            @if results.overridden_check_names.contains(check) {
-                dt { "Warning" }
-                dd.warning { "The safety check " code { (check) } " will be " (text) "." }
-            }
+        @for passed in plan.check_results.passed_checks.iter().filter(|passed| passed.is_overridden) {
+            dt { "Warning" }
+            dd.warning { "The safety check " code { (passed.check_name) } " will be " (passed.reason) "." }
         }
     }
 }
@@ -317,10 +314,9 @@ fn override_warnings(plan: &RecoveryPlan) -> Markup {
 fn passed_checks(plan: &RecoveryPlan) -> Markup {
     html! {
         ul.holds {
-            @for (check, text) in &plan.check_results.passed_checks {
-                @let is_overridden = plan.check_results.overridden_check_names.contains(check);
-                @let level = if is_overridden { HealthLevel::Risk } else { HealthLevel::Healthy };
-                li { (components::health_level_symbol(level)) " " code { (check) } ": " (text) }
+            @for passed in &plan.check_results.passed_checks {
+                @let level = if passed.is_overridden { HealthLevel::Risk } else { HealthLevel::Healthy };
+                li { (components::health_level_symbol(level)) " " code { (passed.check_name) } ": " (passed.reason) }
             }
         }
         p.quiet {

@@ -16,7 +16,7 @@ use defib_engine::interface::status::{Finding, FollowUpRun, PlaybookDecision, Ru
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::action_ledger::RateLimitUsage;
-use defib_engine::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
+use defib_engine::safety::blocker::{Blocker, PassedCheck, SafetyCheckResults, UnblockCondition};
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::{ClockReading, UnixMs};
 use defib_journal::RecordBody;
@@ -51,6 +51,10 @@ fn prod_cluster() -> MonitoredClusterInfo {
 
 fn reason(text: &str) -> ReasonMessage {
     ReasonMessage::new("{text}", vec![("text", MessageValue::Text(text.to_owned()))])
+}
+
+fn passed_check(check_name: &'static str, text: &str) -> PassedCheck {
+    PassedCheck { check_name, reason: reason(text), is_overridden: false }
 }
 
 fn finding_key(rule_name: &'static str, node: Option<&str>) -> FindingKey {
@@ -139,8 +143,7 @@ fn blocked_decisions() -> Vec<PlaybookDecision> {
         node: node.to_owned(),
         trigger_finding: finding_key("apiserver-down", Some(node)),
         check_results: SafetyCheckResults {
-            passed_checks: vec![("fresh", reason("7 probes, the oldest 2.1s"))],
-            overridden_check_names: Vec::new(),
+            passed_checks: vec![passed_check("fresh", "7 probes, the oldest 2.1s")],
             blockers,
         },
         test_evidence: PlaybookTestEvidence::SimulatedOnly,
@@ -436,7 +439,7 @@ fn escapes_names_and_evidence() {
     }
     for decision in &mut status.playbook_decisions {
         (decision.playbook, decision.node) = (HOSTILE.to_owned(), HOSTILE.to_owned());
-        decision.check_results.passed_checks.push(("fresh", reason(HOSTILE)));
+        decision.check_results.passed_checks.push(passed_check("fresh", HOSTILE));
         decision.check_results.blockers.push(Blocker {
             check_name: "quorum",
             reason: reason(HOSTILE),
@@ -550,8 +553,7 @@ fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCon
         risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
         playbook_test_evidence: PlaybookTestEvidence::SimulatedOnly,
         check_results: SafetyCheckResults {
-            passed_checks: vec![("fresh", reason("7 probes"))],
-            overridden_check_names: Vec::new(),
+            passed_checks: vec![passed_check("fresh", "7 probes")],
             blockers: blocked_by
                 .map(|(check_name, unblock_condition)| Blocker {
                     check_name,
@@ -570,8 +572,9 @@ fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCon
 #[test]
 fn recovery_page_warns_about_overridden_checks() {
     let mut plan = restart_kubelet_plan("cp1", None);
-    plan.check_results.passed_checks.push(("undisturbed", reason("overridden")));
-    plan.check_results.overridden_check_names.push("undisturbed");
+    plan.check_results
+        .passed_checks
+        .push(PassedCheck { is_overridden: true, ..passed_check("undisturbed", "overridden") });
     let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: vec![plan] };
     let page = render_recovery_page(
         &prod_cluster(),
