@@ -124,6 +124,7 @@ struct ObservationState {
     component_evidence: EvidenceTracker,
     /// Results of probes sent before this time are ignored: they describe machines that the cluster no longer has.
     ignore_probes_sent_before: MonotonicTime,
+    removed_probes: reconfigure::RemovedProbes,
     probe_bursts: BurstScheduler,
     /// For each probe expedited for a playbook, the time of the observation that it is meant to replace.
     expedited_probes: BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime>,
@@ -272,7 +273,9 @@ impl ClusterEngine {
 
     /// Stores an observation. Returns whether the cluster must be polled immediately.
     fn observe(&mut self, observation: Observation, now: ClockReading) -> bool {
-        if observation.sent_at < self.observation_state.ignore_probes_sent_before {
+        if observation.sent_at < self.observation_state.ignore_probes_sent_before
+            || self.observation_state.removed_probes.is_late_result(&observation)
+        {
             return false;
         }
         if observation.kind == ProbeKind::ComponentReport {

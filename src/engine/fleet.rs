@@ -117,8 +117,8 @@ impl FleetEngine {
             let mut cluster = cluster.unwrap_or_else(|| {
                 ClusterEngine::new(restore_cluster_state(id, settings, &playbooks, saved, saved_at))
             });
-            let reset_observations_at = if is_added || readdressed.contains(id) { Some(now.monotonic) } else { None };
-            cluster.reconfigure(config.clone(), settings.mode, &playbooks, reset_observations_at);
+            let have_nodes_changed = is_added || readdressed.contains(id);
+            cluster.reconfigure(config.clone(), settings.mode, &playbooks, have_nodes_changed, now.monotonic);
             if is_added {
                 let health = DefibProcessHealth {
                     timer_lag: self.timer_lag,
@@ -129,7 +129,14 @@ impl FleetEngine {
             configured.push(cluster);
         }
         for (id, mut cluster) in previous {
-            cluster.reconfigure(ClusterSettings::default(), settings.mode, &playbooks, Some(now.monotonic));
+            let have_nodes_changed = true;
+            cluster.reconfigure(
+                ClusterSettings::default(),
+                settings.mode,
+                &playbooks,
+                have_nodes_changed,
+                now.monotonic,
+            );
             self.removed_clusters.insert(id, cluster);
         }
         self.engines = IndexedClusterEngines::new(configured.into_iter());

@@ -113,6 +113,8 @@ struct TrackedIncident {
     preceding_playbook_run_id: Option<String>,
     /// An earlier process opened it, so its duration is not known here.
     predates_defib_restart: bool,
+    /// A reload closed one of its findings, so defib cannot confirm the recovery.
+    has_unmonitored_finding: bool,
     /// All its findings, including closed ones. Bounded by the cluster's rules and nodes.
     history: BTreeMap<FindingKey, FindingHistory>,
 }
@@ -183,6 +185,13 @@ impl IncidentTracker {
         let tracked = self.tracked.iter_mut().find(|tracked| tracked.current.open_findings.contains(key))?;
         tracked.is_write_urgent = true;
         Some(tracked.current.id.clone())
+    }
+
+    /// Records that a finding closes because defib can no longer evaluate it.
+    pub(crate) fn mark_unmonitored(&mut self, key: &FindingKey) {
+        for tracked in &mut self.tracked {
+            tracked.has_unmonitored_finding |= tracked.current.open_findings.contains(key);
+        }
     }
 
     /// Groups the open findings into incidents. `step` is the step that is running or being verified.
@@ -424,6 +433,7 @@ impl TrackedIncident {
             is_write_urgent: preceding_run_id.is_some(),
             preceding_playbook_run_id: preceding_run_id.map(str::to_owned),
             predates_defib_restart: false,
+            has_unmonitored_finding: false,
             history: BTreeMap::new(),
         }
     }
@@ -439,7 +449,12 @@ impl TrackedIncident {
             records.push(incident_record(&self.current, self.opening_message()));
         }
         self.current.state = IncidentState::Closed;
-        records.push(incident_record(&self.current, format!("resolved after {}", self.describe_duration(now))));
+        let text = if std::mem::take(&mut self.has_unmonitored_finding) {
+            "defib cannot confirm the recovery after a configuration change".to_owned()
+        } else {
+            format!("resolved after {}", self.describe_duration(now))
+        };
+        records.push(incident_record(&self.current, text));
         self.dirty_since = None;
         self.is_write_urgent = false;
     }
@@ -474,6 +489,7 @@ impl TrackedIncident {
     fn merge(&mut self, duplicate: TrackedIncident) {
         self.current.open_findings.extend(duplicate.current.open_findings);
         self.is_write_urgent |= duplicate.is_write_urgent;
+        self.has_unmonitored_finding |= duplicate.has_unmonitored_finding;
         for (key, history) in duplicate.history {
             let merged = self.history.entry(key).or_default();
             *merged = FindingHistory {

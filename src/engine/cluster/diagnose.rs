@@ -85,10 +85,15 @@ impl ClusterEngine {
         let view = ClusterView { extends_timeout_freshness: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
         let memory_increases = view.observations.memory_histories.memory_increases();
         let mut newly_suspect_targets = Vec::new();
+        let mut unmonitored = Vec::new();
         tracker.update_all(|key, tracked| {
             let rule = tracked.rule;
             let finding_was_open = tracked.debouncer().open_since().is_some();
             let verdict = evaluate_rule(&view, rule, &key.subject, finding_was_open);
+            if self.observation_state.removed_probes.prevents_closing(tracked, &verdict) {
+                poll.journal_batch.records.extend(tracked.stop_monitoring(key));
+                unmonitored.push(key.clone());
+            }
             let raised = matches!(verdict, RuleVerdict::Raised(_)) && !finding_was_open;
             if raised && tracked.debouncer().pending_since().is_none() && rule.severity.is_outage_or_degraded() {
                 newly_suspect_targets.push(match &key.subject {
@@ -106,6 +111,9 @@ impl ClusterEngine {
                 poll.journal_batch.records.push(record);
             }
         });
+        for key in &unmonitored {
+            self.incidents.mark_unmonitored(key);
+        }
         for target in newly_suspect_targets {
             self.observation_state.probe_bursts.on_rule_raised(target, now.monotonic);
         }

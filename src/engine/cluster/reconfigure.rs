@@ -14,14 +14,37 @@ use super::api_route_selection::RouteSelector;
 use super::approved_plan::FollowUpCancellation;
 use super::circuit_breaker::CircuitBreaker;
 use super::finding_table::FindingTable;
-use super::tracked_finding::{TrackedFinding, finding_changed_record};
+use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, ClusterStatus, ObservationState};
+use crate::component_evidence::EvidenceTracker;
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
-use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
+use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, StackLayer};
 use crate::interface::settings::{ClusterSettings, OperatingMode};
-use crate::observation::{ProbeConfigPrerequisite, ProbeKind};
+use crate::observation::{Observation, ProbeConfigPrerequisite, ProbeKind};
 use crate::playbook::Playbook;
 use crate::time::MonotonicTime;
+
+/// The probe kinds that a reload disabled, for example by removing a credential.
+#[derive(Default)]
+pub(super) struct RemovedProbes {
+    removed_at: BTreeMap<ProbeKind, MonotonicTime>,
+}
+
+impl RemovedProbes {
+    /// Whether the result was in flight when its probe was removed. If it were stored, it would count as stale forever.
+    pub(super) fn is_late_result(&self, observation: &Observation) -> bool {
+        let Some(&removed_at) = self.removed_at.get(&observation.kind) else { return false };
+        let is_new_port_check = observation.kind.works_without_credential() && observation.sent_at > removed_at;
+        !is_new_port_check
+    }
+
+    /// Whether the finding was last seen before the removal of the probe that its verdict lacks.
+    pub(super) fn prevents_closing(&self, finding: &TrackedFinding, verdict: &RuleVerdict) -> bool {
+        let RuleVerdict::Unknown(reason) = verdict else { return false };
+        let removed_at = reason.unconfigured_probe().and_then(|kind| self.removed_at.get(&kind));
+        removed_at.is_some_and(|at| finding.is_detected() && finding.history().last_seen_at.monotonic <= *at)
+    }
+}
 
 /// Returns every finding that is possible with these settings, from the lowest layer up.
 pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, &'static DiagnosisRule)> {
@@ -79,18 +102,18 @@ pub(super) fn available_playbooks(settings: &ClusterSettings, all: &[Arc<Playboo
 }
 
 impl ClusterEngine {
-    /// Applies these settings. `nodes_changed_at` is the time at which the cluster's machines or addresses changed, if
-    /// they did; no run may be in progress then.
+    /// Applies these settings. If the cluster's machines or addresses have changed, no run may be in progress.
     pub(crate) fn reconfigure(
         &mut self,
         settings: ClusterSettings,
         mode: OperatingMode,
         playbooks: &[Arc<Playbook>],
-        nodes_changed_at: Option<MonotonicTime>,
+        have_nodes_changed: bool,
+        now: MonotonicTime,
     ) {
         let playbooks = available_playbooks(&settings, playbooks);
         let mut previous: BTreeMap<_, _> = std::mem::take(&mut self.tracked_findings).into_entries().collect();
-        if let Some(now) = nodes_changed_at {
+        if have_nodes_changed {
             previous.clear();
             self.run_state.active_run = None;
             self.observation_state = ObservationState { ignore_probes_sent_before: now, ..ObservationState::default() };
@@ -102,20 +125,24 @@ impl ClusterEngine {
             self.past_runs.escalations.keep_failures_until_probed_again();
             self.status = ClusterStatus::default();
         }
-        self.observation_state
-            .store
-            .forget_probe_kinds(&self.settings.enabled_probes.difference(&settings.enabled_probes).copied().collect());
+        let ObservationState { store, component_evidence, removed_probes, .. } = &mut self.observation_state;
+        removed_probes.removed_at.retain(|kind, _| !settings.enabled_probes.contains(kind));
+        for &kind in self.settings.enabled_probes.difference(&settings.enabled_probes) {
+            removed_probes.removed_at.insert(kind, now);
+            store.forget_probe_kind(kind);
+            if kind == ProbeKind::ComponentReport {
+                *component_evidence = EvidenceTracker::default();
+            }
+        }
         let tracked = possible_findings(&settings).into_iter().map(|(key, rule)| {
             let entry = previous.remove(&key).unwrap_or_else(|| TrackedFinding::new(rule));
             (key, entry)
         });
         self.tracked_findings = FindingTable::new(tracked.collect());
         // These findings are no longer evaluated.
-        for (key, _) in previous.into_iter().filter(|(_, entry)| entry.open_since().is_some()) {
-            let text = "no longer monitored after a configuration change".to_owned();
-            let is_open = false;
-            let is_flapping = false;
-            self.journal_outbox.pending_records.push(finding_changed_record(&key, is_open, is_flapping, text));
+        for (key, entry) in &mut previous {
+            self.journal_outbox.pending_records.extend(entry.stop_monitoring(key));
+            self.incidents.mark_unmonitored(key);
         }
         self.settings = settings;
         self.action_policy.mode = mode;

@@ -78,6 +78,14 @@ impl TrackedFinding {
         }
     }
 
+    /// Resets a finding that defib can no longer evaluate. Returns the record that closes it, if it was open.
+    pub(super) fn stop_monitoring(&mut self, key: &FindingKey) -> Option<JournalRecord> {
+        let previous = std::mem::replace(self, TrackedFinding::new(self.rule));
+        let text = "no longer monitored after a configuration change";
+        let (is_open, is_flapping) = (false, false);
+        previous.open_since().map(|_| finding_changed_record(key, is_open, is_flapping, text.to_owned()))
+    }
+
     pub(super) fn history(&self) -> &DetectionHistory {
         self.history.as_deref().unwrap_or_else(|| &EMPTY_HISTORY)
     }
@@ -389,7 +397,7 @@ impl DetectionHistory {
 }
 
 /// Builds the record of a finding that opened or closed.
-pub(crate) fn finding_changed_record(key: &FindingKey, opened: bool, flapping: bool, text: String) -> JournalRecord {
+fn finding_changed_record(key: &FindingKey, opened: bool, flapping: bool, text: String) -> JournalRecord {
     JournalRecord::FindingChanged {
         key: key.clone(),
         is_open: opened,

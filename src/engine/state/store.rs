@@ -194,13 +194,24 @@ impl ObservationStore {
         }
     }
 
-    /// Drops the observations of these kinds, which defib no longer probes.
-    pub fn forget_probe_kinds(&mut self, kinds: &BTreeSet<ProbeKind>) {
+    /// Drops the observations of a kind that defib no longer probes, and the facts that only that kind would update.
+    pub fn forget_probe_kind(&mut self, removed: ProbeKind) {
         for known in self.latest_by_node.values_mut().chain([&mut self.latest_for_vip, &mut self.latest_for_cluster]) {
-            known.remove_kinds(|kind| kinds.contains(kind));
+            known.remove(removed);
         }
-        if kinds.contains(&ProbeKind::ClusterApi) {
-            self.cluster_api.clear();
+        match removed {
+            ProbeKind::Apiserver => {
+                self.apiserver_failures = ApiserverFailures::default();
+                self.etcd_access_failures = EtcdAccessFailures::default();
+            }
+            ProbeKind::ClusterApi => self.cluster_api.clear(),
+            ProbeKind::ControlPlaneObjects => self.cordoned_nodes.clear(),
+            ProbeKind::HypervisorVm => self.nodes_with_destroyed_vm.clear(),
+            ProbeKind::KernelLog => self.last_readable_kernel_logs.clear(),
+            ProbeKind::KubeletLog => self.pod_start_failures = PodStartFailures::default(),
+            ProbeKind::LifecycleStage => self.last_lifecycle_stages.clear(),
+            ProbeKind::NodeContainers => self.apiserver_pods.clear(),
+            _ => {}
         }
     }
 

@@ -29,9 +29,9 @@ impl LatestResults {
         None
     }
 
-    pub(super) fn remove_kinds(&mut self, should_remove: impl Fn(&ProbeKind) -> bool) {
-        for slot in &mut self.0 {
-            slot.take_if(|observation| should_remove(&observation.kind));
+    pub(super) fn remove(&mut self, kind: ProbeKind) {
+        if let Some(slot) = self.0.get_mut(kind as usize) {
+            *slot = None;
         }
     }
 
