@@ -14,8 +14,8 @@ use self::fault_scope::FaultScope;
 use crate::interface::component_evidence::ComponentEvidence;
 use crate::interface::status::ClusterStatus;
 use crate::observation::{
-    ClusterChange, ComponentReport, ConfigSummary, LogSummary, NodeName, NodeProgram, ProbeData, ProbeKind,
-    ProbeOutcome, ServiceState,
+    ClusterChange, ComponentReport, ConfigSummary, LogSummary, NodeName, NodeProgram, NodeServices, ProbeKind,
+    ServiceState,
 };
 use crate::state::store::ObservationStore;
 use crate::time::{MonotonicTime, UnixMs};
@@ -118,8 +118,7 @@ impl EvidenceTracker {
         is_one_shot_check: bool,
         now: MonotonicTime,
     ) -> bool {
-        let services = store.latest_by_node.get(node).and_then(|latest| latest.get(&ProbeKind::NodeServices));
-        if !services.is_some_and(|services| matches!(services.outcome, ProbeOutcome::Healthy(_))) {
+        if store.latest_node_data::<NodeServices>(node).is_none() {
             return false;
         }
         let is_due = match self.nodes.get(node).and_then(|reports| reports.requested_at) {
@@ -146,15 +145,14 @@ impl EvidenceTracker {
 
 /// Returns `None` if the program has no systemd unit, or the node does not respond.
 fn systemd_unit_state(store: &ObservationStore, node: &NodeName, program: NodeProgram) -> Option<ServiceState> {
-    let latest = store.latest_by_node.get(node)?.get(&ProbeKind::NodeServices)?;
-    let ProbeOutcome::Healthy(ProbeData::NodeServices(listed)) = &latest.outcome else { return None };
+    let listed = store.latest_node_data::<NodeServices>(node)?;
     Some(listed.services.iter().find(|service| service.id.strip_suffix(".service") == Some(program.name()))?.state)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::ProbeFailure;
+    use crate::observation::{ProbeFailure, ProbeOutcome};
     use crate::testing::node_observation;
 
     fn requests_in_an_hour(services: ProbeOutcome, fault: Option<FaultScope>) -> usize {

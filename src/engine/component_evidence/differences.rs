@@ -7,8 +7,7 @@ use super::fault_scope::FaultScope;
 use super::{NodeReports, systemd_unit_state};
 use crate::interface::component_evidence::{ConfigDifference, DifferenceKind, NodeDifference};
 use crate::observation::{
-    ClusterChange, ClusterChangeKind, ConfigSummary, MachineMetrics, NodeName, NodeProgram, ProbeData, ProbeKind,
-    ProbeOutcome, ServiceState,
+    ClusterChange, ClusterChangeKind, ConfigSummary, MachineMetrics, NodeName, NodeProgram, ServiceState,
 };
 use crate::reason::join_with_and;
 use crate::state::store::ObservationStore;
@@ -150,10 +149,7 @@ fn find_clock_and_boot_differences(
     fault: &FaultScope,
     store: &ObservationStore,
 ) -> Vec<DifferenceKind> {
-    let metrics_of = |node: &NodeName| match &store.latest_by_node.get(node)?.get(&ProbeKind::MachineMetrics)?.outcome {
-        ProbeOutcome::Healthy(ProbeData::MachineMetrics(metrics)) => Some(&**metrics),
-        _ => None,
-    };
+    let metrics_of = |node: &NodeName| store.latest_node_data::<MachineMetrics>(node);
     let Some(actual) = metrics_of(node) else { return Vec::new() };
     let healthy = || fault.healthy_nodes.iter().filter_map(metrics_of);
     let offset_from = |other: &MachineMetrics| {

@@ -15,8 +15,8 @@ use std::time::Duration;
 use self::change_tracker::ChangeTracker;
 use self::latest_results::LatestResults;
 use crate::observation::{
-    APISERVER_POD_NAME, ClusterApiState, LifecycleStage, MachineReplacement, NodeName, Observation, PodContainer,
-    ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
+    APISERVER_POD_NAME, ClusterApiState, FromProbeData, LifecycleStage, MachineReplacement, NodeName, Observation,
+    PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
 use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
@@ -312,6 +312,12 @@ impl ObservationStore {
             ProbeTarget::WholeCluster(_) => self.latest_for_cluster.get(&kind),
             ProbeTarget::NetworkCheck(_) => None,
         }
+    }
+
+    /// Returns a node's newest probe data of type `T`, whatever its age; `None` if that probe failed.
+    pub(crate) fn latest_node_data<T: FromProbeData>(&self, node: &NodeName) -> Option<&T> {
+        let (_, data) = self.latest_by_node.get(node)?.get(&T::KIND)?.node_and_data()?;
+        T::from_data(data)
     }
 
     /// Iterates over the latest observations, in order.
