@@ -12,11 +12,13 @@ const MAX_STEPS: usize = 2;
 
 /// Returns a step for each class of fatal or repeating error that says more than a failed connection.
 pub(super) fn steps_for_quotes(status: &ClusterStatus, platform: Platform) -> Vec<String> {
-    let describe = |quote: &LogQuote| {
-        let (problem, advice) = advice::problem_and_advice(quote, platform)?;
-        Some(format!("{} on {} logs {problem}. {advice}.", quote.program.name(), quote.node))
-    };
-    select_quotes(&status.component_evidence.log_quotes).into_iter().filter_map(describe).collect()
+    let quotes = select_quotes(&status.component_evidence.log_quotes);
+    quotes.into_iter().filter_map(|quote| step_for_quote(quote, platform)).collect()
+}
+
+fn step_for_quote(quote: &LogQuote, platform: Platform) -> Option<String> {
+    let (problem, advice) = advice::problem_and_advice(quote, platform)?;
+    Some(format!("{} on {} logs {problem}. {advice}.", quote.program.name(), quote.node))
 }
 
 /// Whether the best quote names a kind of problem, so that the steps need not list what the logs might say.
@@ -25,9 +27,10 @@ pub(super) fn is_problem_named(status: &ClusterStatus) -> bool {
     best.is_some_and(|quote| quote.needs_own_step && quote.class.is_specific())
 }
 
-/// Whether the best quote reports damaged data.
-pub(super) fn quotes_damaged_data(status: &ClusterStatus) -> bool {
-    status.component_evidence.log_quotes.first().is_some_and(|quote| quote.class == ErrorClass::DamagedData)
+/// Returns the step for the best quote, if that quote reports damaged data.
+pub(super) fn step_for_damaged_data(status: &ClusterStatus, platform: Platform) -> Option<String> {
+    let best = status.component_evidence.log_quotes.first();
+    step_for_quote(best.filter(|quote| quote.needs_own_step && quote.class == ErrorClass::DamagedData)?, platform)
 }
 
 /// Returns the quotes that get a step, in the order of their steps.

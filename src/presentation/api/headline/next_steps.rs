@@ -9,7 +9,7 @@ use defib_engine::interface::status::{ClusterStatus, Finding};
 
 use super::activity::playbook_awaiting_recover_command;
 use super::down_ports::{PortAvailability, commands_in, has_command};
-use super::log_quote_step::{is_problem_named, quotes_damaged_data, steps_for_quotes};
+use super::log_quote_step::{is_problem_named, step_for_damaged_data, steps_for_quotes};
 use crate::api::{ClusterWithOperatingMode, HealthLevel, blockers};
 
 /// The first step if the root cause began on most nodes at once, and no log shows why.
@@ -74,11 +74,10 @@ pub(super) fn build_next_steps(
     {
         steps.push(SHARED_CAUSE_STEP.to_owned());
     }
-    let mut quote_steps = Vec::new();
+    let platform = cluster_and_mode.cluster.detected_environment(status).platform;
     // Damaged data outlasts its cause, such as a full disk.
-    if can_quote_explain_root || !is_root_open && quotes_damaged_data(status) {
-        quote_steps = steps_for_quotes(status, cluster_and_mode.cluster.detected_environment(status).platform);
-    }
+    let lasting_steps = || Vec::from_iter(step_for_damaged_data(status, platform).filter(|_| !is_root_open));
+    let quote_steps = if can_quote_explain_root { steps_for_quotes(status, platform) } else { lasting_steps() };
     if node_under_repair.is_some() {
         steps.extend(quote_steps.first().map(|step| format!("Do this only if the repair fails. {step}")));
     } else {
