@@ -46,6 +46,8 @@ struct RunningRehearsal {
     port: u16,
     lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
     _daemon: ChildGuard,
+    /// A killed rehearsal cannot remove its own journal.
+    _temp_dir: tempfile::TempDir,
 }
 
 impl RunningRehearsal {
@@ -53,8 +55,9 @@ impl RunningRehearsal {
         let port = reserve_port();
         let mut command = isolated_defib_command();
         command.args(["rehearse", scenario_name, "--speed", "40", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
-        let (daemon, lines) = ChildGuard::spawn_with_stdout_lines(&mut command);
-        RunningRehearsal { port, lines, _daemon: daemon }
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (daemon, lines) = ChildGuard::spawn_with_stdout_lines(command.env("TMPDIR", temp_dir.path()));
+        RunningRehearsal { port, lines, _daemon: daemon, _temp_dir: temp_dir }
     }
 
     fn await_scenario_end(&mut self) {
