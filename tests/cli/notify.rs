@@ -338,7 +338,7 @@ fn every_message_arrives_through_every_kill_in_order() {
     let sent = || {
         mock_receiver.requests().into_iter().filter(|request| request.headers["idempotency-key"].starts_with("left/"))
     };
-    let all_arrived = || sent().any(|request| request.headers["idempotency-key"] == key(count - 1));
+    let has_arrived = |number| sent().any(|request| request.headers["idempotency-key"] == key(number));
     for number in 0..kills {
         let before = sent().count();
         let daemon = env.spawn_daemon();
@@ -347,7 +347,7 @@ fn every_message_arrives_through_every_kill_in_order() {
         let started_at = Instant::now();
         while number % 2 == 0
             && sent().count() == before
-            && !all_arrived()
+            && !has_arrived(count - 1)
             && started_at.elapsed() < Duration::from_secs(30)
         {
             std::thread::sleep(Duration::from_millis(1));
@@ -356,7 +356,10 @@ fn every_message_arrives_through_every_kill_in_order() {
         daemon.signal(Signal::SIGKILL);
     }
     let _daemon = env.spawn_daemon();
-    wait_until("the last one arrives", all_arrived);
+    // The backlog grows with the number of kills, so the timeout applies to each hundred messages.
+    for number in (99..count).step_by(100).chain([count - 1]) {
+        wait_until(&format!("message {number} of {count} arrives"), || has_arrived(number));
+    }
     let mut arrived: Vec<(String, String)> = Vec::new();
     for ReceivedRequest { headers, body, .. } in sent() {
         let message = (headers["idempotency-key"].clone(), body);
