@@ -42,11 +42,12 @@ impl ScenarioRunner {
     /// Disables the probes whose names start with `prefix`, each with one result in flight. As in the daemon, those
     /// that work without a credential continue as port checks.
     fn remove_probes(&mut self, prefix: &str) -> Result<(), String> {
-        let enabled = &mut self.settings.clusters.entry(self.cluster.clone()).or_default().enabled_probes;
-        let removed: Vec<_> = enabled.iter().copied().filter(|kind| kind.spec().name.starts_with(prefix)).collect();
-        if removed.is_empty() {
-            return Err(format!("no configured probe starts with `{prefix}`"));
+        let has_prefix = |kind: &ProbeKind| kind.spec().name.starts_with(prefix);
+        if !ProbeKind::ALL.iter().any(has_prefix) {
+            return Err(format!("no probe name starts with `{prefix}`"));
         }
+        let enabled = &mut self.settings.clusters.entry(self.cluster.clone()).or_default().enabled_probes;
+        let removed: Vec<_> = enabled.iter().copied().filter(has_prefix).collect();
         enabled.retain(|kind| !removed.contains(kind));
         for (target, kind) in self.targets.clone().into_iter().filter(|(_, kind)| removed.contains(kind)) {
             self.send_probe(target, kind);
