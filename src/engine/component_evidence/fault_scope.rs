@@ -95,7 +95,8 @@ impl FaultScope {
     }
 }
 
-/// Returns the root cause of the worst incident, or else the first risk that is a malfunction of a program.
+/// Returns the root cause of the worst incident, or else the first risk that is a malfunction of a program. If
+/// the root cause's node has recovered, returns the failure that remains, because only its logs can explain it.
 fn find_root_and_start(status: &ClusterStatus) -> Option<(&FindingKey, UnixMs)> {
     let Some(incident) = status.worst_incident() else {
         let is_malfunction = |finding: &&Finding| {
@@ -113,7 +114,15 @@ fn find_root_and_start(status: &ClusterStatus) -> Option<(&FindingKey, UnixMs)> 
         .findings
         .iter()
         .filter(|finding| finding.severity.is_outage_or_degraded() && incident.open_findings.contains(&finding.key));
-    Some((status.root_cause()?, failures.map(|finding| finding.started_at).fold(opened_at, UnixMs::min)))
+    let began_at = failures.map(|finding| finding.started_at).fold(opened_at, UnixMs::min);
+    let root = status.root_cause()?;
+    let has_node_recovered =
+        root.subject.node().is_some() && incident.open_findings.iter().all(|key| key.subject != root.subject);
+    let remaining_failure = || {
+        let mut keys = status.independent_failures().map(|finding| &finding.key);
+        keys.find(|key| incident.open_findings.contains(key))
+    };
+    Some((if has_node_recovered { remaining_failure().unwrap_or(root) } else { root }, began_at))
 }
 
 fn programs_of(finding: &Finding) -> &'static [NodeProgram] {

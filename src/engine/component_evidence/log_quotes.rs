@@ -42,12 +42,16 @@ pub(super) fn select_quotes(
     for ((node, program), relevance) in &fault.logs {
         let Some(reports) = nodes.get(node) else { continue };
         let Some((read_at, log)) = reports.logs.get(program) else { continue };
-        let is_stopped = systemd_unit_state(store, node, *program) == Some(ServiceState::Stopped);
+        let unit_state = systemd_unit_state(store, node, *program);
+        let is_stopped = unit_state == Some(ServiceState::Stopped);
         for message in log.messages.iter().filter(|message| !is_recovered_crash(message, log, is_stopped)) {
             let is_background = message.level != LogLevel::Fatal && background.contains(&message.fingerprint);
             let logged_at = read_at.earlier_by(message.last_age);
             let was_healthy_since = Some(logged_at) < reports.last_read_while_healthy_at;
-            let has_ended = was_healthy_since && !is_last_error(message, log) || *read_at < fault.began_at;
+            // A service that restarted and then stayed quiet still has its fatal line near the end of the log.
+            let has_restarted = message.level == LogLevel::Fatal && unit_state == Some(ServiceState::Running);
+            let has_ended =
+                was_healthy_since && (has_restarted || !is_last_error(message, log)) || *read_at < fault.began_at;
             if is_background || has_ended || !is_recent(message, log, logged_at, *relevance, fault) {
                 continue;
             }
