@@ -74,10 +74,7 @@ pub(super) fn build_next_steps(
     {
         steps.push(SHARED_CAUSE_STEP.to_owned());
     }
-    let platform = cluster_and_mode.cluster.detected_environment(status).platform;
-    // Damaged data outlasts its cause, such as a full disk.
-    let lasting_steps = || Vec::from_iter(step_for_damaged_data(status, platform).filter(|_| !is_root_open));
-    let quote_steps = if can_quote_explain_root { steps_for_quotes(status, platform) } else { lasting_steps() };
+    let quote_steps = log_quote_steps(cluster_and_mode, status, root_cause, is_root_open);
     if node_under_repair.is_some() {
         steps.extend(quote_steps.first().map(|step| format!("Do this only if the repair fails. {step}")));
     } else {
@@ -102,6 +99,24 @@ pub(super) fn build_next_steps(
     }
     steps.extend(root_steps);
     merge_equal_steps(steps, &cluster_and_mode.cluster.nodes)
+}
+
+/// Returns the steps that follow from the quoted log lines.
+fn log_quote_steps(
+    cluster_and_mode: ClusterWithOperatingMode<'_>,
+    status: &ClusterStatus,
+    root_cause: Option<&FindingKey>,
+    is_root_open: bool,
+) -> Vec<String> {
+    let platform = cluster_and_mode.cluster.detected_environment(status).platform;
+    if root_cause.is_some_and(leaves_cause_open) {
+        steps_for_quotes(status, platform)
+    } else if is_root_open {
+        Vec::new()
+    } else {
+        // Damaged data outlasts its cause, such as a full disk.
+        Vec::from_iter(step_for_damaged_data(status, platform))
+    }
 }
 
 /// Makes the advice to revert a change the second step, unless one of the first two steps already gives it.
