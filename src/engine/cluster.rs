@@ -64,7 +64,7 @@ use tracked_finding::TrackedFinding;
 use crate::component_evidence::EvidenceTracker;
 use crate::diagnosis::{DiagnosisRule, RuleTag};
 use crate::finding::{FindingKey, StackLayer};
-use crate::incident::{FindingGraph, IncidentTracker};
+use crate::incident::{FindingGraph, IncidentTracker, InheritedFindingState};
 use crate::interface::event::{EngineEvent, PollOutput};
 use crate::interface::record::{
     FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId,
@@ -519,12 +519,20 @@ impl ClusterEngine {
             _ if !findings.is_empty() && findings.iter().all(unverifiable) => IncidentState::ResolutionUnknown,
             _ => IncidentState::Open,
         };
-        let may_be_active = |key: &FindingKey| tracked.get(key).is_some_and(TrackedFinding::may_be_active);
+        let inherited_state = |key: &FindingKey| match tracked.get(key) {
+            None => InheritedFindingState::Unmonitored,
+            // The delay lets the finding's other probes report first.
+            Some(finding) if finding.lacks_configured_probe() && unverifiable(key) => {
+                InheritedFindingState::Unmonitored
+            }
+            Some(finding) if finding.may_be_active() => InheritedFindingState::MayBePresent,
+            Some(_) => InheritedFindingState::Absent,
+        };
         poll.journal_batch.records.extend(self.incidents.take_records(
             now.monotonic,
             self.action_policy.is_one_shot_check,
             state,
-            may_be_active,
+            inherited_state,
         ));
     }
 

@@ -26,6 +26,7 @@
 
 pub mod etcd_restore_plan;
 mod graph;
+mod inherited;
 mod messages;
 mod root_cause;
 
@@ -35,7 +36,8 @@ use std::time::Duration;
 
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalGraphNode, ClusterTopology, FindingPresence};
-use self::messages::{RESOLUTION_UNKNOWN_MESSAGE, describe_changes, incident_record};
+pub use self::inherited::InheritedFindingState;
+use self::messages::{UNMONITORED_MESSAGE, describe_changes, incident_record};
 use self::root_cause::{RootRank, find_root, root_rank};
 use crate::diagnosis::{self, Component, causal_map};
 use crate::finding::{FindingKey, StackLayer};
@@ -326,18 +328,17 @@ impl IncidentTracker {
         self.tracked.sort_by_key(|tracked| tracked.current.first_opened_at);
     }
 
-    /// Returns the records to write. `state_of` returns an incident's repair state. `may_still_be_present` tells
-    /// whether a finding that is not open may still be present. `one_shot` is set for a one-shot check, which writes at
-    /// once.
+    /// Returns the records to write. `state_of` returns an incident's repair state. `finding_state` is called for the
+    /// findings of inherited incidents. `one_shot` is set for a one-shot check, which writes at once.
     pub fn take_records(
         &mut self,
         now: MonotonicTime,
         one_shot: bool,
         state_of: impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
-        may_still_be_present: impl Fn(&FindingKey) -> bool,
+        finding_state: impl Fn(&FindingKey) -> InheritedFindingState,
     ) -> Vec<JournalRecord> {
         let mut records = std::mem::take(&mut self.pending_merge_records);
-        self.write_inherited(&state_of, may_still_be_present, &mut records);
+        self.write_inherited(&state_of, finding_state, &mut records);
         for tracked in self.tracked.iter_mut().filter(|tracked| tracked.current.state != IncidentState::Closed) {
             if tracked.current.open_findings.is_empty() {
                 tracked.close(now, &mut records);
@@ -361,57 +362,6 @@ impl IncidentTracker {
             }
         }
         records
-    }
-
-    /// Continues the incidents of an earlier process under their old IDs, if one of their findings is open again.
-    fn resume_inherited(&mut self, graph: &FindingGraph, now: MonotonicTime) {
-        let is_open_again = |incident: &OpenIncident| incident.findings.iter().any(|key| graph.contains_key(key));
-        let (reopened, unseen): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.inherited_incidents).into_iter().partition(is_open_again);
-        self.inherited_incidents = unseen;
-        for OpenIncident { id, root_cause, findings } in reopened {
-            let mut tracked = TrackedIncident::new(id, root_cause, None, now);
-            tracked.history =
-                findings.iter().map(|key| (key.clone(), FindingHistory { last_seen: now, join_count: 1 })).collect();
-            // Forces the repair state to be written again.
-            tracked.last_journaled_state =
-                Some(Incident { open_findings: findings, state: IncidentState::Closed, ..tracked.current.clone() });
-            tracked.predates_defib_restart = true;
-            self.tracked.push(tracked);
-        }
-    }
-
-    /// Closes the incidents of an earlier process if none of their findings can still be present. Records an unknown
-    /// state once.
-    fn write_inherited(
-        &mut self,
-        state_of: &impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
-        may_still_be_present: impl Fn(&FindingKey) -> bool,
-        records: &mut Vec<JournalRecord>,
-    ) {
-        self.inherited_incidents.retain(|open| {
-            let persists = open.findings.iter().any(&may_still_be_present);
-            if !persists {
-                records.push(JournalRecord::IncidentChanged {
-                    incident_id: open.id.clone(),
-                    state: IncidentState::Closed,
-                    root_cause: None,
-                    open_findings: Vec::new(),
-                    text: "resolved (not seen since defib restarted)".to_owned(),
-                });
-            } else if state_of(&open.id, &open.findings) == IncidentState::ResolutionUnknown
-                && self.journaled_as_unknown.insert(open.id.clone())
-            {
-                records.push(JournalRecord::IncidentChanged {
-                    incident_id: open.id.clone(),
-                    state: IncidentState::ResolutionUnknown,
-                    root_cause: Some(open.root_cause.clone()),
-                    open_findings: open.findings.iter().cloned().collect(),
-                    text: RESOLUTION_UNKNOWN_MESSAGE.to_owned(),
-                });
-            }
-            persists
-        });
     }
 }
 
@@ -450,7 +400,7 @@ impl TrackedIncident {
         }
         self.current.state = IncidentState::Closed;
         let text = if std::mem::take(&mut self.has_unmonitored_finding) {
-            "defib cannot confirm the recovery after a configuration change".to_owned()
+            UNMONITORED_MESSAGE.to_owned()
         } else {
             format!("resolved after {}", self.describe_duration(now))
         };
@@ -633,7 +583,12 @@ mod tests {
                     suspect_since: MonotonicTime(since_s * 1_000),
                 });
                 self.incidents.group_findings(&graph, step, now);
-                written.extend(self.incidents.take_records(now, false, |_, _| IncidentState::Open, |_| false));
+                written.extend(self.incidents.take_records(
+                    now,
+                    false,
+                    |_, _| IncidentState::Open,
+                    |_| InheritedFindingState::Absent,
+                ));
             }
             let format_record = |record| match record {
                 JournalRecord::IncidentChanged { incident_id, state, text, .. } => {

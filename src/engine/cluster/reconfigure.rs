@@ -1,4 +1,5 @@
 //! Applies new settings to a running cluster engine. Observations, run history and operator commands are kept.
+//! If a probe is removed, its observations are discarded and the findings that need it are closed.
 //!
 //! If the cluster's machines or their addresses have changed, all observations are discarded. The cluster then starts
 //! as after a restart of defib: rate limits and pauses stay in force, as do escalations (moving on from a playbook

@@ -210,6 +210,11 @@ impl TrackedFinding {
         self.debouncer().open_or_pending_since().is_some() || self.last_unknown_reason.is_some()
     }
 
+    /// Whether the last verdict was unknown because a probe is not configured.
+    pub(super) fn lacks_configured_probe(&self) -> bool {
+        self.last_unknown_reason.as_ref().is_some_and(|reason| reason.unconfigured_probe().is_some())
+    }
+
     /// Whether the finding is raised, pending or open, or has closed before and may count as recurring.
     pub(super) fn is_detected(&self) -> bool {
         let Some(history) = &self.history else { return false };

@@ -10,6 +10,8 @@ use crate::finding::FindingKey;
 use crate::interface::record::{IncidentState, JournalRecord};
 use crate::time::{HumanDuration, MonotonicTime};
 
+pub(super) const UNMONITORED_MESSAGE: &str = "defib cannot confirm the recovery with the current configuration";
+
 impl Incident {
     /// Returns a text such as `12th occurrence in 7m`, or `None` for the first occurrence.
     pub fn describe_recurrence(&self) -> Option<String> {

@@ -1,0 +1,77 @@
+//! Resumes or closes the incidents that an earlier defib process left open.
+
+use std::collections::BTreeSet;
+
+use super::messages::{RESOLUTION_UNKNOWN_MESSAGE, UNMONITORED_MESSAGE};
+use super::{FindingGraph, FindingHistory, Incident, IncidentTracker, OpenIncident, TrackedIncident};
+use crate::finding::FindingKey;
+use crate::interface::record::{IncidentState, JournalRecord};
+use crate::time::MonotonicTime;
+
+/// What this process knows about a finding of an inherited incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InheritedFindingState {
+    Absent,
+    MayBePresent,
+    /// The configuration lacks a probe that the finding needs.
+    Unmonitored,
+}
+
+impl IncidentTracker {
+    /// Continues the incidents of an earlier process under their old IDs, if one of their findings is open again.
+    pub(super) fn resume_inherited(&mut self, graph: &FindingGraph, now: MonotonicTime) {
+        let is_open_again = |incident: &OpenIncident| incident.findings.iter().any(|key| graph.contains_key(key));
+        let (reopened, unseen): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.inherited_incidents).into_iter().partition(is_open_again);
+        self.inherited_incidents = unseen;
+        for OpenIncident { id, root_cause, findings } in reopened {
+            let mut tracked = TrackedIncident::new(id, root_cause, None, now);
+            tracked.history =
+                findings.iter().map(|key| (key.clone(), FindingHistory { last_seen: now, join_count: 1 })).collect();
+            // Forces the repair state to be written again.
+            tracked.last_journaled_state =
+                Some(Incident { open_findings: findings, state: IncidentState::Closed, ..tracked.current.clone() });
+            tracked.predates_defib_restart = true;
+            self.tracked.push(tracked);
+        }
+    }
+
+    /// Closes the incidents of an earlier process if all their findings are absent or unmonitored. Records an unknown
+    /// state once.
+    pub(super) fn write_inherited(
+        &mut self,
+        state_of: &impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
+        finding_state: impl Fn(&FindingKey) -> InheritedFindingState,
+        records: &mut Vec<JournalRecord>,
+    ) {
+        self.inherited_incidents.retain(|open| {
+            let any_finding_is = |state| open.findings.iter().any(|key| finding_state(key) == state);
+            let persists = any_finding_is(InheritedFindingState::MayBePresent);
+            if !persists {
+                let text = if any_finding_is(InheritedFindingState::Unmonitored) {
+                    UNMONITORED_MESSAGE
+                } else {
+                    "resolved (not seen since defib restarted)"
+                };
+                records.push(JournalRecord::IncidentChanged {
+                    incident_id: open.id.clone(),
+                    state: IncidentState::Closed,
+                    root_cause: None,
+                    open_findings: Vec::new(),
+                    text: text.to_owned(),
+                });
+            } else if state_of(&open.id, &open.findings) == IncidentState::ResolutionUnknown
+                && self.journaled_as_unknown.insert(open.id.clone())
+            {
+                records.push(JournalRecord::IncidentChanged {
+                    incident_id: open.id.clone(),
+                    state: IncidentState::ResolutionUnknown,
+                    root_cause: Some(open.root_cause.clone()),
+                    open_findings: open.findings.iter().cloned().collect(),
+                    text: RESOLUTION_UNKNOWN_MESSAGE.to_owned(),
+                });
+            }
+            persists
+        });
+    }
+}
