@@ -59,7 +59,7 @@ pub use state::{
     ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson, IncidentJson,
     OpenFindingJson, RepairRegressionJson, RunLimitJson, build_cluster_state, record_to_json,
 };
-pub(crate) use status_cell::{StatusCell, is_finding_in_layer};
+pub(crate) use status_cell::{StatusCell, is_finding_in_layer, unconfigured_probe};
 pub(crate) use text_context::ClusterWithOperatingMode;
 pub use text_context::MonitoredClusterInfo;
 pub use topology::ClusterTopologyJson;

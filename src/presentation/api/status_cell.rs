@@ -241,7 +241,7 @@ fn finding_level(finding: &OpenFindingJson) -> Option<HealthLevel> {
 }
 
 /// The probe that is not configured, if that is the reason.
-pub(super) fn unconfigured_probe(unknown: &UnevaluatedFindingJson) -> Option<&str> {
+pub(crate) fn unconfigured_probe(unknown: &UnevaluatedFindingJson) -> Option<&str> {
     if let UnknownReasonJson::ProbeNotConfigured { probe, .. } = unknown.reason.underlying_reason() {
         Some(probe)
     } else {

@@ -15,7 +15,7 @@ use defib_journal::{NotificationAck, NotificationBody, NotificationEvent, Notifi
 use super::acknowledge;
 use super::recovery_summary::RecoverySummary;
 use super::text::{self, CAUSE_SEPARATOR};
-use crate::api::{ClusterStateJson, HealthLevel};
+use crate::api::{ClusterStateJson, HealthLevel, unconfigured_probe};
 use crate::journal_replay::RecordSignificance;
 use crate::report::finding_title_for_scopes;
 
@@ -290,6 +290,18 @@ impl ClusterNotificationState {
         }
     }
 
+    /// Whether the configuration now lacks a probe that the reported root cause needs.
+    fn is_cause_unmonitored(&self, state: &ClusterStateJson) -> bool {
+        let Some(cause) = self.unresolved_notification().and_then(|open| open.root_cause.as_ref()) else {
+            return false;
+        };
+        state.unevaluated_findings.iter().any(|unknown| {
+            unknown.key.finding == cause.finding
+                && unknown.key.scope == cause.scope
+                && unconfigured_probe(unknown).is_some()
+        })
+    }
+
     fn build_notification(
         &self,
         event: NotificationEvent,
@@ -298,9 +310,7 @@ impl ClusterNotificationState {
         wall: UnixMs,
     ) -> NotificationBody {
         let previous = self.previous_in_thread(at);
-        let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
-        let incident_id = incident.map_or("unknown", |incident| incident.incident.as_str());
-        let outage_id = previous.map_or(incident_id, |notification| notification.outage_id.as_str()).to_owned();
+        let outage_id = previous.map_or_else(|| root_incident_id(state), |last| last.outage_id.as_str()).to_owned();
         let outage_started_at_ms =
             previous.map(|last| last.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.recent_outage.as_ref();
@@ -316,17 +326,20 @@ impl ClusterNotificationState {
         let previous_with_token =
             self.unresolved_notification().filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
         let ack = previous_with_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
+        let is_unconfirmed_recovery = event == NotificationEvent::Recovered && self.is_cause_unmonitored(state);
         let suffix = match event {
             NotificationEvent::Reminder => {
                 format!(" for {}", duration_between(state.headline.since_ms.unwrap_or(outage_started_at_ms), wall.0))
             }
+            NotificationEvent::Recovered if is_unconfirmed_recovery => ", alert closed".to_owned(),
             NotificationEvent::Recovered => recovery_suffix(outage_period, outage_started_at_ms, level_since_ms),
             _ => event_suffix(event, ack.as_ref(), proposed_run.as_deref()),
         };
         let updates = self.unreported_action_updates.as_ref().map_or(&[][..], |(_, lines)| lines);
         let level = state.headline.health_level;
         let (title_cause, lines) = if event == NotificationEvent::Recovered {
-            (None, text::recovery_lines(state, &self.recovery_summary.lines(level == HealthLevel::Healthy), updates))
+            let summary = self.recovery_summary.lines(level == HealthLevel::Healthy, is_unconfirmed_recovery);
+            (None, text::recovery_lines(state, &summary, updates))
         } else {
             (text::title_cause(state), text::state_lines(state, ack.as_ref(), updates))
         };
@@ -385,6 +398,11 @@ impl ClusterNotificationState {
         self.unreported_action_updates = None;
         self.last_notification = Some((at, notification.clone()));
     }
+}
+
+fn root_incident_id(state: &ClusterStateJson) -> &str {
+    let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
+    incident.map_or("unknown", |incident| incident.incident.as_str())
 }
 
 fn duration_between(from_ms: i64, until_ms: i64) -> HumanDuration {

@@ -78,8 +78,8 @@ impl RecoverySummary {
 
     /// Returns one line for the root cause and one for the fix. Omits the first if defib fixed a problem whose cause
     /// was never reported, such as a risk.
-    pub(super) fn lines(&self, is_healthy: bool) -> Vec<String> {
-        let note = if is_healthy { " (resolved)" } else { "" };
+    pub(super) fn lines(&self, is_healthy: bool, is_cause_unmonitored: bool) -> Vec<String> {
+        let note = if is_healthy && !is_cause_unmonitored { " (resolved)" } else { "" };
         let cause = match &self.cause {
             Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause{note}: {title}."),
             Some(RootCause { title, .. }) => format!("Root cause: unknown. Symptom{note}: {title}."),
@@ -88,7 +88,9 @@ impl RecoverySummary {
         let verified = |run: &PlaybookRunSummary| {
             matches!(run.outcome, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
         };
-        let fix = if let Some(runs) = self.describe_runs(verified) {
+        let fix = if is_cause_unmonitored {
+            "Resolution: unknown. defib cannot confirm the recovery with the current configuration.".to_owned()
+        } else if let Some(runs) = self.describe_runs(verified) {
             format!("Resolution: defib fixed the problem by running {runs}.")
         } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {
             format!("Resolution: defib ran {runs} and is still verifying the fix.")
@@ -130,6 +132,6 @@ mod tests {
             outcome: Some(RunOutcome::Recovered),
         };
         let summary = RecoverySummary { cause: None, runs: vec![run] };
-        assert_eq!(summary.lines(true), ["Resolution: defib fixed the problem by running move-leader on cp1."]);
+        assert_eq!(summary.lines(true, false), ["Resolution: defib fixed the problem by running move-leader on cp1."]);
     }
 }

@@ -121,6 +121,24 @@ fn the_length_of_a_degradation_does_not_include_the_wait_for_the_message() {
 }
 
 #[test]
+fn removed_credential_closes_the_alert_without_claiming_a_recovery() {
+    let mut fixture = ThreadFixture::new();
+    fixture.set_root_cause("I-7", "kubelet-down");
+    fixture.run_at_health_level(60, HealthLevel::Outage);
+    fixture.state.unevaluated_findings = vec![api::UnevaluatedFindingJson {
+        key: fixture.state.root_cause.take().unwrap(),
+        layer: "runtime".to_owned(),
+        severity: "degraded".to_owned(),
+        message: String::new(),
+        reason: serde_json::from_value(json!({"kind": "not-asked", "probe": "talos.services"})).unwrap(),
+    }];
+    fixture.run_at_health_level(30, HealthLevel::Healthy);
+    let NotificationBody { event, title, text, .. } = fixture.poll().unwrap();
+    assert_eq!((event, title.as_str()), (NotificationEvent::Recovered, "prod: Healthy, alert closed"));
+    assert!(text.contains("cannot confirm the recovery") && !text.contains("resolved"), "{text}");
+}
+
+#[test]
 fn recovery_names_the_root_cause_and_the_fix() {
     let cause = finding_title("kubelet-down", &["cp1"]);
     for (result, resolution) in [
