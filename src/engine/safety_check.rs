@@ -325,7 +325,7 @@ impl SafetyCheckContext<'_> {
             let ctx = SafetyCheckContext { check_duration_argument: duration, ..*self };
             match (check.evaluate)(&ctx) {
                 Ok(reason) => {
-                    let override_reason = operator_override::describe_override(check, &ctx);
+                    let override_reason = operator_override::describe_override(check, &ctx, &reason);
                     results.passed_checks.push(PassedCheck {
                         check_name: check.name,
                         is_overridden: override_reason.is_some(),

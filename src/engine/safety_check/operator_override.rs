@@ -9,15 +9,15 @@ use super::{
 use crate::reason::{ReasonMessage, reason};
 
 /// The messages of these checks already say what the operator accepts.
-static SELF_DESCRIBING_CHECKS: [&SafetyCheck; 4] = [
-    &api_availability_preserved::CHECK,
-    &operator_confirmed::CHECK,
-    &playbook_permitted::CHECK,
-    &within_rate_limits::CHECK,
-];
+static SELF_DESCRIBING_CHECKS: [&SafetyCheck; 3] =
+    [&api_availability_preserved::CHECK, &operator_confirmed::CHECK, &playbook_permitted::CHECK];
 
 /// For a check that passed, returns the reason why it would block an automatic run.
-pub(super) fn describe_override(check: &SafetyCheck, ctx: &SafetyCheckContext<'_>) -> Option<ReasonMessage> {
+pub(super) fn describe_override(
+    check: &SafetyCheck,
+    ctx: &SafetyCheckContext<'_>,
+    pass_reason: &ReasonMessage,
+) -> Option<ReasonMessage> {
     let request = ctx.operator_request?;
     let names_declaration =
         check.name == two_sources_confirm_fault::CHECK.name && request.declared_failed_nodes.contains(ctx.target_node);
@@ -27,5 +27,9 @@ pub(super) fn describe_override(check: &SafetyCheck, ctx: &SafetyCheckContext<'_
         return None;
     }
     let blocker = (check.evaluate)(&SafetyCheckContext { operator_request: None, ..*ctx }).err()?;
+    if check.name == within_rate_limits::CHECK.name {
+        // Its own message names the limit and the operator.
+        return Some(pass_reason.clone());
+    }
     Some(reason!("overridden by the operator; {why}", why = blocker.reason))
 }
