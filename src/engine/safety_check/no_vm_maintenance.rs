@@ -114,8 +114,8 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
         }
         (Some(VmStopInitiator::GuestOrCrash), None) => {
             return block(reason!(
-                "defib has never seen {node} running, so it may have been shut down intentionally. If it should be \
-                 running, start it on {host}",
+                "defib has no record of how {node} stopped, so it may have been shut down intentionally. If \
+                 it should be running, start it on {host}",
                 node,
                 host
             ));

@@ -61,8 +61,6 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
         view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)).partition(|node| serves(node));
     let (missing, unknown): (Vec<_>, Vec<_>) = not_serving.into_iter().partition(|node| is_missing(node));
     let names = |nodes: &[&NodeName]| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
-    let unconfigured = view.voter_names_missing_from_config();
-    let missing_names = || missing.iter().map(|node| node.as_str()).chain(unconfigured.iter().map(String::as_str));
     if serving.len() > quorum {
         RuleVerdict::ConditionAbsent
     } else if !unknown.is_empty() {
@@ -70,9 +68,18 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
             reason!("defib cannot determine whether etcd is healthy on {nodes}", nodes = names(&unknown)).into(),
         )
     } else if serving.len() == quorum {
+        let mut unavailable: Vec<String> = missing.into_iter().cloned().collect();
+        // A node that is being replaced is also listed as a new member without a name. Do not count it twice.
+        let other_count = (voters - quorum).saturating_sub(unavailable.len());
+        let mut others = view.voters_missing_from_config();
+        others.sort_by_key(|member| member.name.is_empty());
+        unavailable.extend(others.iter().take(other_count).map(|member| match member.name.as_str() {
+            "" => format!("unstarted member {:x}", member.id),
+            name => format!("unmonitored member {name}"),
+        }));
         RuleVerdict::raised(format!(
             "only {quorum} of {voters} etcd members are healthy ({} unavailable), which is the minimum for quorum",
-            missing_names().collect::<Vec<_>>().join(", ")
+            unavailable.join(", ")
         ))
     } else {
         // Less than a quorum has a finding of its own.
