@@ -561,13 +561,14 @@ The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
 
   defib-lab exec ops -- PROGRAM …                       run a command there
   defib-lab exec ops -- defib run --config {config}
-  defib-lab exec ops -- talosctl --talosconfig {talos} -e {cp1} -n {cp1} version   (contexts lab, reader, admin)
+  defib-lab exec ops -- {talosctl} --talosconfig {talos} -e {cp1} -n {cp1} version   # contexts: lab, reader, admin
   defib-lab exec ops -- kubectl --kubeconfig {kube} get nodes
   defib-lab break freeze cp3 · break hang-etcd cp2 · break kill-kube-apiserver cp1 · heal
   defib-lab status · down
 ",
         nodes = nodes.join(", "),
         config = layout.observe_mode_config_file().display(),
+        talosctl = layout.binary_symlink("talosctl").display(),
         talos = layout.talosconfig_file().display(),
         cp1 = LabNode::Cp1.address(),
         kube = layout.kubeconfig_file().display(),
