@@ -223,6 +223,8 @@ fn the_example_configuration_and_the_shipped_playbooks_still_load() {
     assert!(!config.clusters.is_empty());
     let playbooks = playbook::load_playbooks(&[], Some(&fixture_dir("d08f6dbb").join("shipped-playbooks"))).unwrap();
     assert_eq!(playbooks.len(), 19);
+    let changed_since = playbooks.iter().find(|playbook| playbook.name == "release-vip").unwrap();
+    assert!(changed_since.test_evidence.is_lab_tested_or_read_only(), "`arm` must still accept the released text");
 }
 
 #[test]

@@ -1110,7 +1110,7 @@ groups:
           description: |-
             On Talos:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
-            If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n HOLDER service kubelet restart`.
+            If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n HOLDER service kubelet restart`. If the VIP does not move, repeat the command once.
             If you use kube-vip, find its container ID on that node: `talosctl -n HOLDER containers -k`. Then restart the container: `talosctl -n HOLDER restart -k ID`.
             On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.

@@ -150,7 +150,8 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon has started", TIMEOUT, || daemon.has_started());
     let initial_holder = vip_holder(e2e).expect("a node holds the VIP");
-    inject_until("the VIP has left the node whose API server is crash-looping", TIMEOUT, || {
+    // Talos occasionally misses a restart (see the playbook). defib then repeats it after a cooldown of five minutes.
+    inject_until("the VIP has left the node whose API server is crash-looping", TIMEOUT * 2, || {
         // Kill the API server as soon as it runs. Between two starts there is none to kill.
         if vip_holder(e2e) == Some(initial_holder) {
             let _ = e2e.lab.inject_fault(LabFault::Kill(initial_holder, LabComponent::KubeApiserver));
@@ -160,12 +161,15 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     wait_until("the repair is verified", TIMEOUT, || daemon.has_successful_repair());
     assert_eq!(status::collect_lab_status(&e2e.lab).unwrap().vip_readyz_result, "200");
     let decisions = daemon.journal_records("decision");
-    let [decision] = decisions.as_slice() else { panic!("{decisions:?}") };
-    assert_eq!(
-        (&decision.raw_body["playbook"], &decision.raw_body["node"]),
-        (&"release-vip".into(), &initial_holder.name().into())
-    );
-    assert_eq!(daemon.journaled_action_count(), 1);
+    let failed_runs = daemon.journal_records("run").iter().filter(|run| run.raw_body["state"] == "failed").count();
+    assert_eq!(decisions.len(), failed_runs + 1, "{decisions:?}");
+    for decision in &decisions {
+        assert_eq!(
+            (&decision.raw_body["playbook"], &decision.raw_body["node"]),
+            (&"release-vip".into(), &initial_holder.name().into())
+        );
+    }
+    assert_eq!(daemon.journaled_action_count(), decisions.len());
     assert!(daemon.terminate().success());
     let report = defib_stdout(e2e, &config, &["report"]);
     let logged = report.split_once("## Node logs").map_or("", |(_, rest)| rest);

@@ -11,6 +11,16 @@ use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use super::builtin_playbook_yaml;
 use super::parse::DEPRECATED_KEY_AND_REPLACEMENT;
 
+/// A change to a built-in playbook. A user's copy of the released text still counts as tested.
+struct PlaybookChange {
+    playbook: &'static str,
+    released: &'static str,
+    current: &'static str,
+}
+
+const CHANGES_SINCE_RELEASE: &[PlaybookChange] =
+    &[PlaybookChange { playbook: "release-vip", released: "per-node: 1 per 1h", current: "per-node: 2 per 1h" }];
+
 /// The test lab runs real etcd, kubelets and API servers. A `drill` test reproduces a whole outage there.
 const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     (
@@ -131,8 +141,11 @@ pub(super) fn find_playbook_test_evidence(playbook: &Playbook, text: &str) -> Pl
     let name = playbook.name.as_str();
     let lab_evidence =
         LAB_TESTED_PLAYBOOKS.iter().find(|(tested_name, _)| *tested_name == name).map(|(_, evidence)| *evidence);
-    let is_unmodified =
-        builtin_playbook_yaml(name).is_some_and(|builtin| normalized_tokens(builtin).eq(normalized_tokens(text)));
+    let is_copy_of = |original: &str| normalized_tokens(original).eq(normalized_tokens(text));
+    let is_unmodified = builtin_playbook_yaml(name).is_some_and(|builtin| {
+        let mut changes = CHANGES_SINCE_RELEASE.iter().filter(|change| change.playbook == name);
+        is_copy_of(builtin) || changes.any(|change| is_copy_of(&builtin.replace(change.current, change.released)))
+    });
     match lab_evidence {
         Some(evidence) if is_unmodified => evidence,
         _ => playbook.test_evidence,

@@ -60,7 +60,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   an etcd that is still starting or rejects writes, a Proxmox cluster without quorum, the same fault \
                   on several nodes within one minute or on most nodes within five, most nodes failing to renew their \
                   leases, and another host using the VIP. Before a reboot, the node's logs must be readable. If the \
-                  cause of a crash is unknown, a playbook that did not fix the problem is not repeated on that node \
+                  cause of a crash is unknown, an API server repair that did not fix it is not repeated on that node \
                   for an hour. An API server may be restarted despite its etcd failure, also a shared one, if the \
                   playbook requires `etcd-connection-stale` and that check passes. Stale leases do not block the \
                   repair of their likely cause: an endpoint or API server that failed at the same time, or a stale \

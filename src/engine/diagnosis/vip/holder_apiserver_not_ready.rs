@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         BYPASS_VIP_STEP,
         "If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n {holder} service \
-         kubelet restart`.",
+         kubelet restart`. If the VIP does not move, repeat the command once.",
         "If you use kube-vip, find its container ID on that node: `talosctl -n {holder} containers -k`. Then restart \
          the container: `talosctl -n {holder} restart -k ID`.",
     ],
