@@ -187,6 +187,8 @@ pub struct CausalLinkModifiers {
     pub is_etcd_leader_fault: bool,
     /// The failed service starts etcd on this node, so it explains why etcd is not running.
     pub starts_etcd: bool,
+    /// The failed runtime reads etcd's log, so it explains an unresponsive etcd, which blocks when the pipe is full.
+    pub reads_etcd_log: bool,
 }
 
 impl RuleVerdict {
@@ -245,6 +247,11 @@ impl RuleVerdict {
     /// See [`CausalLinkModifiers::starts_etcd`].
     pub fn mark_starts_etcd_if(self, condition: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.starts_etcd = condition)
+    }
+
+    /// See [`CausalLinkModifiers::reads_etcd_log`].
+    pub fn mark_reads_etcd_log_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.reads_etcd_log = condition)
     }
 
     fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {

@@ -577,7 +577,7 @@ mod tests {
                 for key in &keys {
                     self.open_since.entry(key.clone()).or_insert(now);
                 }
-                let graph = FindingGraph::from_journal(&self.open_since, 3, &Default::default());
+                let graph = FindingGraph::from_journal(&self.open_since, 3, &Default::default(), false);
                 let step = self.step_since_s.map(|since_s| RiskyStepAwaitingVerification {
                     run_id: "R-1",
                     suspect_since: MonotonicTime(since_s * 1_000),
@@ -688,5 +688,18 @@ mod tests {
             messages::describe_no_longer_detected(&[&keys[0], &keys[1]]).as_deref(),
             Some("2 findings are no longer detected (apiserver-down on cp1, apiserver-down on cp2)")
         );
+    }
+
+    #[test]
+    fn journal_graph_links_node_services_to_etcd_only_if_etcd_is_a_pod() {
+        for rule_names in [["kubelet-down", "etcd-member-down"], ["runtime-unhealthy", "etcd-member-cut-off"]] {
+            let [cause, effect] =
+                rule_names.map(|rule_name| FindingKey { rule_name, subject: FindingSubject::Node("cp1".to_owned()) });
+            let open_since = [(cause.clone(), MonotonicTime(0)), (effect.clone(), MonotonicTime(9_000))].into();
+            for is_pod in [true, false] {
+                let graph = FindingGraph::from_journal(&open_since, 3, &Default::default(), is_pod);
+                assert_eq!(graph.causes(&effect).contains(&cause), is_pod, "{rule_names:?}");
+            }
+        }
     }
 }

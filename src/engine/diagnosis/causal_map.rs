@@ -231,6 +231,12 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         rationale: "Leader elections accumulate slowly, so the finding opens long after the disk became slow.",
     },
     LinkOverride {
+        causes: &[&machine::container_runtime_unhealthy::RULE],
+        effects: &[&apiserver::hung::RULE],
+        replacement_link: Some(CausalLink::IfCauseEarlier),
+        rationale: "A pod blocks on its full log pipe if the runtime stops reading it (containerd issue 9342).",
+    },
+    LinkOverride {
         causes: &[&etcd::near_quota::RULE],
         effects: &[&etcd::slow_disk::RULE],
         replacement_link: Some(CausalLink::IfCauseEarlier),

@@ -98,13 +98,20 @@ impl CausalGraphNode<'_> {
         let is_earlier =
             self.onset_at <= effect.onset_at.later_by(lag) && !effect.causal_link_modifiers.evidence_names_cause;
         !self.causal_link_modifiers.is_too_minor_for_cause
-            && causal_map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
+            && self.link_to(effect).is_some_and(|link| match link {
                 CausalLink::RegardlessOfOrder => true,
                 CausalLink::IfCauseEarlier => is_earlier,
                 CausalLink::IfCauseRecentOrSevere => {
                     is_earlier && effect.onset_at <= self.onset_or_last_severe_at.later_by(RECENT_CAUSE_WINDOW)
                 }
             })
+    }
+
+    /// Returns the link in the causal map, or the one that [`CausalLinkModifiers::reads_etcd_log`] adds.
+    fn link_to(&self, effect: &CausalGraphNode<'_>) -> Option<CausalLink> {
+        let blocks_etcd = self.causal_link_modifiers.reads_etcd_log
+            && (effect.rule.component, effect.rule.failure_mode) == (Component::EtcdMember, FailureMode::Unresponsive);
+        if blocks_etcd { Some(CausalLink::IfCauseEarlier) } else { causal_map::causal_link(self.rule, effect.rule) }
     }
 
     /// Whether this finding was still known to be absent well after `effect` began. Within one component, a later
@@ -204,6 +211,7 @@ impl FindingGraph {
         since: &'a BTreeMap<FindingKey, MonotonicTime>,
         node_count: usize,
         configured: &ControlPlaneTopology,
+        kubelet_starts_etcd: bool,
     ) -> FindingGraph {
         let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
             let rule = diagnosis::find_rule(key.rule_name)?;
@@ -222,6 +230,9 @@ impl FindingGraph {
                 had_other_cause: false,
                 causal_link_modifiers: CausalLinkModifiers {
                     is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
+                    starts_etcd: kubelet_starts_etcd
+                        && (rule.component, rule.failure_mode) == (Component::Kubelet, FailureMode::Exited),
+                    reads_etcd_log: kubelet_starts_etcd && rule.component == Component::ContainerRuntime,
                     ..CausalLinkModifiers::default()
                 },
             })

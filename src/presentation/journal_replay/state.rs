@@ -233,7 +233,10 @@ pub(crate) fn causal_graph(
     let raised_times = findings
         .iter()
         .map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.raised_at_ms).unwrap_or(0))));
-    FindingGraph::from_journal(&raised_times.collect(), context.cluster.nodes.len(), &context.cluster.topology)
+    let cluster = context.cluster;
+    // The journal does not show whether etcd has its own systemd unit, which is rare.
+    let kubelet_starts_etcd = cluster.environment.uses_ssh;
+    FindingGraph::from_journal(&raised_times.collect(), cluster.nodes.len(), &cluster.topology, kubelet_starts_etcd)
 }
 
 /// Converts a finding to the engine's type.

@@ -54,7 +54,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     if services.container_runtimes().next().is_none() && !view.uses_ssh() {
         return RuleVerdict::Unknown(reason!("Talos does not list a container runtime service").into());
     }
-    match find_unhealthy_runtime(services) {
+    let verdict = match find_unhealthy_runtime(services) {
         None => RuleVerdict::ConditionAbsent,
         Some(service) if !service.is_running() => {
             // The kubelet's own error may be the cause of both failures.
@@ -70,7 +70,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             .into(),
         ),
         Some(service) => RuleVerdict::raised(describe_service_fault(service)),
-    }
+    };
+    verdict.mark_reads_etcd_log_if(super::kubelet_down::kubelet_starts_etcd(view, services))
 }
 
 /// Returns the container runtime that the node reports as stopped or unhealthy.

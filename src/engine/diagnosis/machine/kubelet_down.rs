@@ -32,6 +32,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assessor: Assessor::Node(assess),
 };
 
+/// The kubelet starts etcd as a static pod, unless Talos runs etcd or etcd has its own systemd unit.
+pub(super) fn kubelet_starts_etcd(view: &ClusterView<'_>, services: &NodeServices) -> bool {
+    view.uses_ssh() && services.etcd().is_none_or(|etcd| etcd.id != "etcd.service")
+}
+
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
@@ -40,11 +45,9 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     match services.kubelet() {
         Some(kubelet) if kubelet.is_running() => RuleVerdict::ConditionAbsent,
         Some(kubelet) => {
-            // The kubelet starts etcd as a static pod, unless Talos runs etcd or etcd has its own systemd unit.
-            let starts_etcd = view.uses_ssh() && services.etcd().is_none_or(|etcd| etcd.id != "etcd.service");
             // Unless the kubelet failed, its state explains why it is not running, so no other finding is blamed.
             RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
-                .mark_starts_etcd_if(starts_etcd)
+                .mark_starts_etcd_if(kubelet_starts_etcd(view, services))
                 .mark_cause_identified_if(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("the node does not list a kubelet service").into()),
