@@ -521,12 +521,12 @@ impl ClusterEngine {
         };
         let inherited_state = |key: &FindingKey| match tracked.get(key) {
             None => InheritedFindingState::Unmonitored,
-            // The delay lets the finding's other probes report first.
             Some(finding) if finding.lacks_configured_probe() && unverifiable(key) => {
                 InheritedFindingState::Unmonitored
             }
-            Some(finding) if finding.may_be_active() => InheritedFindingState::MayBePresent,
-            Some(_) => InheritedFindingState::Absent,
+            Some(finding) if !finding.may_be_active() => InheritedFindingState::Absent,
+            Some(finding) if finding.lacks_configured_probe() => InheritedFindingState::AwaitingOtherProbes,
+            Some(_) => InheritedFindingState::MayBePresent,
         };
         poll.journal_batch.records.extend(self.incidents.take_records(
             now.monotonic,

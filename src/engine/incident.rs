@@ -37,11 +37,12 @@ use std::time::Duration;
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalGraphNode, ClusterTopology, FindingPresence};
 pub use self::inherited::InheritedFindingState;
-use self::messages::{UNMONITORED_MESSAGE, describe_changes, incident_record};
+pub use self::messages::UNMONITORED_MESSAGE;
+use self::messages::{closing_record, describe_changes, incident_record};
 use self::root_cause::{RootRank, find_root, root_rank};
 use crate::diagnosis::{self, Component, FailureMode, causal_map};
 use crate::finding::{FindingKey, StackLayer};
-use crate::interface::record::{IncidentState, JournalRecord};
+use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord};
 use crate::interface::saved_state::OpenIncident;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
@@ -115,7 +116,7 @@ struct TrackedIncident {
     preceding_playbook_run_id: Option<String>,
     /// An earlier process opened it, so its duration is not known here.
     predates_defib_restart: bool,
-    /// A reload closed one of its findings, so defib cannot confirm the recovery.
+    /// One of its findings is no longer monitored, so defib cannot confirm the recovery.
     has_unmonitored_finding: bool,
     /// All its findings, including closed ones. Bounded by the cluster's rules and nodes.
     history: BTreeMap<FindingKey, FindingHistory>,
@@ -338,9 +339,11 @@ impl IncidentTracker {
         finding_state: impl Fn(&FindingKey) -> InheritedFindingState,
     ) -> Vec<JournalRecord> {
         let mut records = std::mem::take(&mut self.pending_merge_records);
-        self.write_inherited(&state_of, finding_state, &mut records);
+        self.write_inherited(&state_of, &finding_state, &mut records);
         for tracked in self.tracked.iter_mut().filter(|tracked| tracked.current.state != IncidentState::Closed) {
             if tracked.current.open_findings.is_empty() {
+                tracked.has_unmonitored_finding |= tracked.predates_defib_restart
+                    && tracked.history.keys().any(|key| finding_state(key).lacks_probe());
                 tracked.close(now, &mut records);
                 continue;
             }
@@ -399,12 +402,14 @@ impl TrackedIncident {
             records.push(incident_record(&self.current, self.opening_message()));
         }
         self.current.state = IncidentState::Closed;
-        let text = if std::mem::take(&mut self.has_unmonitored_finding) {
-            UNMONITORED_MESSAGE.to_owned()
+        let reason = if std::mem::take(&mut self.has_unmonitored_finding) {
+            IncidentCloseReason::Unmonitored
         } else {
-            format!("resolved after {}", self.describe_duration(now))
+            IncidentCloseReason::Resolved
         };
-        records.push(incident_record(&self.current, text));
+        records.push(closing_record(&self.current.id, reason, &self.describe_end(now)));
+        // If the incident reopens, this process sees all of the new occurrence.
+        self.predates_defib_restart = false;
         self.dirty_since = None;
         self.is_write_urgent = false;
     }

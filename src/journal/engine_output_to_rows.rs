@@ -5,8 +5,8 @@
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{
-    FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand,
-    RunOutcome, StepIntent, StepOutcome,
+    FindingsLeftOpenByPlaybook, IncidentCloseReason, IncidentState, JournalBatch, JournalRecord, PlaybookStepId,
+    RecordedCommand, RunOutcome, StepIntent, StepOutcome,
 };
 use defib_engine::safety::blocker::PassedCheck;
 use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
@@ -94,8 +94,8 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             template_vars: placeholder_values.clone(),
             ..finding_body(key, *is_open, *is_flapping, evidence)
         }),
-        JournalRecord::IncidentChanged { incident_id, state, root_cause, open_findings, text } => {
-            incident_body(incident_id, *state, root_cause.as_ref(), open_findings, text)
+        JournalRecord::IncidentChanged { incident_id, state, root_cause, open_findings, close_reason, text } => {
+            incident_body(incident_id, *state, root_cause.as_ref(), open_findings, close_reason.as_ref(), text)
         }
         JournalRecord::BlockerChanged {
             playbook,
@@ -166,6 +166,7 @@ fn incident_body<'a>(
     state: IncidentState,
     root_cause: Option<&FindingKey>,
     open_findings: impl IntoIterator<Item = &'a FindingKey>,
+    close_reason: Option<&IncidentCloseReason>,
     text: &str,
 ) -> RecordBody {
     RecordBody::Incident(record_body::IncidentRecordBody {
@@ -174,6 +175,11 @@ fn incident_body<'a>(
         root_finding: root_cause.map(|root| root.rule_name.to_owned()),
         root_scope: root_cause.map(|root| root.subject.to_string()),
         open_findings: open_findings.into_iter().map(finding_ref).collect(),
+        recovery_unconfirmed: close_reason == Some(&IncidentCloseReason::Unmonitored),
+        merged_into: match close_reason {
+            Some(IncidentCloseReason::MergedInto(id)) => Some(id.clone()),
+            _ => None,
+        },
         text: text.to_owned(),
     })
 }

@@ -252,6 +252,12 @@ pub struct IncidentRecordBody {
     /// The incident's open findings.
     #[serde(rename = "findings")]
     pub open_findings: Vec<FindingRef>,
+    /// The incident was closed because one of its findings is no longer monitored. The fault may persist.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub recovery_unconfirmed: bool,
+    /// The incident was closed because it continues as the incident with this ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub merged_into: Option<String>,
     /// A description of the change.
     pub text: String,
 }

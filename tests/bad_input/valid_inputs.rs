@@ -126,6 +126,7 @@ fn sample_recording() -> Vec<u8> {
                 state: IncidentState::Open,
                 root_cause: None,
                 open_findings: Vec::new(),
+                close_reason: None,
                 text,
             };
             recorder.record_batch(&JournalBatch {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::messages::{RESOLUTION_UNKNOWN_MESSAGE, UNMONITORED_MESSAGE};
+use super::messages::{RESOLUTION_UNKNOWN_MESSAGE, closing_record};
 use super::{FindingGraph, FindingHistory, Incident, IncidentTracker, OpenIncident, TrackedIncident};
 use crate::finding::FindingKey;
-use crate::interface::record::{IncidentState, JournalRecord};
+use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord};
 use crate::time::MonotonicTime;
 
 /// What this process knows about a finding of an inherited incident.
@@ -15,6 +15,14 @@ pub enum InheritedFindingState {
     MayBePresent,
     /// The configuration lacks a probe that the finding needs.
     Unmonitored,
+    /// Like `Unmonitored`, but the finding's other probes may still show it.
+    AwaitingOtherProbes,
+}
+
+impl InheritedFindingState {
+    pub(super) fn lacks_probe(self) -> bool {
+        matches!(self, InheritedFindingState::Unmonitored | InheritedFindingState::AwaitingOtherProbes)
+    }
 }
 
 impl IncidentTracker {
@@ -46,20 +54,15 @@ impl IncidentTracker {
     ) {
         self.inherited_incidents.retain(|open| {
             let any_finding_is = |state| open.findings.iter().any(|key| finding_state(key) == state);
-            let persists = any_finding_is(InheritedFindingState::MayBePresent);
+            let persists = any_finding_is(InheritedFindingState::MayBePresent)
+                || any_finding_is(InheritedFindingState::AwaitingOtherProbes);
             if !persists {
-                let text = if any_finding_is(InheritedFindingState::Unmonitored) {
-                    UNMONITORED_MESSAGE
+                let reason = if any_finding_is(InheritedFindingState::Unmonitored) {
+                    IncidentCloseReason::Unmonitored
                 } else {
-                    "resolved (not seen since defib restarted)"
+                    IncidentCloseReason::Resolved
                 };
-                records.push(JournalRecord::IncidentChanged {
-                    incident_id: open.id.clone(),
-                    state: IncidentState::Closed,
-                    root_cause: None,
-                    open_findings: Vec::new(),
-                    text: text.to_owned(),
-                });
+                records.push(closing_record(&open.id, reason, "(not seen since defib restarted)"));
             } else if state_of(&open.id, &open.findings) == IncidentState::ResolutionUnknown
                 && self.journaled_as_unknown.insert(open.id.clone())
             {
@@ -68,6 +71,7 @@ impl IncidentTracker {
                     state: IncidentState::ResolutionUnknown,
                     root_cause: Some(open.root_cause.clone()),
                     open_findings: open.findings.iter().cloned().collect(),
+                    close_reason: None,
                     text: RESOLUTION_UNKNOWN_MESSAGE.to_owned(),
                 });
             }

@@ -3,14 +3,13 @@
 //! An incident groups the findings (detected problems) that share a root cause. A `TrackedIncident` holds the `current`
 //! incident and what was last written about it to the journal.
 
-use std::collections::BTreeSet;
-
 use super::{Incident, TrackedIncident};
 use crate::finding::FindingKey;
-use crate::interface::record::{IncidentState, JournalRecord};
+use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord};
 use crate::time::{HumanDuration, MonotonicTime};
 
-pub(super) const UNMONITORED_MESSAGE: &str = "defib cannot confirm the recovery with the current configuration";
+/// Explains [`IncidentCloseReason::Unmonitored`].
+pub const UNMONITORED_MESSAGE: &str = "defib cannot confirm the recovery with the current configuration";
 
 impl Incident {
     /// Returns a text such as `12th occurrence in 7m`, or `None` for the first occurrence.
@@ -48,16 +47,16 @@ impl TrackedIncident {
         if !self.is_open() || self.last_journaled_state.is_none() {
             return None;
         }
-        let closed = Incident { open_findings: BTreeSet::new(), state: IncidentState::Closed, ..self.current.clone() };
-        Some(incident_record(&closed, format!("merged into {id} after {}", self.describe_duration(now))))
+        Some(closing_record(&self.current.id, IncidentCloseReason::MergedInto(id.to_owned()), &self.describe_end(now)))
     }
 
-    pub(super) fn describe_duration(&self, now: MonotonicTime) -> String {
+    /// Returns a text such as `after 20s`.
+    pub(super) fn describe_end(&self, now: MonotonicTime) -> String {
         let duration = HumanDuration(now.duration_since(self.current.last_opened_at));
         if self.predates_defib_restart {
-            format!("at least {duration} (counted from defib's restart)")
+            format!("after at least {duration} (counted from defib's restart)")
         } else {
-            duration.to_string()
+            format!("after {duration}")
         }
     }
 }
@@ -131,12 +130,29 @@ fn describe_key(key: &FindingKey) -> String {
 }
 
 pub(super) fn incident_record(incident: &Incident, text: String) -> JournalRecord {
-    let closed = incident.state == IncidentState::Closed;
     JournalRecord::IncidentChanged {
         incident_id: incident.id.clone(),
         state: incident.state,
-        root_cause: if closed { None } else { Some(incident.root_cause.clone()) },
+        root_cause: Some(incident.root_cause.clone()),
         open_findings: incident.open_findings.iter().cloned().collect(),
+        close_reason: None,
+        text,
+    }
+}
+
+/// Returns an incident's last record. `when` describes the time of its end, such as `after 20s`.
+pub(super) fn closing_record(incident_id: &str, reason: IncidentCloseReason, when: &str) -> JournalRecord {
+    let text = match &reason {
+        IncidentCloseReason::Resolved => format!("resolved {when}"),
+        IncidentCloseReason::Unmonitored => UNMONITORED_MESSAGE.to_owned(),
+        IncidentCloseReason::MergedInto(other_id) => format!("merged into {other_id} {when}"),
+    };
+    JournalRecord::IncidentChanged {
+        incident_id: incident_id.to_owned(),
+        state: IncidentState::Closed,
+        root_cause: None,
+        open_findings: Vec::new(),
+        close_reason: Some(reason),
         text,
     }
 }

@@ -44,6 +44,8 @@ pub enum JournalRecord {
         root_cause: Option<FindingKey>,
         /// The incident's open findings.
         open_findings: Vec<FindingKey>,
+        /// `None` unless the incident is closed.
+        close_reason: Option<IncidentCloseReason>,
         /// A description of the change.
         text: String,
     },
@@ -198,6 +200,17 @@ impl fmt::Display for IncidentState {
             IncidentState::Closed => "closed",
         })
     }
+}
+
+/// Why an incident was closed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IncidentCloseReason {
+    /// defib observed the end of all its findings.
+    Resolved,
+    /// The configuration lacks a probe that one of its findings needs, so the fault may persist.
+    Unmonitored,
+    /// Its findings now belong to the incident with this ID.
+    MergedInto(String),
 }
 
 /// How a run ended.

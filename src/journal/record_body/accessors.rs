@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use defib_engine::action::{Action, VmOperation};
-use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_engine::interface::record::{IncidentCloseReason, IncidentState, RunOutcome};
 use defib_system::clock::BootRelativeTime;
 
 use super::{IncidentRecordBody, OperatorCommandRecordBody, RunEndBody, StepOutcomeBody};
@@ -13,6 +13,15 @@ impl IncidentRecordBody {
     /// Whether the incident is in `state`.
     pub fn has_state(&self, state: IncidentState) -> bool {
         self.state == state.to_string()
+    }
+
+    /// Why the incident was closed; `None` if it is open. Older versions recorded no reason, which reads as resolved.
+    pub fn close_reason(&self) -> Option<IncidentCloseReason> {
+        self.has_state(IncidentState::Closed).then(|| match &self.merged_into {
+            Some(id) => IncidentCloseReason::MergedInto(id.clone()),
+            None if self.recovery_unconfirmed => IncidentCloseReason::Unmonitored,
+            None => IncidentCloseReason::Resolved,
+        })
     }
 }
 

@@ -365,6 +365,7 @@ fn incident_batch(at: ClockReading, id: &str, state: IncidentState) -> JournalBa
         state,
         root_cause,
         open_findings,
+        close_reason: None,
         text: String::new(),
     };
     JournalBatch {

@@ -259,9 +259,19 @@ fn arb_regression() -> impl Strategy<Value = RecordBody> {
 }
 
 fn arb_incident() -> impl Strategy<Value = RecordBody> {
-    let incident = any::<(Strings3, Option<String>, Option<String>)>();
-    (incident, arb_finding_refs()).prop_map(|(((incident, state, text), root_finding, root_scope), open_findings)| {
-        RecordBody::Incident(IncidentRecordBody { incident, state, root_finding, root_scope, open_findings, text })
+    let incident = any::<(Strings3, Option<String>, Option<String>, bool, Option<String>)>();
+    (incident, arb_finding_refs()).prop_map(|(fields, open_findings)| {
+        let ((incident, state, text), root_finding, root_scope, recovery_unconfirmed, merged_into) = fields;
+        RecordBody::Incident(IncidentRecordBody {
+            incident,
+            state,
+            root_finding,
+            root_scope,
+            open_findings,
+            recovery_unconfirmed,
+            merged_into,
+            text,
+        })
     })
 }
 

@@ -96,6 +96,7 @@ fn restores_open_incidents_and_unresolved_runs() {
         state,
         root_cause: keys.first().map(|key| (*key).clone()),
         open_findings: keys.iter().map(|key| (*key).clone()).collect(),
+        close_reason: None,
         text: String::new(),
     };
     let failed_run = |playbook: &str, node: &str, key: &FindingKey| JournalRecord::RunEnded {

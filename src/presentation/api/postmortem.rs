@@ -1,5 +1,6 @@
 //! The data of an incident report, for API clients and for readers who were not involved.
 
+use defib_engine::interface::record::IncidentCloseReason;
 use serde::Serialize;
 
 use super::{FindingKeyJson, HealthLevel};
@@ -27,6 +28,9 @@ pub struct IncidentReport {
     /// Unix milliseconds; `None` if the incident was still open at the end of the journal.
     #[serde(rename = "ended_ms")]
     pub ended_at_ms: Option<i64>,
+    /// Why the incident ended, for the web page; `None` if it was still open.
+    #[serde(skip)]
+    pub close_reason: Option<IncidentCloseReason>,
     /// The total time of outage.
     #[serde(rename = "outage_ms")]
     pub outage_duration_ms: u64,

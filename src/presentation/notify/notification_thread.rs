@@ -110,7 +110,7 @@ impl ClusterNotificationState {
             .is_some_and(|(_, last)| last.idempotency_key == notification.idempotency_key);
         if !is_known && let Some(FindingRef { finding, scope }) = &notification.root_cause {
             let title = finding_title_for_scopes(finding, [scope.as_str()]);
-            self.recovery_summary.note_cause(finding, title, notification.is_outage());
+            self.recovery_summary.note_cause(&notification.outage_id, finding, title, notification.is_outage());
         }
         self.record_sent(at, notification);
     }
@@ -180,7 +180,12 @@ impl ClusterNotificationState {
         } else if let Some(root) = root
             && let Some(title) = text::root_cause_title(state)
         {
-            self.recovery_summary.note_cause(&root.finding, title, level == HealthLevel::Outage);
+            self.recovery_summary.note_cause(
+                root_incident_id(state),
+                &root.finding,
+                title,
+                level == HealthLevel::Outage,
+            );
         }
         let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
         if self.root_cause != root {
@@ -290,7 +295,8 @@ impl ClusterNotificationState {
         }
     }
 
-    /// Whether the configuration now lacks a probe that the reported root cause needs.
+    /// Whether the configuration now lacks a probe that the reported root cause needs. After a restart, the alert
+    /// closes before the incident does.
     fn is_cause_unmonitored(&self, state: &ClusterStateJson) -> bool {
         let Some(cause) = self.unresolved_notification().and_then(|open| open.root_cause.as_ref()) else {
             return false;
@@ -326,7 +332,8 @@ impl ClusterNotificationState {
         let previous_with_token =
             self.unresolved_notification().filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
         let ack = previous_with_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
-        let is_unconfirmed_recovery = event == NotificationEvent::Recovered && self.is_cause_unmonitored(state);
+        let is_unconfirmed_recovery = event == NotificationEvent::Recovered
+            && (self.recovery_summary.is_recovery_unconfirmed() || self.is_cause_unmonitored(state));
         let suffix = match event {
             NotificationEvent::Reminder => {
                 format!(" for {}", duration_between(state.headline.since_ms.unwrap_or(outage_started_at_ms), wall.0))

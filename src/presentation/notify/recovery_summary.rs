@@ -1,5 +1,6 @@
 //! Remembers an outage's root cause and repairs for the recovery notification. The cluster's state no longer has them.
 
+use defib_engine::incident::UNMONITORED_MESSAGE;
 use defib_engine::interface::record::RunOutcome;
 use defib_journal::RecordBody;
 
@@ -13,11 +14,14 @@ const MAX_RUNS: usize = 32;
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecoverySummary {
     cause: Option<RootCause>,
+    /// The root cause's incident, if it was closed without a confirmed recovery.
+    unconfirmed_incident_id: Option<String>,
     runs: Vec<PlaybookRunSummary>,
 }
 
 #[derive(Clone, Debug)]
 struct RootCause {
+    incident_id: String,
     title: String,
     during_outage: bool,
     is_more_than_symptom: bool,
@@ -36,17 +40,27 @@ struct PlaybookRunSummary {
 impl RecoverySummary {
     /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
     /// symptom. Among equals, the newest wins.
-    pub(super) fn note_cause(&mut self, finding: &str, title: String, during_outage: bool) {
+    pub(super) fn note_cause(&mut self, incident_id: &str, finding: &str, title: String, during_outage: bool) {
         let is_more_than_symptom = !is_top_level_symptom(finding);
         if self.cause.as_ref().is_none_or(|known| {
             (during_outage, is_more_than_symptom) >= (known.during_outage, known.is_more_than_symptom)
         }) {
-            self.cause = Some(RootCause { title, during_outage, is_more_than_symptom });
+            self.cause =
+                Some(RootCause { incident_id: incident_id.to_owned(), title, during_outage, is_more_than_symptom });
         }
     }
 
     pub(super) fn forget_cause(&mut self) {
         self.cause = None;
+        self.unconfirmed_incident_id = None;
+    }
+
+    pub(super) fn is_recovery_unconfirmed(&self) -> bool {
+        self.unconfirmed_incident_id.as_deref().is_some_and(|id| self.is_root_incident(id))
+    }
+
+    fn is_root_incident(&self, incident_id: &str) -> bool {
+        self.cause.as_ref().is_some_and(|cause| cause.incident_id == incident_id)
     }
 
     /// Applies a journal record. `acted_at` is its time if it reports an action or a failed run.
@@ -57,6 +71,10 @@ impl RecoverySummary {
             }
             RecordBody::StepOutcome(step) => (&step.run_id, None, None),
             RecordBody::RunEnd(run_end) => (&run_end.run_id, None, run_end.outcome()),
+            RecordBody::Incident(record) if self.is_root_incident(&record.incident) => {
+                self.unconfirmed_incident_id = record.recovery_unconfirmed.then(|| record.incident.clone());
+                return;
+            }
             _ => return,
         };
         if !self.runs.iter().any(|run| run.id == *id) {
@@ -78,8 +96,8 @@ impl RecoverySummary {
 
     /// Returns one line for the root cause and one for the fix. Omits the first if defib fixed a problem whose cause
     /// was never reported, such as a risk.
-    pub(super) fn lines(&self, is_healthy: bool, is_cause_unmonitored: bool) -> Vec<String> {
-        let note = if is_healthy && !is_cause_unmonitored { " (resolved)" } else { "" };
+    pub(super) fn lines(&self, is_healthy: bool, is_recovery_unconfirmed: bool) -> Vec<String> {
+        let note = if is_healthy && !is_recovery_unconfirmed { " (resolved)" } else { "" };
         let cause = match &self.cause {
             Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause{note}: {title}."),
             Some(RootCause { title, .. }) => format!("Root cause: unknown. Symptom{note}: {title}."),
@@ -88,8 +106,8 @@ impl RecoverySummary {
         let verified = |run: &PlaybookRunSummary| {
             matches!(run.outcome, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
         };
-        let fix = if is_cause_unmonitored {
-            "Resolution: unknown. defib cannot confirm the recovery with the current configuration.".to_owned()
+        let fix = if is_recovery_unconfirmed {
+            format!("Resolution: unknown. {UNMONITORED_MESSAGE}.")
         } else if let Some(runs) = self.describe_runs(verified) {
             format!("Resolution: defib fixed the problem by running {runs}.")
         } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {
@@ -131,7 +149,7 @@ mod tests {
             acted_at: Some(0),
             outcome: Some(RunOutcome::Recovered),
         };
-        let summary = RecoverySummary { cause: None, runs: vec![run] };
+        let summary = RecoverySummary { runs: vec![run], ..RecoverySummary::default() };
         assert_eq!(summary.lines(true, false), ["Resolution: defib fixed the problem by running move-leader on cp1."]);
     }
 }

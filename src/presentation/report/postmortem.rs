@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use actions::IncidentRun;
 use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::FindingKey;
-use defib_engine::incident;
-use defib_engine::interface::record::IncidentState;
+use defib_engine::incident::{self, UNMONITORED_MESSAGE};
+use defib_engine::interface::record::{IncidentCloseReason, IncidentState};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_journal::{RecordBody, RecordRow, record_body, restore};
@@ -111,6 +111,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
         worst_level: worst.unwrap_or(HealthLevel::Unknown),
         began_at_ms: builder.incident_began_at_ms,
         ended_at_ms: builder.ended_at_ms,
+        close_reason: builder.ended_at_ms.and(builder.last_incident_record.close_reason()),
         outage_duration_ms: u64::try_from(outages.iter().map(|outage| outage.downtime_ms).sum::<i64>()).unwrap_or(0),
         root_cause: builder.root_cause.clone(),
         summary: summary(&key_facts, &action_items),
@@ -321,11 +322,18 @@ impl<'a> PostmortemBuilder<'a> {
 
     /// Whether the incident is over, and the last state of the cluster.
     fn closing_statement(&self, periods: &[ClusterStatePeriod]) -> ReportStatement {
-        if let Some(ended_ms) = self.ended_at_ms {
-            return cited_statement(
-                format!("The incident was resolved by {} UTC", self.format_time(ended_ms)),
-                [self.last_row_seq()],
-            );
+        if let Some((ended_ms, reason)) = self.ended_at_ms.zip(self.last_incident_record.close_reason()) {
+            let time = self.format_time(ended_ms);
+            let text = match reason {
+                IncidentCloseReason::Resolved => format!("The incident was resolved by {time} UTC"),
+                IncidentCloseReason::Unmonitored => {
+                    format!("The incident was closed at {time} UTC, but {UNMONITORED_MESSAGE}")
+                }
+                IncidentCloseReason::MergedInto(id) => {
+                    format!("The incident was merged into {id} at {time} UTC. See that report for the outcome")
+                }
+            };
+            return cited_statement(text, [self.last_row_seq()]);
         }
         let last = periods.iter().rfind(|period| period.level.is_some());
         let (sentence, rows) =

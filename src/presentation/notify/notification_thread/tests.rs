@@ -139,6 +139,31 @@ fn removed_credential_closes_the_alert_without_claiming_a_recovery() {
 }
 
 #[test]
+fn last_record_of_the_root_incident_decides_whether_the_recovery_is_confirmed() {
+    for (closed_incidents, is_confirmed) in [
+        ([("I-7", true), ("I-3", false)], false),
+        ([("I-7", false), ("I-3", true)], true),
+        ([("I-7", true), ("I-7", false)], true),
+    ] {
+        let mut fixture = ThreadFixture::new();
+        fixture.set_root_cause("I-7", "vm-stopped");
+        fixture.run_at_health_level(60, HealthLevel::Outage);
+        for (id, is_unconfirmed) in closed_incidents {
+            let record = json!({"incident": id, "state": "closed", "recovery_unconfirmed": is_unconfirmed});
+            fixture.append_record("incident", record);
+        }
+        fixture.state.root_cause = None;
+        fixture.run_at_health_level(30, HealthLevel::Healthy);
+        let text = fixture.poll().unwrap().text;
+        assert_eq!(
+            (text.contains("resolved"), text.contains("cannot confirm")),
+            (is_confirmed, !is_confirmed),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn recovery_names_the_root_cause_and_the_fix() {
     let cause = finding_title("kubelet-down", &["cp1"]);
     for (result, resolution) in [

@@ -77,6 +77,22 @@ fn joined_text(statements: &[ReportStatement]) -> String {
 }
 
 #[test]
+fn unmonitored_or_merged_incident_is_not_reported_as_resolved() {
+    for (key, value, expected) in [
+        ("recovery_unconfirmed", json!(true), "closed at 02:50:50 UTC, but defib cannot confirm the recovery"),
+        ("merged_into", json!("I-2"), "merged into I-2 at 02:50:50 UTC"),
+    ] {
+        let rows = [
+            finding_row(1, 10_000, "kubelet-down", "cp1", "raised"),
+            incident_row(2, 10_005, &[("kubelet-down", "cp1")]),
+            row(3, 10_250, "incident", json!({"incident": "I-1", "state": "closed", key: value})),
+        ];
+        let summary = joined_text(&postmortem_from_rows(&rows, &[]).unwrap().summary);
+        assert!(summary.contains(expected) && !summary.contains("resolved"), "{summary}");
+    }
+}
+
+#[test]
 fn reports_gap_when_defib_crashes_during_outage() {
     let lost = [("vip-lost", "cluster")];
     let rows = [

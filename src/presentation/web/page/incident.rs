@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use defib_engine::interface::record::IncidentCloseReason;
 use defib_engine::interface::settings::OperatingMode;
 use maud::{Markup, html};
 
@@ -104,6 +105,12 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
         ),
         _ => (Duration::from_millis(*outage_duration_ms), "of downtime"),
     };
+    let status = match report.close_reason {
+        None => "ongoing",
+        Some(IncidentCloseReason::Resolved) => "resolved",
+        Some(IncidentCloseReason::Unmonitored) => "recovery unconfirmed",
+        Some(IncidentCloseReason::MergedInto(_)) => "merged",
+    };
     html! {
         section class={ "headline incident " (worst_level) } aria-label="Incident" {
             h1 {
@@ -111,7 +118,7 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
                 " " span.sentence {
                     (components::health_level_symbol(*worst_level)) " " (worst_level.display_name())
                     " (cluster \"" (cluster) "\", " (components::format_date(*began_at_ms)) ") "
-                    span.tag { @if ended_at_ms.is_some() { "resolved" } @else { "ongoing" } }
+                    span.tag { (status) }
                 }
             }
             p.since {

@@ -2,6 +2,7 @@
 
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
+use defib_engine::interface::record::IncidentCloseReason;
 use defib_engine::interface::status::NodeMetrics;
 
 use super::super::super::long_term_history::DAY_MS;
@@ -29,6 +30,7 @@ fn report_filled_with(text: &str) -> IncidentReport {
         worst_level: HealthLevel::Outage,
         began_at_ms: NOW_MS - 3 * DAY_MS,
         ended_at_ms: Some(NOW_MS - 2 * DAY_MS),
+        close_reason: Some(IncidentCloseReason::Resolved),
         outage_duration_ms: 372_900,
         root_cause: Some((&finding_key("machine-unreachable", Some("cp3"))).into()),
         summary: statements.clone(),
@@ -128,6 +130,20 @@ fn new_or_short_outage_has_a_visible_bar() {
         width(&healthy_status(), &ended, HistoryWindow::Auto) >= 15.0
             && width(&healthy_status(), &ended, HistoryWindow::Day) >= 1.5
     );
+}
+
+#[test]
+fn report_header_shows_why_the_incident_ended() {
+    for (reason, tag) in [
+        (IncidentCloseReason::Resolved, ">resolved<"),
+        (IncidentCloseReason::Unmonitored, ">recovery unconfirmed<"),
+        (IncidentCloseReason::MergedInto("I-6".to_owned()), ">merged<"),
+    ] {
+        let report = IncidentReport { close_reason: Some(reason), ..report_filled_with("A detail.") };
+        let page =
+            render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[], None);
+        assert!(page.contains(tag), "{page}");
+    }
 }
 
 #[test]
