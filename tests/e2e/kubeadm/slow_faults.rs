@@ -93,13 +93,23 @@ pub(super) fn etcd_disk_fills_up(cluster: &KubeadmCluster) {
     cluster.await_recovery();
 }
 
+/// Returns a shell expression for the ID of a node's etcd member.
+fn member_id(node: LabNode) -> String {
+    format!("$(etcdctl member list | grep ', {node},' | cut -d , -f 1)")
+}
+
+/// Moves the leadership to `target_node`. All `possible_leaders` must respond.
+pub(super) fn move_etcd_leader(cluster: &KubeadmCluster, target_node: LabNode, possible_leaders: &[LabNode]) {
+    let endpoints = Vec::from_iter(possible_leaders.iter().map(|node| format!("https://{}:2379", node.address())));
+    let command = format!("etcdctl --endpoints {} move-leader {}", endpoints.join(","), member_id(target_node));
+    cluster.run_on_node(target_node, &format!("{ETCDCTL}; {command}"));
+}
+
 /// cp1 ran `kubeadm init`, so its manifest lists no other member, and it holds the VIP.
 pub(super) fn etcd_data_is_removed(cluster: &KubeadmCluster) {
-    let member_id = |node: LabNode| format!("$(etcdctl member list | grep ', {node},' | cut -d , -f 1)");
     for node in [Cp3, Cp1] {
         // A new leader would send the member a snapshot, and so repair it.
-        let endpoints = LabNode::CONTROL_PLANES.map(|node| format!("https://{}:2379", node.address())).join(",");
-        cluster.run_on_node(Cp2, &format!("{ETCDCTL}; etcdctl --endpoints {endpoints} move-leader {}", member_id(Cp2)));
+        move_etcd_leader(cluster, Cp2, &LabNode::CONTROL_PLANES);
         cluster
             .run_on_node(node, &format!("pid={}; rm -r /var/lib/etcd/member; kill -KILL $pid", container_pid("etcd")));
         cluster.retry_on_node(node, "grep -r 'Was the raft log corrupted' /var/log/pods/*etcd*");

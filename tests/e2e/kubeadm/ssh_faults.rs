@@ -4,7 +4,7 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::{KubeadmCluster, TIMEOUT, find_finding, is_finding};
 use super::faults::{container_pid, edit_manifest, restore_manifest};
-use super::slow_faults::{ENABLE_SWAP, ETCDCTL, issue_short_lived_certificates};
+use super::slow_faults::{ENABLE_SWAP, ETCDCTL, issue_short_lived_certificates, move_etcd_leader};
 use super::ssh_setup::{edit_config, send_request};
 use crate::support::{stdout_and_stderr, wait_until};
 
@@ -66,6 +66,28 @@ pub(super) fn swap_and_certificate_files_are_risks(cluster: &KubeadmCluster) {
 /// The API servers keep running, so only node access shows these faults.
 pub(super) fn services_stop_without_effect(cluster: &KubeadmCluster) {
     stop_each_service(cluster, "true");
+}
+
+/// Without containerd, nothing reads etcd's log. Once the pipe is full, etcd blocks when it logs the next election.
+pub(super) fn stopped_runtime_blocks_etcd(cluster: &KubeadmCluster) {
+    move_etcd_leader(cluster, Cp1, &LabNode::CONTROL_PLANES);
+    cluster.run_on_node(Cp3, "systemctl stop containerd");
+    wait_until("etcd's log pipe is full", TIMEOUT, || {
+        // etcd logs each failed TLS handshake.
+        cluster.run_on_node(Cp3, "for _ in $(seq 100); do echo plaintext > /dev/tcp/127.0.0.1/2379; done");
+        cluster.run_on_node(Cp3, "cat /proc/$(pgrep -x etcd)/task/*/wchan").contains("pipe_write")
+    });
+    move_etcd_leader(cluster, Cp2, &[Cp1, Cp2]);
+    for command in ["status", "check"] {
+        cluster.await_report(cluster.defib_command(&[command]), "the runtime explains the blocked etcd", |report| {
+            ["etcd-member-hung", "etcd-member-cut-off"].iter().any(|name| find_finding(report, name, "cp3").is_some())
+                && is_finding(&report["root"], "runtime-unhealthy", "cp3")
+                && report["incidents"].as_array().is_some_and(|incidents| incidents.len() == 1)
+        });
+    }
+    await_cause(cluster, "runtime-unhealthy", "cp3", "containerd.service as stopped");
+    cluster.run_on_node(Cp3, "systemctl start containerd");
+    cluster.await_recovery();
 }
 
 /// Runs `then` on the node after each stop.
