@@ -99,6 +99,7 @@ pub(crate) fn diagnoses_over_ssh() {
 
 pub(crate) fn diagnoses_outages_over_ssh() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        cluster.with_new_daemon(|_| ssh_faults::dropped_responses_block_restart(cluster));
         cluster.with_new_daemon(|_| ssh_faults::stopped_runtime_blocks_etcd(cluster));
         cluster.with_new_daemon(|_| ssh_faults::back_off_outlives_cause(cluster));
         cluster.with_new_daemon(|_| {

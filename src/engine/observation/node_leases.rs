@@ -21,6 +21,8 @@ pub struct NodeLeases {
     pub time_since_renewals_stopped: Duration,
     /// The first few node names of the stopped leases.
     pub nodes_with_stale_lease: Vec<String>,
+    /// How long ago defib last saw a renewal of any lease.
+    pub time_since_last_renewal: Option<Duration>,
 }
 
 impl NodeLeases {
@@ -51,6 +53,7 @@ impl NodeLeases {
                 .take(MAX_STALE_NODE_NAMES)
                 .map(|(_, name)| (*name).to_owned())
                 .collect(),
+            time_since_last_renewal: renewing.iter().chain(&stale).map(|(age, _)| *age).min(),
         }
     }
 

@@ -9,16 +9,18 @@ use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::tls_endpoints;
 use crate::observation::{
-    ApiserverStatus, CertificateFile, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, TlsServer, VipStatus,
+    ApiserverStatus, CertificateFile, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, TlsServer, VipStatus,
 };
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
+use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
 use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "service",
     description: "the repair does not disrupt the only ready API server, or a working VIP that no other node can \
-                  take over. Certificates may be renewed regardless if the API server's has expired, or if an \
-                  operator requests it and the cluster has only one API server",
+                  take over. If no API server responds but kubelets still renew their leases, only an operator can \
+                  restart one that appears hung. Certificates may be renewed regardless if the API server's has \
+                  expired, or if an operator requests it and the cluster has only one API server",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -54,7 +56,35 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook_disruption().stops_apiserver {
         check_apiserver_not_serving(ctx)?;
     }
-    check_vip_not_lost(ctx)
+    let pass_reason = check_vip_not_lost(ctx)?;
+    if !ctx.playbook_disruption().stops_apiserver || !may_serve_other_clients(ctx) {
+        return Ok(pass_reason);
+    }
+    let reason = reason!(
+        "kubelets still renew their leases, so the API server on {node} may be serving other clients",
+        node = ctx.target_node
+    );
+    if ctx.operator_request.is_some() {
+        return Ok(reason);
+    }
+    let reason = reason!("{why}. To restart it anyway, run `defib recover`", why = reason);
+    CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
+}
+
+/// Whether the target's API server appears hung, but leases are renewed and no other API server explains that. A
+/// firewall or proxy may be dropping the responses to defib.
+fn may_serve_other_clients(ctx: &SafetyCheckContext<'_>) -> bool {
+    let view = &ctx.view;
+    let lookup = |node: &NodeName| view.lookup_node_probe(node, ProbeKind::Apiserver);
+    let can_write = |node: &NodeName| {
+        lookup(node).has_target_process_responded()
+            && !view.node_probe_data::<ApiserverStatus>(node).is_ok_and(has_failing_etcd_check)
+    };
+    let last_ready_at =
+        view.apiserver_nodes().filter_map(|node| view.observations.apiserver_failures.get(node)?.last_ready_at).max();
+    lookup(ctx.target_node).failure().is_some_and(ProbeFailure::is_process_unresponsive)
+        && !view.apiserver_nodes().any(can_write)
+        && view.observations.sample_windows.endpoint.are_leases_renewed_since(last_ready_at, view.now)
 }
 
 /// Decides the two cases in which a renewal of certificates needs no other API server. `None` in any other case.
@@ -121,7 +151,7 @@ fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blo
     if let Some(ProbeData::Vip(VipStatus { is_ready: true, certificate_sha256: vip_certificate, .. })) =
         lookup.probe_data()
     {
-        let has_vip_certificate = |node: &&crate::observation::NodeName| {
+        let has_vip_certificate = |node: &&NodeName| {
             view.node_probe_data::<ApiserverStatus>(node)
                 .is_ok_and(|server| !vip_certificate.is_empty() && server.certificate_sha256 == *vip_certificate)
         };

@@ -8,9 +8,10 @@ use super::{
 };
 use crate::reason::{ReasonMessage, reason};
 
+/// An operator's request satisfies these checks, so it overrides nothing.
+static PERMISSION_CHECKS: [&SafetyCheck; 2] = [&operator_confirmed::CHECK, &playbook_permitted::CHECK];
 /// The messages of these checks already say what the operator accepts.
-static SELF_DESCRIBING_CHECKS: [&SafetyCheck; 3] =
-    [&api_availability_preserved::CHECK, &operator_confirmed::CHECK, &playbook_permitted::CHECK];
+static SELF_DESCRIBING_CHECKS: [&SafetyCheck; 2] = [&api_availability_preserved::CHECK, &within_rate_limits::CHECK];
 
 /// For a check that passed, returns the reason why it would block an automatic run.
 pub(super) fn describe_override(
@@ -23,12 +24,12 @@ pub(super) fn describe_override(
         check.name == two_sources_confirm_fault::CHECK.name && request.declared_failed_nodes.contains(ctx.target_node);
     // This check passes or fails with another playbook's checks, and `defib recover` reads its values.
     let is_indirect = check.name == leadership_blocks_repair::CHECK.name;
-    if names_declaration || is_indirect || SELF_DESCRIBING_CHECKS.iter().any(|other| other.name == check.name) {
+    let is_one_of = |checks: &[&SafetyCheck]| checks.iter().any(|other| other.name == check.name);
+    if names_declaration || is_indirect || is_one_of(&PERMISSION_CHECKS) {
         return None;
     }
     let blocker = (check.evaluate)(&SafetyCheckContext { operator_request: None, ..*ctx }).err()?;
-    if check.name == within_rate_limits::CHECK.name {
-        // Its own message names the limit and the operator.
+    if is_one_of(&SELF_DESCRIBING_CHECKS) {
         return Some(pass_reason.clone());
     }
     Some(reason!("overridden by the operator; {why}", why = blocker.reason))

@@ -17,6 +17,12 @@ const MAX_LEASE_AGE: Duration = Duration::from_secs(12);
 /// defib can see the last renewal this long after a fault: two intervals of the lease probe.
 const RENEWAL_DETECTION_LAG: Duration = Duration::from_secs(20);
 
+/// While a kubelet renews its lease, defib sees a renewal within this time, even if one lease probe fails.
+const MAX_GAP_BETWEEN_RENEWALS: Duration = Duration::from_secs(32);
+
+/// The lease probe's interval and timeout, plus the API server probe's interval.
+const NEXT_LEASE_RESULT_WITHIN: Duration = Duration::from_secs(14);
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EndpointHistory {
     /// When the endpoint last led to a closed port, or to an API server that was not ready.
@@ -28,13 +34,19 @@ pub(crate) struct EndpointHistory {
     stable_at: Option<MonotonicTime>,
     /// The last renewal before most leases stopped. Not cleared when the renewals resume.
     leases_stopped_at: Option<MonotonicTime>,
+    /// When etcd last showed a renewal, except while most leases had stopped.
+    lease_renewed_at: Option<MonotonicTime>,
 }
 
 impl EndpointHistory {
     pub(super) fn observe(&mut self, observation: &Observation) {
         let at = observation.finished_at;
         match (&observation.target, &observation.outcome) {
-            (_, ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(leases))) => self.observe_leases(Some(leases), at),
+            (_, ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(leases))) => {
+                let renewal_age = leases.time_since_last_renewal.filter(|_| !leases.have_most_leases_stopped());
+                self.lease_renewed_at = self.lease_renewed_at.max(renewal_age.map(|age| at - age));
+                self.observe_leases(Some(leases), at);
+            }
             (_, ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(objects))) => {
                 self.observe_leases(objects.node_leases.as_ref(), at);
             }
@@ -83,6 +95,14 @@ impl EndpointHistory {
     /// Whether the kubelets had enough time to renew their leases through a working endpoint, but did not.
     pub(crate) fn did_leases_stay_stale_while_ready(&self) -> bool {
         self.time_stable_without_renewals() >= LEASE_RECOVERY_TIME
+    }
+
+    /// Whether etcd shows a recent renewal that was written after defib last saw a ready API server.
+    pub(crate) fn are_leases_renewed_since(&self, last_ready_at: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+        self.lease_renewed_at.is_some_and(|seen_at| {
+            now.duration_since(seen_at) < MAX_GAP_BETWEEN_RENEWALS
+                && last_ready_at.is_none_or(|ready_at| seen_at.duration_since(ready_at) > NEXT_LEASE_RESULT_WITHIN)
+        })
     }
 
     /// Whether the endpoint failed so recently that the kubelets may not have reconnected.

@@ -115,6 +115,7 @@ fields! {
         stale_lease_count: "stopped",
         time_since_renewals_stopped: "still_for",
         nodes_with_stale_lease: "names",
+        time_since_last_renewal: "last_renewal_age" or None,
     }
     WorkerPool {
         total_count: "all",

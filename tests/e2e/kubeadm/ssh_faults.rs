@@ -1,6 +1,7 @@
 //! With SSH access, the first screen of `defib check` and of `defib status` shows the real cause of a node's fault.
 
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
+use defib_lab::layout::DEFIB_HOST_ADDRESS;
 
 use super::cluster::{KubeadmCluster, TIMEOUT, find_finding, is_finding};
 use super::faults::{container_pid, edit_manifest, restore_manifest};
@@ -87,6 +88,27 @@ pub(super) fn stopped_runtime_blocks_etcd(cluster: &KubeadmCluster) {
     }
     await_cause(cluster, "runtime-unhealthy", "cp3", "containerd.service as stopped");
     cluster.run_on_node(Cp3, "systemctl start containerd");
+    cluster.await_recovery();
+}
+
+/// A firewall drops the API servers' responses to defib. Lease renewals block a restart until the servers really hang.
+pub(super) fn dropped_responses_block_restart(cluster: &KubeadmCluster) {
+    // The second port is the VIP's. Connections still open, so the servers appear hung.
+    let rule = format!("OUTPUT -d {DEFIB_HOST_ADDRESS} -p tcp --sport $port ! --tcp-flags SYN SYN -j DROP");
+    let change_rules = |operation| format!("for port in 6443 8443; do iptables {operation} {rule}; done");
+    let await_blocker = |goal, is_expected| {
+        cluster.await_report(cluster.defib_command(&["status"]), goal, |report| {
+            find_finding(report, "apiserver-hung", "cp1").is_some()
+                && report.to_string().contains("kubelets still renew their leases") == is_expected
+        });
+        cluster.log(goal);
+    };
+    cluster.run_on_all_nodes(&change_rules("--insert"));
+    await_blocker("the leases block the restart", true);
+    cluster.run_on_all_nodes(&format!("kill -STOP {}", container_pid("kube-apiserver")));
+    await_blocker("the leases no longer block the restart", false);
+    cluster.run_on_all_nodes(&change_rules("--delete"));
+    cluster.run_on_all_nodes(&format!("kill -CONT {}", container_pid("kube-apiserver")));
     cluster.await_recovery();
 }
 

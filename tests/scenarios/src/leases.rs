@@ -15,6 +15,9 @@ pub(super) struct SimNodeLeases {
     pub(super) stopped_at: MonotonicTime,
     /// When the leases of individual workers or control plane nodes stopped.
     pub(super) stopped_at_by_node: BTreeMap<String, MonotonicTime>,
+    /// The scenario has said `node leases: renewed`. Otherwise no renewal time is reported, because these leases do not
+    /// stop when the API servers fail.
+    pub(super) reports_last_renewal: bool,
 }
 
 impl SimNodeLeases {
@@ -39,7 +42,11 @@ impl SimNodeLeases {
 
     pub(super) fn probe_data_at(&self, now: MonotonicTime) -> NodeLeases {
         let ages = self.renewal_ages(now);
-        NodeLeases::from_renewal_ages(ages.iter().map(|(age, name)| (*age, name.as_str())))
+        let mut leases = NodeLeases::from_renewal_ages(ages.iter().map(|(age, name)| (*age, name.as_str())));
+        if !self.reports_last_renewal {
+            leases.time_since_last_renewal = None;
+        }
+        leases
     }
 }
 

@@ -171,7 +171,10 @@ impl ScenarioWorld {
             ("canaries", _) => self.network_checks = parse_response(clause)?,
             ("quorum", "lost" | "well") => self.is_quorum_lost = clause == "lost",
             // Leases that `move` are being renewed.
-            ("node leases", "move") => self.node_leases.stopped_count = 0,
+            ("node leases", "move") => {
+                self.node_leases.stopped_count = 0;
+                self.node_leases.reports_last_renewal = true;
+            }
             ("node leases", _) => {
                 let stopped = clause.strip_suffix(" of 6 stop").and_then(|count| count.parse().ok());
                 self.node_leases.stopped_count = stopped.ok_or("expected `renewed` or `N of 6 stale`")?;

@@ -86,6 +86,7 @@ fn stopped_leases_verdict(leases: &NodeLeases) -> RuleVerdict {
         renewing_or_stale_lease_count: total_leases,
         time_since_renewals_stopped,
         nodes_with_stale_lease,
+        ..
     } = leases;
     let time = HumanDuration(*time_since_renewals_stopped);
     let ellipsis = if *stale_lease_count > nodes_with_stale_lease.len() as u64 { ", …" } else { "" };
