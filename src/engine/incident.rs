@@ -40,7 +40,7 @@ pub use self::inherited::InheritedFindingState;
 pub use self::messages::UNMONITORED_MESSAGE;
 use self::messages::{closing_record, describe_changes, incident_record};
 use self::root_cause::{RootRank, find_root, root_rank};
-use crate::diagnosis::{self, Component, FailureMode, causal_map};
+use crate::diagnosis::{self, Component, causal_map};
 use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord};
 use crate::interface::saved_state::OpenIncident;
@@ -491,7 +491,6 @@ impl TrackedIncident {
             // A warning that has ended stays the root of a failure that began while it lasted.
             !graph.contains_key(current)
                 && is_outage_or_degraded(candidate)
-                && can_outlast(candidate, current)
                 && graph.onset_at(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
                 && causes_candidate()
         };
@@ -534,12 +533,6 @@ fn causal_groups_from(
 
 fn is_outage_or_degraded(key: &FindingKey) -> bool {
     diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
-}
-
-/// Whether `effect` can persist after `cause` has ended. On another node, only an exit does, through its backoff.
-fn can_outlast(effect: &FindingKey, cause: &FindingKey) -> bool {
-    effect.subject.node().zip(cause.subject.node()).is_none_or(|(effect_node, cause_node)| effect_node == cause_node)
-        || diagnosis::find_rule(effect.rule_name).is_some_and(|rule| rule.failure_mode == FailureMode::Exited)
 }
 
 /// Whether the finding reports a recent OOM kill in the control plane.
