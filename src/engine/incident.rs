@@ -40,7 +40,7 @@ pub use self::inherited::InheritedFindingState;
 pub use self::messages::UNMONITORED_MESSAGE;
 use self::messages::{closing_record, describe_changes, incident_record};
 use self::root_cause::{RootRank, find_root, root_rank};
-use crate::diagnosis::{self, Component, causal_map};
+use crate::diagnosis::{self, Component, FailureMode, causal_map};
 use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord};
 use crate::interface::saved_state::OpenIncident;
@@ -53,6 +53,9 @@ const WRITE_DELAY: Duration = Duration::from_secs(5);
 /// A finding that returns within this time, or appears on another node within it, has the same cause. A kubelet waits
 /// up to 5 minutes before it starts a container again.
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// A running process recovers within this time after a problem on another node has ended.
+const EFFECT_RECOVERY_TIME: Duration = Duration::from_secs(30);
 
 /// A cause that opened this often is recurring.
 const RECURRENCE_THRESHOLD: u32 = 3;
@@ -488,9 +491,12 @@ impl TrackedIncident {
                 || causes_candidate()
                     && graph.onset_at(candidate) <= Some((history.last_seen + graph::RECENT_CAUSE_WINDOW).into())
         } else {
+            let may_be_recovering =
+                !graph.is_present_failure(candidate) || now.duration_since(history.last_seen) < EFFECT_RECOVERY_TIME;
             // A warning that has ended stays the root of a failure that began while it lasted.
             !graph.contains_key(current)
                 && is_outage_or_degraded(candidate)
+                && (may_be_recovering || can_outlast(candidate, current))
                 && graph.onset_at(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
                 && causes_candidate()
         };
@@ -533,6 +539,12 @@ fn causal_groups_from(
 
 fn is_outage_or_degraded(key: &FindingKey) -> bool {
     diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
+}
+
+/// Whether `effect` can persist after `cause` has ended. On another node, only a restart backoff can.
+fn can_outlast(effect: &FindingKey, cause: &FindingKey) -> bool {
+    effect.subject.node().zip(cause.subject.node()).is_none_or(|(effect_node, cause_node)| effect_node == cause_node)
+        || diagnosis::find_rule(effect.rule_name).is_some_and(|rule| rule.failure_mode == FailureMode::Exited)
 }
 
 /// Whether the finding reports a recent OOM kill in the control plane.
