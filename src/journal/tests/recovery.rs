@@ -5,7 +5,7 @@
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{
-    FindingsLeftOpenByPlaybook, IncidentState, JournalRecord, RecordedCommand, RunOutcome,
+    FindingsLeftOpenByPlaybook, IncidentCloseReason, IncidentState, JournalRecord, RecordedCommand, RunOutcome,
 };
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::safety::action_ledger::RepairStatus;
@@ -84,6 +84,24 @@ fn unfinished_run_is_reported_to_next_process_only() {
     write_batch(&opened.journal, record_batch(vec![process_start()])).unwrap();
     drop(opened);
     assert_eq!(unfinished_runs(&open_journal(journal_dir.path())), "");
+}
+
+#[test]
+fn incident_row_keeps_the_close_reason() {
+    use IncidentCloseReason::{MergedInto, Resolved, Unmonitored};
+    for reason in [Resolved, Unmonitored, MergedInto("I-2".to_owned())] {
+        let record = JournalRecord::IncidentChanged {
+            incident_id: "I-1".to_owned(),
+            state: IncidentState::Closed,
+            root_cause: None,
+            open_findings: Vec::new(),
+            close_reason: Some(reason.clone()),
+            text: String::new(),
+        };
+        let row = engine_output_to_rows::to_row(&record, "lab", NOW, None);
+        let crate::RecordBody::Incident(body) = row.body else { panic!("not an incident row") };
+        assert_eq!(body.close_reason(), Some(reason));
+    }
 }
 
 #[test]
