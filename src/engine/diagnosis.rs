@@ -25,7 +25,9 @@ mod workers;
 pub use causal_map::{Component, FailureMode};
 pub use placeholders::TemplateVars;
 pub(crate) use platform_steps::observed_facts;
-pub use platform_steps::{ClusterEnvironment, DatastoreLocation, ObservedFact, RestoreStep, title_on_platform};
+pub use platform_steps::{
+    ClusterEnvironment, DatastoreLocation, ObservedFact, RestoreStep, WorkingApiEvidence, title_on_platform,
+};
 pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag};
 pub use workers::worker_placeholder_values;
 

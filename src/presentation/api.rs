@@ -39,7 +39,6 @@ pub use blockers::{
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
 pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
 pub use command_response::{CommandOutcome, CommandResponse, OnDemandPlanJson, recovery_preview_to_json};
-pub(crate) use headline::follow_up_note;
 pub use headline::{
     CauseConfidence, ClusterHeadline, MANUAL_ALTERNATIVE_SUFFIX, OutagePeriodJson, RECOVER_SUGGESTION_PREFIX,
     build_headline, next_steps_for_finding,
@@ -47,6 +46,7 @@ pub use headline::{
 pub(crate) use headline::{
     UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay,
 };
+pub(crate) use headline::{follow_up_note, working_api_evidence};
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};
 pub use node_metrics::NodeMetricsJson;

@@ -1,10 +1,10 @@
 //! Fixtures that the unit tests of several modules share.
 
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, ObservedFact, WorkingApiEvidence};
 use defib_engine::finding::{FindingKey, FindingSubject};
 use defib_engine::incident::Incident;
 use defib_engine::interface::record::IncidentState;
-use defib_engine::interface::status::Finding;
+use defib_engine::interface::status::{ClusterStatus, Finding, NodeMetrics};
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 pub(crate) fn node_finding_key(rule_name: &'static str, node: &str) -> FindingKey {
@@ -35,5 +35,18 @@ pub(crate) fn open_incident(root_cause: FindingKey, findings: &[Finding]) -> Inc
         state: IncidentState::Open,
         times_opened: 1,
         first_opened_at: MonotonicTime(0),
+    }
+}
+
+/// Builds the status of a cluster whose only API server refuses defib's connections.
+pub(crate) fn status_with_closed_apiserver_port(evidence: Option<WorkingApiEvidence>) -> ClusterStatus {
+    let key = node_finding_key("apiserver-down", "cp1");
+    let findings = vec![open_finding(key.clone(), "the port is closed")];
+    let observed_facts = Vec::from_iter(evidence.map(ObservedFact::ApiWorksDespiteDownPorts));
+    ClusterStatus {
+        open_incidents: vec![open_incident(key, &findings)],
+        findings,
+        node_metrics: [("cp1".to_owned(), NodeMetrics { observed_facts, ..NodeMetrics::default() })].into(),
+        ..ClusterStatus::default()
     }
 }

@@ -16,8 +16,8 @@ mod rke2;
 mod tests;
 mod topic;
 
-pub use self::observed_fact::ObservedFact;
 pub(crate) use self::observed_fact::observed_facts;
+pub use self::observed_fact::{ObservedFact, WorkingApiEvidence};
 use self::topic::StepTopic;
 use super::{DiagnosisRule, RuleTag, TemplateVars};
 use crate::finding::StackLayer;

@@ -24,6 +24,8 @@ pub(crate) struct ApiserverFailures(NodeMap<ApiserverFailure>);
 pub(crate) struct ApiserverFailure {
     /// When it was last ready; without a credential, when its port last accepted a connection.
     pub(crate) last_ready_at: Option<MonotonicTime>,
+    /// When it last responded in any way; without a credential, when its port last accepted a connection.
+    pub(crate) last_responded_at: Option<MonotonicTime>,
     /// When its port was last closed: any later response comes from a new process.
     pub(crate) port_closed_at: Option<MonotonicTime>,
     /// The checks that failed in its last response.
@@ -66,6 +68,9 @@ impl ApiserverFailures {
         let (Some(node), ProbeKind::Apiserver) = (observation.target.node(), observation.kind) else { return };
         let failure = self.0.get_or_default(node);
         let at = observation.finished_at;
+        if is_response(&observation.outcome) {
+            failure.last_responded_at = Some(at);
+        }
         match &observation.outcome {
             ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.is_ready => {
                 failure.last_ready_at = Some(at);
@@ -87,6 +92,16 @@ impl ApiserverFailures {
             }
             ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused) => failure.port_closed_at = Some(at),
             _ => {}
+        }
+    }
+}
+
+fn is_response(outcome: &ProbeOutcome) -> bool {
+    match outcome {
+        ProbeOutcome::Healthy(_) => true,
+        ProbeOutcome::Unhealthy(failure) => failure.is_inconclusive(),
+        ProbeOutcome::Unknown(cause) => {
+            matches!(cause, UnknownStateCause::NoCredential | UnknownStateCause::Unauthorized(_))
         }
     }
 }

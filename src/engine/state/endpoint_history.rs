@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use crate::observation::{NodeLeases, Observation, ProbeData, ProbeFailure, ProbeOutcome, ProbeTarget, VipStatus};
+use crate::observation::{
+    NodeLeases, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, VipStatus,
+};
+use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// A kubelet that reaches an API server again renews its lease within this time.
@@ -36,6 +39,10 @@ pub(crate) struct EndpointHistory {
     leases_stopped_at: Option<MonotonicTime>,
     /// When etcd last showed a renewal, except while most leases had stopped.
     lease_renewed_at: Option<MonotonicTime>,
+    /// A lease was certainly renewed after this time. A renewal can be much older than the read that shows it.
+    lease_written_after: Option<MonotonicTime>,
+    /// When defib sent its last successful lease read to each etcd member.
+    leases_read_at: NodeMap<MonotonicTime>,
 }
 
 impl EndpointHistory {
@@ -43,8 +50,7 @@ impl EndpointHistory {
         let at = observation.finished_at;
         match (&observation.target, &observation.outcome) {
             (_, ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(leases))) => {
-                let renewal_age = leases.time_since_last_renewal.filter(|_| !leases.have_most_leases_stopped());
-                self.lease_renewed_at = self.lease_renewed_at.max(renewal_age.map(|age| at - age));
+                self.observe_renewal(leases, observation);
                 self.observe_leases(Some(leases), at);
             }
             (_, ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(objects))) => {
@@ -69,6 +75,17 @@ impl EndpointHistory {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn observe_renewal(&mut self, leases: &NodeLeases, read: &Observation) {
+        let previous_read_at =
+            read.target.node().and_then(|node| self.leases_read_at.insert(node.clone(), read.sent_at));
+        let Some(age) = leases.time_since_last_renewal.filter(|_| !leases.have_most_leases_stopped()) else { return };
+        self.lease_renewed_at = self.lease_renewed_at.max(Some(read.finished_at - age));
+        // The age counts from the first read that showed the renewal.
+        if age.is_zero() {
+            self.lease_written_after = self.lease_written_after.max(previous_read_at);
         }
     }
 
@@ -97,12 +114,24 @@ impl EndpointHistory {
         self.time_stable_without_renewals() >= LEASE_RECOVERY_TIME
     }
 
-    /// Whether etcd shows a recent renewal that was written after defib last saw a ready API server.
+    /// Returns a recent time after which a lease was certainly renewed.
+    pub(crate) fn lease_recently_written_after(&self, now: MonotonicTime) -> Option<MonotonicTime> {
+        let max_age = MAX_GAP_BETWEEN_RENEWALS + ProbeKind::EtcdNodeLeases.spec().interval;
+        self.lease_written_after.filter(|at| now.duration_since(*at) < max_age)
+    }
+
+    /// Whether etcd shows a recent renewal that was probably written after defib last saw a ready API server. After a
+    /// gap in the lease probes, an old renewal counts too.
     pub(crate) fn are_leases_renewed_since(&self, last_ready_at: Option<MonotonicTime>, now: MonotonicTime) -> bool {
         self.lease_renewed_at.is_some_and(|seen_at| {
             now.duration_since(seen_at) < MAX_GAP_BETWEEN_RENEWALS
                 && last_ready_at.is_none_or(|ready_at| seen_at.duration_since(ready_at) > NEXT_LEASE_RESULT_WITHIN)
         })
+    }
+
+    /// Whether the endpoint is ready, and has either never failed or had recovered by `time`.
+    pub(crate) fn has_been_ready_since(&self, time: MonotonicTime) -> bool {
+        self.ready_since.is_some_and(|since| self.failed_at.is_none() || since <= time)
     }
 
     /// Whether the endpoint failed so recently that the kubelets may not have reconnected.

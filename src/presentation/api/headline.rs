@@ -17,8 +17,8 @@ pub use cause::CauseConfidence;
 pub(crate) use cause::{cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay};
 use cause::{cause_text, describe_cause, describe_risk};
 use component_evidence::{describe_differences, describe_log_quotes};
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
-use defib_engine::finding::{FindingKey, Severity};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedFact, WorkingApiEvidence};
+use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::incident::Incident;
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::observation::ProbeKind;
@@ -32,7 +32,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use state_sentence::describe_state;
 
-use super::health_level::HealthLevel;
+use super::health_level::{self, HealthLevel};
 use super::{ClusterWithOperatingMode, group_by_key};
 use crate::changes_before_fault::{describe_config_trigger, find_reconfigured_nodes, summarize_changes};
 
@@ -287,6 +287,22 @@ fn describe_unconfirmed_fault(status: &ClusterStatus) -> Option<String> {
 
 fn component_of(key: &FindingKey) -> Option<Component> {
     diagnosis::find_rule(key.rule_name).map(|rule| rule.component)
+}
+
+/// Returns what contradicts the apparent failure of all API servers, if that failure is the root cause and there is
+/// no other outage except at the VIP.
+pub(crate) fn working_api_evidence(status: &ClusterStatus) -> Option<WorkingApiEvidence> {
+    let is_other_outage = |finding: &Finding| finding.severity == Severity::Outage && finding.layer != StackLayer::Vip;
+    if component_of(status.root_cause()?) != Some(Component::Apiserver)
+        || !health_level::all_apiservers_down(status)
+        || status.currently_occurring_findings().any(is_other_outage)
+    {
+        return None;
+    }
+    status.node_metrics.values().flat_map(|metrics| &metrics.observed_facts).find_map(|fact| match fact {
+        ObservedFact::ApiWorksDespiteDownPorts(evidence) => Some(*evidence),
+        _ => None,
+    })
 }
 
 /// Returns whether the finding is `apiserver-oom-killed`, the only rule about an API server's memory.

@@ -40,6 +40,13 @@ pub(super) const FALLBACK_NEXT_STEP: &str = "Next step → Run `defib status` fo
 /// Describes the root cause on every node that has it. Contains no text from the cluster.
 pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
     let root = state.root_cause.as_ref()?;
+    // The evidence can contradict the rule's title. The headline then has its own.
+    let symptom = state.headline.cause_text_parts.as_ref().filter(|cause| cause.is_only_symptom);
+    if let Some(title) = symptom.and_then(|cause| cause.title.as_ref())
+        && !is_top_level_symptom(&root.finding)
+    {
+        return Some(title.clone());
+    }
     let same_rule = state
         .open_findings
         .iter()
@@ -306,6 +313,7 @@ fn parse_spans(line: &str, kind: NotificationLineKind) -> Vec<TextSpan<'_>> {
 #[cfg(test)]
 mod tests {
     use defib_engine::action::VmOperation;
+    use defib_engine::diagnosis::WorkingApiEvidence;
     use defib_journal::CauseTextParts;
 
     use super::super::length_limit;
@@ -333,6 +341,16 @@ mod tests {
             ..state.headline
         };
         ClusterStateJson { headline, ..state }
+    }
+
+    #[test]
+    fn title_does_not_call_a_working_apiserver_stopped() {
+        let title = |evidence| {
+            let status = crate::testing::status_with_closed_apiserver_port(evidence);
+            root_cause_title(&api::build_cluster_state(ClusterStateContext::default(), Some(&status))).unwrap()
+        };
+        assert_eq!(title(None), "the API server on cp1 is not running");
+        assert_eq!(title(Some(WorkingApiEvidence::VipReady)), "defib's requests to the API servers fail");
     }
 
     #[test]

@@ -120,6 +120,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
             &status.currently_clear_flapping_findings,
             &status.findings_from_unauthenticated_logs,
             status.is_own_network_down,
+            api::working_api_evidence(status),
             status.recent_outage_count,
             status.latest_outage,
             &status.vip_holder,
@@ -153,20 +154,6 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
             pool.lost_or_recently_flapped_workers().map(|worker| (&worker.name, worker.is_lost, pool.total_count))
         })
     }
-    fn blockers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
-        let pairs = status
-            .playbook_decisions
-            .iter()
-            .flat_map(|plan| plan.check_results.blockers.iter().map(move |blocker| (plan, blocker)));
-        // Like a metric, a blocker's expiry time and numbers may change without causing a new row.
-        pairs.map(|(plan, blocker)| {
-            let condition = match &blocker.unblock_condition {
-                UnblockCondition::AtTime(_) => None,
-                condition => Some(condition),
-            };
-            (&plan.playbook, &plan.node, blocker.check_name, condition, without_numbers(&blocker.reason.to_string()))
-        })
-    }
     summary(a) == summary(b)
         && blockers(a).eq(blockers(b))
         && a.active_pauses == b.active_pauses
@@ -177,6 +164,21 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         && a.is_journal_available == b.is_journal_available
         && workers(a).eq(workers(b))
         && machines(a).eq(machines(b))
+}
+
+fn blockers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+    let pairs = status
+        .playbook_decisions
+        .iter()
+        .flat_map(|plan| plan.check_results.blockers.iter().map(move |blocker| (plan, blocker)));
+    // Like a metric, a blocker's expiry time and numbers may change without causing a new row.
+    pairs.map(|(plan, blocker)| {
+        let condition = match &blocker.unblock_condition {
+            UnblockCondition::AtTime(_) => None,
+            condition => Some(condition),
+        };
+        (&plan.playbook, &plan.node, blocker.check_name, condition, without_numbers(&blocker.reason.to_string()))
+    })
 }
 
 /// Removes each word that has a digit, such as a count or a duration.
@@ -244,6 +246,7 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
 #[cfg(test)]
 mod tests {
     use defib_engine::action::ActionRiskLevel;
+    use defib_engine::diagnosis::WorkingApiEvidence;
     use defib_engine::interface::settings::OperatingMode;
     use defib_engine::safety::pause::ClusterPause;
     use defib_engine::time::UnixMs;
@@ -260,6 +263,15 @@ mod tests {
 
     fn clock_at_ms(ms: u64) -> ClockReading {
         ClockReading { monotonic: MonotonicTime(ms), ..ClockReading::default() }
+    }
+
+    #[test]
+    fn evidence_of_a_working_api_is_recorded_although_the_findings_are_unchanged() {
+        let mut recorder = ClusterStateRecorder::default();
+        for (at_ms, evidence) in [(0, None), (60_000, Some(WorkingApiEvidence::NodeLeasesRenewed)), (120_000, None)] {
+            recorder.update_status("c0", &crate::testing::status_with_closed_apiserver_port(evidence));
+            assert_eq!(recorder.take_due_records(&test_config(1), clock_at_ms(at_ms)).len(), 1, "at {at_ms} ms");
+        }
     }
 
     #[test]

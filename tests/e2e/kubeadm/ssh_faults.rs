@@ -93,21 +93,29 @@ pub(super) fn stopped_runtime_blocks_etcd(cluster: &KubeadmCluster) {
 
 /// A firewall drops the API servers' responses to defib. Lease renewals block a restart until the servers really hang.
 pub(super) fn dropped_responses_block_restart(cluster: &KubeadmCluster) {
-    // The second port is the VIP's. Connections still open, so the servers appear hung.
+    // Port 8443 is the VIP's. Connections still open, so the servers appear hung.
     let rule = format!("OUTPUT -d {DEFIB_HOST_ADDRESS} -p tcp --sport $port ! --tcp-flags SYN SYN -j DROP");
-    let change_rules = |operation| format!("for port in 6443 8443; do iptables {operation} {rule}; done");
+    let change_rules = |operation, ports| format!("for port in {ports}; do iptables {operation} {rule}; done");
     let await_blocker = |goal, is_expected| {
         cluster.await_report(cluster.defib_command(&["status"]), goal, |report| {
             find_finding(report, "apiserver-hung", "cp1").is_some()
-                && report.to_string().contains("kubelets still renew their leases") == is_expected
+                && ["may be serving other clients", "However, kubelets still renew their leases"]
+                    .iter()
+                    .all(|text| report.to_string().contains(text) == is_expected)
         });
         cluster.log(goal);
     };
-    cluster.run_on_all_nodes(&change_rules("--insert"));
+    cluster.run_on_all_nodes(&change_rules("--insert", "6443"));
+    for command in ["status", "check"] {
+        cluster.await_report(cluster.defib_command(&[command]), "the VIP shows that the API works", |report| {
+            report.to_string().contains("the API is ready at the VIP")
+        });
+    }
+    cluster.run_on_all_nodes(&change_rules("--insert", "8443"));
     await_blocker("the leases block the restart", true);
     cluster.run_on_all_nodes(&format!("kill -STOP {}", container_pid("kube-apiserver")));
     await_blocker("the leases no longer block the restart", false);
-    cluster.run_on_all_nodes(&change_rules("--delete"));
+    cluster.run_on_all_nodes(&change_rules("--delete", "6443 8443"));
     cluster.run_on_all_nodes(&format!("kill -CONT {}", container_pid("kube-apiserver")));
     cluster.await_recovery();
 }

@@ -1,5 +1,8 @@
 //! The observations that decide which troubleshooting steps can work. They never affect a playbook.
 
+use std::time::Duration;
+
+use crate::diagnosis::apiserver::is_vip_ready;
 use crate::diagnosis::machine::{disk_failing, unreachable};
 use crate::diagnosis::vip::manager;
 use crate::finding::RuleVerdict;
@@ -8,12 +11,15 @@ use crate::observation::{
     ServiceState, VirtualMachine, VmState,
 };
 use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::MonotonicTime;
 
 /// Talos does not log how much memory its victim used. A whole control plane fits into this amount.
 const AMPLE_FREE_MEMORY_BYTES: u64 = 4 << 30;
+/// An API server that fails may have kept working for this long after its last response to defib.
+const SERVICE_AFTER_LAST_RESPONSE: Duration = Duration::from_secs(4);
 
-/// A fact about one node. Every node also has the facts about the VIP. A port is *down* if its latest probe was
-/// refused, was reset or timed out.
+/// A fact about one node. Every node also has the facts about the VIP and the whole API. A port is *down* if its
+/// latest probe was refused, was reset or timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObservedFact {
     /// The port of the Talos API or SSH.
@@ -47,6 +53,15 @@ pub enum ObservedFact {
     VipMissingFromCertificate,
     /// The VIP accepts connections, but the TLS handshake times out although all API servers are ready.
     VipAcceptsButHangs,
+    /// The API server port is down on every node, but the API works for some clients.
+    ApiWorksDespiteDownPorts(WorkingApiEvidence),
+}
+
+/// What shows that an API server works although defib cannot reach it directly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkingApiEvidence {
+    VipReady,
+    NodeLeasesRenewed,
 }
 
 fn is_port_down(lookup: ProbeLookup<'_>) -> bool {
@@ -83,7 +98,32 @@ pub(crate) fn observed_facts(view: &ClusterView<'_>, node: &NodeName) -> Vec<Obs
         facts.push(ObservedFact::ApiserverPodNotStarted(failure.kind));
     }
     facts.extend(manager::failed_vip_fact(view));
+    facts.extend(find_working_api_evidence(view).map(ObservedFact::ApiWorksDespiteDownPorts));
     facts
+}
+
+fn find_working_api_evidence(view: &ClusterView<'_>) -> Option<WorkingApiEvidence> {
+    let lookups = || view.apiserver_nodes().map(|node| view.lookup_node_probe(node, ProbeKind::Apiserver));
+    let has_exited = |node| view.is_apiserver_running(node) == Some(false);
+    if !lookups().all(is_port_down) || view.apiserver_nodes().all(has_exited) {
+        return None;
+    }
+    let sent_at = |lookup| if let ProbeLookup::Fresh(observation) = lookup { Some(observation.sent_at) } else { None };
+    let oldest_failure_at = lookups().filter_map(sent_at).min()?;
+    let failures = &view.observations.apiserver_failures;
+    let last_responded_at = view.apiserver_nodes().filter_map(|node| failures.get(node)?.last_responded_at).max();
+    let is_after_last_response =
+        |at: MonotonicTime| last_responded_at.is_none_or(|last| at > last + SERVICE_AFTER_LAST_RESPONSE);
+    let endpoint = &view.observations.sample_windows.endpoint;
+    // The VIP probe can be the last to see a failure, or the first to see the recovery.
+    if is_vip_ready(view)
+        && sent_at(view.lookup_vip_probe()).is_some_and(is_after_last_response)
+        && endpoint.has_been_ready_since(oldest_failure_at)
+    {
+        return Some(WorkingApiEvidence::VipReady);
+    }
+    let is_renewed = endpoint.lease_recently_written_after(view.now).is_some_and(is_after_last_response);
+    is_renewed.then_some(WorkingApiEvidence::NodeLeasesRenewed)
 }
 
 fn apiserver_used_most_memory(view: &ClusterView<'_>, node: &NodeName) -> bool {

@@ -8,7 +8,9 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, causal_map};
+use defib_engine::diagnosis::{
+    self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, WorkingApiEvidence, causal_map,
+};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
 use defib_engine::observation::ProbeConfigPrerequisite;
@@ -61,6 +63,9 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
         let description = CauseTextParts { title: Some(finding_title(&[boot])), evidence, ..CauseTextParts::default() };
         return Some((description, CauseConfidence::Likely));
     }
+    if let Some(evidence) = super::working_api_evidence(status) {
+        return Some(describe_unreachable_apiservers(status, root, evidence));
+    }
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
     // If all API servers fail, they probably share a cause that defib has not found, so the finding is only a symptom.
     // An API server that exited is the exception, because the evidence may include the reason that it logged.
@@ -89,6 +94,22 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
         }
         None => (description, CauseConfidence::Likely),
     })
+}
+
+/// Replaces the root cause's title, because the evidence contradicts that all API servers have exited or hang.
+fn describe_unreachable_apiservers(
+    status: &ClusterStatus,
+    root: &FindingKey,
+    evidence: WorkingApiEvidence,
+) -> (CauseTextParts, CauseConfidence) {
+    let mut description = describe_root_cause(status, root);
+    description.title = Some("defib's requests to the API servers fail".to_owned());
+    let note = match evidence {
+        WorkingApiEvidence::VipReady => "However, the API is ready at the VIP",
+        WorkingApiEvidence::NodeLeasesRenewed => "However, kubelets still renew their leases",
+    };
+    description.notes.insert(0, note.to_owned());
+    unidentified_cause(description, "check the network path from defib's host".to_owned())
 }
 
 fn unidentified_cause(symptom: CauseTextParts, hint: String) -> (CauseTextParts, CauseConfidence) {

@@ -15,6 +15,9 @@ use crate::api::{ClusterWithOperatingMode, HealthLevel, blockers};
 /// The first step if the root cause began on most nodes at once, and no log shows why.
 const SHARED_CAUSE_STEP: &str = "Before you restart a node, look for a shared cause, such as a rollout, memory \
     pressure, a webhook, the load balancer, the network or power.";
+/// An overloaded API server can still renew some leases, so the other steps follow.
+const CHECK_NETWORK_PATH_STEP: &str = "If the API works from other hosts, restart nothing. Look for a firewall or \
+    proxy that blocks defib, or outdated node addresses in its configuration.";
 const FAILOVER_STEP: &str = "The endpoint has not failed over to a ready API server. Check the VIP manager or the load \
     balancer. If the endpoint is the address of one node, point it to a healthy node.";
 const RELEASE_VIP_STEP: &str = "The endpoint has not failed over to a ready API server. If the failed node still holds \
@@ -150,6 +153,8 @@ fn confirmation_and_repair_steps(
     if health_level == HealthLevel::Unknown {
         let from_where = if status.is_own_network_down { " from another host" } else { " manually" };
         steps.push(format!("Check{from_where} whether the API responds: {READYZ_COMMAND}."));
+    } else if super::working_api_evidence(status).is_some() {
+        steps.push(CHECK_NETWORK_PATH_STEP.to_owned());
     }
     if let Some(run) = status.active_run.as_ref().filter(|run| run.modifies_node)
         && health_level != HealthLevel::Healthy

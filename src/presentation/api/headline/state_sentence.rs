@@ -66,6 +66,9 @@ pub(super) fn describe_state(
         HealthLevel::Degraded => {
             api_is_up(describe_degradation(status), [describe_redundancy(status), instability_note])
         }
+        HealthLevel::Outage if super::working_api_evidence(status).is_some() => {
+            HeadlineTextParts::from_statement("defib cannot reach any API server directly")
+        }
         HealthLevel::Outage => describe_outage(context, status),
     }
 }
