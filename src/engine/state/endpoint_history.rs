@@ -42,7 +42,7 @@ pub(crate) struct EndpointHistory {
     /// A lease was certainly renewed after this time. A renewal can be much older than the read that shows it.
     lease_written_after: Option<MonotonicTime>,
     /// When defib sent its last successful lease read to each etcd member.
-    leases_read_at: NodeMap<MonotonicTime>,
+    leases_read_at: NodeMap<Option<MonotonicTime>>,
 }
 
 impl EndpointHistory {
@@ -80,7 +80,7 @@ impl EndpointHistory {
 
     fn observe_renewal(&mut self, leases: &NodeLeases, read: &Observation) {
         let previous_read_at =
-            read.target.node().and_then(|node| self.leases_read_at.insert(node.clone(), read.sent_at));
+            read.target.node().and_then(|node| self.leases_read_at.get_or_default(node).replace(read.sent_at));
         let Some(age) = leases.time_since_last_renewal.filter(|_| !leases.have_most_leases_stopped()) else { return };
         self.lease_renewed_at = self.lease_renewed_at.max(Some(read.finished_at - age));
         // The age counts from the first read that showed the renewal.
