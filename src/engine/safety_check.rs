@@ -277,13 +277,30 @@ impl SafetyCheckContext<'_> {
         })
     }
 
-    /// Returns the target node as a probe target.
-    pub fn target_node_probe_target(&self) -> ProbeTarget {
-        self.view.node_probe_target(self.target_node)
+    /// Returns all nodes except the target node.
+    fn peers(&self) -> impl Iterator<Item = &NodeName> {
+        self.view.nodes().iter().filter(|node| *node != self.target_node)
     }
 
-    pub fn probes_on_all_nodes(&self, kind: ProbeKind) -> impl Iterator<Item = (ProbeTarget, ProbeKind)> + use<'_> {
-        self.view.nodes().iter().map(move |node| (self.view.node_probe_target(node), kind))
+    fn probes_on(&self, node: &NodeName, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
+        kinds.iter().map(|&kind| (self.view.node_probe_target(node), kind)).collect()
+    }
+
+    pub(crate) fn probes_on_target(&self, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
+        self.probes_on(self.target_node, kinds)
+    }
+
+    fn probes_on_peers(&self, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
+        self.peers().flat_map(|node| self.probes_on(node, kinds)).collect()
+    }
+
+    fn probes_on_all_nodes(&self, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
+        let on_all_nodes = |&kind| self.view.nodes().iter().map(move |node| (self.view.node_probe_target(node), kind));
+        kinds.iter().flat_map(on_all_nodes).collect()
+    }
+
+    fn probes_on_vip(&self) -> Vec<(ProbeTarget, ProbeKind)> {
+        vec![(ProbeTarget::Vip(self.view.cluster.clone()), ProbeKind::Vip)]
     }
 
     /// Returns the unblock condition for a check that waits on this probe: a fresh result, or a configured source if

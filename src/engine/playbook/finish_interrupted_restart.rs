@@ -71,9 +71,7 @@ static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    [ProbeKind::NodeServices, ProbeKind::MachineMetrics, ProbeKind::LifecycleStage]
-        .map(|kind| (ctx.target_node_probe_target(), kind))
-        .to_vec()
+    ctx.probes_on_target(&[ProbeKind::NodeServices, ProbeKind::MachineMetrics, ProbeKind::LifecycleStage])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

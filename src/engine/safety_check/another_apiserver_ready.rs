@@ -15,17 +15,11 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::Apiserver;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    ctx.view
-        .nodes()
-        .iter()
-        .filter(|node| *node != ctx.target_node)
-        .map(|node| (ctx.view.node_probe_target(node), PROBE))
-        .collect()
+    ctx.probes_on_peers(&[PROBE])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let mut others = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
-    match others.find(|node| ctx.view.is_apiserver_ready(node)) {
+    match ctx.peers().find(|node| ctx.view.is_apiserver_ready(node)) {
         Some(other) => Ok(reason!("the API server on {other} is ready", other)),
         None => {
             let reason = reason!("no API server other than {node}'s is known to be ready", node = ctx.target_node);

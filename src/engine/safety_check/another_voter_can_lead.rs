@@ -30,7 +30,7 @@ const DISQUALIFYING_FINDINGS: [&str; 4] = ["etcd-slow-disk", "etcd-starved", "ho
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let kinds =
         [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
-    ctx.view.nodes().iter().flat_map(|node| kinds.map(|kind| (ctx.view.node_probe_target(node), kind))).collect()
+    ctx.probes_on_all_nodes(&kinds)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -52,8 +52,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 
 /// Whether the unresponsive node may be the leader: another member names an unresponsive leader, or no member responds.
 fn may_be_leader(ctx: &SafetyCheckContext<'_>) -> bool {
-    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
-    let peers: Vec<&EtcdStatus> = peers.filter_map(|node| ctx.view.node_probe_data(node).ok()).collect();
+    let peers: Vec<&EtcdStatus> = ctx.peers().filter_map(|node| ctx.view.node_probe_data(node).ok()).collect();
     let is_unresponsive = |leader: u64| leader != 0 && peers.iter().all(|status| status.member_id != leader);
     peers.is_empty() || peers.iter().any(|status| is_unresponsive(status.leader_id))
 }

@@ -35,10 +35,11 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly || !disrupts_apiserver_or_vip(ctx) {
         return Vec::new();
     }
-    let nodes = ctx.probes_on_all_nodes(ProbeKind::Apiserver);
-    let served_certificates = renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate)
-        .then(|| (ctx.target_node_probe_target(), ProbeKind::Certificates));
-    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).chain(served_certificates).collect()
+    let mut probes = [ctx.probes_on_all_nodes(&[ProbeKind::Apiserver]), ctx.probes_on_vip()].concat();
+    if renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
+        probes.extend(ctx.probes_on_target(&[ProbeKind::Certificates]));
+    }
+    probes
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -46,8 +47,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("this repair does not disrupt an API server or the VIP"));
     }
     let view = &ctx.view;
-    let ready_peer = view.nodes().iter().find(|node| *node != ctx.target_node && view.is_apiserver_ready(node));
-    if let Some(peer) = ready_peer {
+    if let Some(peer) = ctx.peers().find(|node| view.is_apiserver_ready(node)) {
         return Ok(reason!("the API server on {other} is ready and can take over", other = peer));
     }
     if let Some(result) = evaluate_renewal(ctx) {
@@ -108,7 +108,8 @@ fn evaluate_renewal(ctx: &SafetyCheckContext<'_>) -> Option<Result<ReasonMessage
 
 /// Whether no client can complete a TLS handshake with the target node's API server.
 fn fails_tls_handshake(ctx: &SafetyCheckContext<'_>) -> bool {
-    let (view, node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let node = ctx.target_node;
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     // That probe needs no credential.
     let presents_no_certificate =

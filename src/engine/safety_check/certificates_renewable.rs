@@ -28,8 +28,7 @@ const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(60);
 const URGENT_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let kinds = [ProbeKind::CertificateFiles, ProbeKind::MachineMetrics];
-    kinds.map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+    ctx.probes_on_target(&[ProbeKind::CertificateFiles, ProbeKind::MachineMetrics])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

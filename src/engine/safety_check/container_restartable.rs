@@ -15,7 +15,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    [ProbeKind::NodeServices, ProbeKind::NodeContainers].map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+    ctx.probes_on_target(&[ProbeKind::NodeServices, ProbeKind::NodeContainers])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

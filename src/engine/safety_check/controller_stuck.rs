@@ -24,8 +24,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const MIN_TIME_WITHOUT_LEASE: Duration = Duration::from_secs(120);
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let kinds = [ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd];
-    kinds.map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+    ctx.probes_on_target(&[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -40,8 +40,7 @@ pub(super) fn reconnects_apiserver(ctx: &SafetyCheckContext<'_>) -> bool {
 }
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let kinds = [ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable];
-    kinds.into_iter().flat_map(|kind| ctx.probes_on_all_nodes(kind)).collect()
+    ctx.probes_on_all_nodes(&[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -21,7 +21,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBES: [ProbeKind; 2] = [ProbeKind::EtcdStatus, ProbeKind::EtcdMembers];
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    PROBES.into_iter().flat_map(|kind| ctx.probes_on_all_nodes(kind)).collect()
+    ctx.probes_on_all_nodes(&PROBES)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -14,11 +14,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![
-        (ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip),
-        // Probe only the target node: another machine may be hung.
-        (ctx.target_node_probe_target(), ProbeKind::MachineIdentity),
-    ]
+    // Probe only the target node: another machine may be hung.
+    [ctx.probes_on_vip(), ctx.probes_on_target(&[ProbeKind::MachineIdentity])].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

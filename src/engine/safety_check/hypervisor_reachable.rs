@@ -18,7 +18,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![(ctx.target_node_probe_target(), PROBE)]
+    ctx.probes_on_target(&[PROBE])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

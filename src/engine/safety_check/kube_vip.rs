@@ -29,7 +29,7 @@ pub(crate) static KUBE_VIP_ABSENT_CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::NodeContainers;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![(ctx.target_node_probe_target(), PROBE)]
+    ctx.probes_on_target(&[PROBE])
 }
 
 fn is_kube_vip(container: &&PodContainer) -> bool {

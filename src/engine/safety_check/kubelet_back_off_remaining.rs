@@ -17,8 +17,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let kinds = [ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog];
-    kinds.map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+    ctx.probes_on_target(&[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -20,7 +20,7 @@ fn repair_contexts<'a>(ctx: SafetyCheckContext<'a>) -> impl Iterator<Item = Safe
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let repair_probes = repair_contexts(*ctx).flat_map(|repair| repair.collect_required_probes());
-    ctx.probes_on_all_nodes(ProbeKind::EtcdStatus).chain(repair_probes).collect()
+    ctx.probes_on_all_nodes(&[ProbeKind::EtcdStatus]).into_iter().chain(repair_probes).collect()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

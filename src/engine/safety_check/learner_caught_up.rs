@@ -16,7 +16,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    ctx.probes_on_all_nodes(ProbeKind::EtcdStatus).collect()
+    ctx.probes_on_all_nodes(&[ProbeKind::EtcdStatus])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

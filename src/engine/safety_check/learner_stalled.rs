@@ -17,8 +17,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdMembers, ProbeKind::NodeServices];
-    kinds.into_iter().flat_map(|kind| ctx.probes_on_all_nodes(kind)).collect()
+    ctx.probes_on_all_nodes(&[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers, ProbeKind::NodeServices])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -40,7 +40,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Vec::new();
     }
-    ctx.probes_on_all_nodes(PROBE).chain([(ctx.target_node_probe_target(), ProbeKind::EtcdStatus)]).collect()
+    [ctx.probes_on_all_nodes(&[PROBE]), ctx.probes_on_target(&[ProbeKind::EtcdStatus])].concat()
 }
 
 // The placeholder names in the messages below are published JSON keys, so they cannot be renamed. `patient` is the

@@ -21,8 +21,7 @@ const PROBE: ProbeKind = ProbeKind::EtcdStatus;
 const ALARMS_AND_FINDINGS: [(&str, &str); 2] = [("CORRUPT", "etcd-corrupt"), ("NOSPACE", "etcd-no-space")];
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let machine = (ctx.view.node_probe_target(ctx.target_node), ProbeKind::MachineMetrics);
-    ctx.probes_on_all_nodes(PROBE).chain([machine]).collect()
+    [ctx.probes_on_all_nodes(&[PROBE]), ctx.probes_on_target(&[ProbeKind::MachineMetrics])].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

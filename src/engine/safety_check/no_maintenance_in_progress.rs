@@ -55,7 +55,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         return Vec::new();
     }
     if ctx.playbook.only_raises_cpu_weight() {
-        return vec![(ctx.target_node_probe_target(), ProbeKind::HypervisorVm)];
+        return ctx.probes_on_target(&[ProbeKind::HypervisorVm]);
     }
     if risk_level == ActionRiskLevel::AffectsOneService && !ctx.playbook_disruption().stops_etcd {
         let kinds = [ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::LifecycleStage];
@@ -73,7 +73,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 /// Returns the given probes of one node, and its Cluster API probe.
 fn node_probes(ctx: &SafetyCheckContext<'_>, node: &NodeName, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
-    let mut probes: Vec<_> = kinds.iter().map(|kind| (ctx.view.node_probe_target(node), *kind)).collect();
+    let mut probes = ctx.probes_on(node, kinds);
     // Do not delay a repair for a management cluster that is already unresponsive.
     if cluster_api_responds(ctx, node) {
         probes.push((ctx.view.node_probe_target(node), ProbeKind::ClusterApi));

@@ -21,8 +21,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::Apiserver;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let nodes = ctx.probes_on_all_nodes(PROBE);
-    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).collect()
+    [ctx.probes_on_all_nodes(&[PROBE]), ctx.probes_on_vip()].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -34,7 +34,7 @@ const RECENT_WINDOW: Duration = Duration::from_secs(600);
 
 /// The kernel log probe must have a recent result, even if that result is a failure.
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![(ctx.target_node_probe_target(), PROBE)]
+    ctx.probes_on_target(&[PROBE])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -86,7 +86,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if needs_hypervisor_quorum(ctx) {
         kinds.push(ProbeKind::HypervisorHost);
     }
-    kinds.into_iter().map(|kind| (ctx.target_node_probe_target(), kind)).collect()
+    ctx.probes_on_target(&kinds)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

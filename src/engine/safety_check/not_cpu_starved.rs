@@ -18,7 +18,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::MachineMetrics;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    [PROBE, ProbeKind::HypervisorVm].map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+    ctx.probes_on_target(&[PROBE, ProbeKind::HypervisorVm])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

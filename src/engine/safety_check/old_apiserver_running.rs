@@ -14,8 +14,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let vip = (ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip);
-    vec![(ctx.target_node_probe_target(), ProbeKind::NodeContainers), vip]
+    [ctx.probes_on_target(&[ProbeKind::NodeContainers]), ctx.probes_on_vip()].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

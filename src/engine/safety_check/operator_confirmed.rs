@@ -9,7 +9,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     description: "an operator started the run, for example with `defib recover`",
     takes_duration_argument: false,
     // The confirmation is for one machine, so the preflight must identify it again.
-    required_probes: |ctx| vec![(ctx.target_node_probe_target(), ProbeKind::MachineIdentity)],
+    required_probes: |ctx| ctx.probes_on_target(&[ProbeKind::MachineIdentity]),
     evaluate,
 };
 

@@ -53,10 +53,8 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if ctx.playbook_disruption().stops_etcd {
         kinds.push(ProbeKind::EtcdMembers);
     }
-    let node_probes = |node| kinds.iter().map(move |&kind| (ctx.view.node_probe_target(node), kind));
-    let target_probes =
-        [ProbeKind::NodeServices, ProbeKind::HypervisorVm].map(|kind| (ctx.target_node_probe_target(), kind));
-    ctx.view.nodes().iter().flat_map(node_probes).chain(target_probes).collect()
+    let target_probes = ctx.probes_on_target(&[ProbeKind::NodeServices, ProbeKind::HypervisorVm]);
+    [ctx.probes_on_all_nodes(&kinds), target_probes].concat()
 }
 
 /// Checks that every node runs an etcd member and an API server, which all safety checks and playbooks assume.

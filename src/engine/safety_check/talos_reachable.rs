@@ -15,7 +15,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![(ctx.target_node_probe_target(), ProbeKind::NodeServices)]
+    ctx.probes_on_target(&[ProbeKind::NodeServices])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

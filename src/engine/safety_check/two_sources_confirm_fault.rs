@@ -59,20 +59,15 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if !needs_two_sources(ctx) {
         return Vec::new();
     }
-    let target_probes = [
+    let target_kinds = [
         ProbeKind::Apiserver,
         ProbeKind::EtcdStatus,
         ProbeKind::NodeServices,
         ProbeKind::NodeContainers,
         ProbeKind::HypervisorVm,
     ];
-    let target_probes = target_probes.map(|kind| (ctx.target_node_probe_target(), kind));
-    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
-    let kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics];
-    target_probes
-        .into_iter()
-        .chain(peers.flat_map(|node| kinds.map(|kind| (ctx.view.node_probe_target(node), kind))))
-        .collect()
+    let peer_kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics];
+    [ctx.probes_on_target(&target_kinds), ctx.probes_on_peers(&peer_kinds)].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -283,14 +278,13 @@ fn node_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
 fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    let peers = || view.nodes().iter().filter(|node| *node != target_node);
-    if peers().count() == 0 {
+    if ctx.peers().count() == 0 {
         return Err(reason!("etcd has no other members"));
     }
     if view.etcd_serves_linearizable_reads(target_node) {
         return Err(reason!("etcd on the node is serving reads"));
     }
-    if let Some(not_serving) = peers().find(|peer| !view.etcd_serves_linearizable_reads(peer)) {
+    if let Some(not_serving) = ctx.peers().find(|peer| !view.etcd_serves_linearizable_reads(peer)) {
         return Err(reason!(
             "the other etcd members cannot confirm the failure because {silent} is also failing",
             silent = not_serving
@@ -301,9 +295,9 @@ fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     }
     // The count covers all peers. Older failures may belong to another member's outage, or to an earlier one of this.
     let liveness = &view.observations.etcd_member_liveness;
-    let peers_serving_since = peers().filter_map(|peer| liveness.get(peer).serving_since).max();
+    let peers_serving_since = ctx.peers().filter_map(|peer| liveness.get(peer).serving_since).max();
     let attributable_since = peers_serving_since.max(liveness.get(target_node).unresponsive_since).unwrap_or(view.now);
-    for peer in peers() {
+    for peer in ctx.peers() {
         match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
             Ok(Some(_)) if view.observations.sample_windows.has_peer_send_failures_since(peer, attributable_since) => {
                 return Ok(reason!("etcd on {peer} cannot reach one member, and all other members are healthy", peer));

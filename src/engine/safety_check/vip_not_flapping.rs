@@ -14,7 +14,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]
+    ctx.probes_on_vip()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

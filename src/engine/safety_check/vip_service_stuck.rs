@@ -26,14 +26,13 @@ pub(crate) static KEEPALIVED_CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let vip = (ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip);
-    let services = (ctx.target_node_probe_target(), ProbeKind::NodeServices);
-    let on_all_nodes = [ProbeKind::MachineIdentity, ProbeKind::Apiserver].map(|kind| ctx.probes_on_all_nodes(kind));
-    [vip, services].into_iter().chain(on_all_nodes.into_iter().flatten()).collect()
+    let on_all_nodes = ctx.probes_on_all_nodes(&[ProbeKind::MachineIdentity, ProbeKind::Apiserver]);
+    [ctx.probes_on_vip(), ctx.probes_on_target(&[ProbeKind::NodeServices]), on_all_nodes].concat()
 }
 
 fn evaluate_haproxy(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let node = ctx.target_node;
     let not_applicable = |reason| HAPROXY_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     if !view.is_service_running(node, ServiceRole::Haproxy) {
         return not_applicable(reason!("{node} does not report a running HAProxy", node));
@@ -54,7 +53,8 @@ fn evaluate_haproxy(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
 }
 
 fn evaluate_keepalived(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let node = ctx.target_node;
     let not_applicable = |reason| KEEPALIVED_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     if view.settings.vip_provider.is_some_and(|provider| provider != VipProvider::Keepalived) {
         return not_applicable(reason!("`vip-provider` is not keepalived, so this playbook does not apply"));

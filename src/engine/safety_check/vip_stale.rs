@@ -19,8 +19,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let lease = (ProbeTarget::WholeCluster(ctx.view.cluster.clone()), ProbeKind::ControlPlaneObjects);
-    let kinds = [ProbeKind::MachineIdentity, ProbeKind::Apiserver];
-    kinds.into_iter().flat_map(|kind| ctx.probes_on_all_nodes(kind)).chain([lease]).collect()
+    [ctx.probes_on_all_nodes(&[ProbeKind::MachineIdentity, ProbeKind::Apiserver]), vec![lease]].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -14,8 +14,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let vip = (ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip);
-    ctx.probes_on_all_nodes(ProbeKind::MachineIdentity).chain([vip]).collect()
+    [ctx.probes_on_all_nodes(&[ProbeKind::MachineIdentity]), ctx.probes_on_vip()].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {

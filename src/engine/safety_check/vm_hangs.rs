@@ -26,10 +26,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const VM_PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let target_probes =
-        [VM_PROBE, ProbeKind::HypervisorHost].map(|kind| (ctx.target_node_probe_target(), kind)).into_iter();
-    let etcd_kinds = [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics].into_iter();
-    target_probes.chain(etcd_kinds.flat_map(|kind| ctx.probes_on_all_nodes(kind))).collect()
+    let etcd_probes = ctx.probes_on_all_nodes(&[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics]);
+    [ctx.probes_on_target(&[VM_PROBE, ProbeKind::HypervisorHost]), etcd_probes].concat()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -155,8 +153,7 @@ fn check_peers_lost_contact(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
     if view.leader_receiving_nothing_from(ctx.target_node).is_some() {
         return Ok(());
     }
-    for peer in view.nodes().iter().filter(|node| *node != ctx.target_node && view.etcd_serves_linearizable_reads(node))
-    {
+    for peer in ctx.peers().filter(|node| view.etcd_serves_linearizable_reads(node)) {
         match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
             Ok(Some(failures)) if failures > 0.0 => {}
             Ok(Some(_)) => {

@@ -14,7 +14,7 @@ pub(super) fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget,
     if !ctx.view.uses_ssh() {
         return Vec::new();
     }
-    ctx.probes_on_all_nodes(ProbeKind::LifecycleStage).chain(ctx.probes_on_all_nodes(ProbeKind::NodeServices)).collect()
+    ctx.probes_on_all_nodes(&[ProbeKind::LifecycleStage, ProbeKind::NodeServices])
 }
 
 pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {

@@ -63,8 +63,7 @@ fn check_peers_not_overloaded(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
     if ctx.playbook.trigger.rule.name != hung::RULE.name {
         return Ok(());
     }
-    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
-    let overloaded: Vec<bool> = peers.filter_map(|node| is_overloaded(ctx, node)).collect();
+    let overloaded: Vec<bool> = ctx.peers().filter_map(|node| is_overloaded(ctx, node)).collect();
     if !overloaded.is_empty() && !overloaded.contains(&false) {
         let reason = reason!(
             "every API server that still responds is overloaded, and a restart would add more load. Throttle the \
