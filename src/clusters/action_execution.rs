@@ -150,6 +150,15 @@ impl StepExecutor {
 /// The directory, next to the journal, for the files that steps save.
 pub const EVIDENCE_DIR: &str = "evidence";
 
+fn find_member<'a>(members: &'a [NamedMember], node: &str) -> Result<&'a EtcdMemberClient, StepError> {
+    match members.iter().find(|(name, _)| name == node) {
+        Some((_, member)) => Ok(member),
+        None => {
+            Err(StepError::Failed(format!("no etcd credential is configured for {node}; add `etcd` to the cluster")))
+        }
+    }
+}
+
 /// Saves a snapshot of this member in `evidence_dir`, and returns a description for the step's outcome.
 async fn save_etcd_snapshot(
     node: &str,

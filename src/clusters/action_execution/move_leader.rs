@@ -3,7 +3,6 @@
 //! Changes nothing if the node's member is no longer the leader, or if the other voter does not follow it. The engine
 //! chooses the successor.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::interface::record::StepOutcome;
@@ -14,26 +13,16 @@ use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
 use super::step_outcome::StepError;
+use super::{NamedMember, find_member};
 use crate::client::etcd::EtcdMemberClient;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(
-    members: &[(String, Arc<EtcdMemberClient>)],
-    from: &str,
-    to: &str,
-    timeout: Duration,
-) -> StepOutcome {
+pub(super) async fn run(members: &[NamedMember], from: &str, to: &str, timeout: Duration) -> StepOutcome {
     let deadline = StallAwareInstant::now() + timeout;
-    let member = |name: &str| {
-        let found = members.iter().find(|(node, _)| node == name).map(|(_, member)| member);
-        found.ok_or_else(|| {
-            StepOutcome::Failed(format!("no etcd credential is configured for {name}; add `etcd` to the cluster"))
-        })
-    };
     let transfer = async || -> Result<StepOutcome, StepOutcome> {
-        let leader = member(from)?;
-        let successor = member(to)?;
+        let leader = find_member(members, from)?;
+        let successor = find_member(members, to)?;
         let fetch_status = async |name: &str, member: &EtcdMemberClient| {
             let status = member.status(STATUS_TIMEOUT).await;
             status.map_err(|error| StepOutcome::Failed(format!("etcd on {name} is not responding ({error})")))

@@ -6,8 +6,8 @@ use std::time::Duration;
 use defib_engine::interface::record::StepOutcome;
 use defib_system::timeout_clock::StallAwareInstant;
 
-use super::NamedMember;
 use super::step_outcome::{StepError, run_multi_part_step};
+use super::{NamedMember, find_member};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -21,11 +21,7 @@ pub(super) async fn run(members: &[NamedMember], node: &str, timeout: Duration) 
 }
 
 async fn promote(members: &[NamedMember], node: &str, deadline: StallAwareInstant) -> Result<String, StepError> {
-    let Some((_, learner)) = members.iter().find(|(name, _)| name == node) else {
-        return Err(StepError::Failed(format!(
-            "no etcd credential is configured for {node}; add `etcd` to the cluster"
-        )));
-    };
+    let learner = find_member(members, node)?;
     let status = learner.status(STATUS_TIMEOUT).await;
     let status = status.map_err(|error| StepError::Failed(format!("etcd on {node} is not responding ({error})")))?;
     if !status.is_learner {

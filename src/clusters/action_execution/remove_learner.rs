@@ -7,8 +7,8 @@ use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdMember;
 use defib_system::timeout_clock::StallAwareInstant;
 
-use super::NamedMember;
 use super::step_outcome::{StepError, run_multi_part_step};
+use super::{NamedMember, find_member};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,11 +27,7 @@ async fn remove(
     id: u64,
     deadline: StallAwareInstant,
 ) -> Result<String, StepError> {
-    let Some((_, target)) = members.iter().find(|(name, _)| name == node) else {
-        return Err(StepError::Failed(format!(
-            "no etcd credential is configured for {node}; add `etcd` to the cluster"
-        )));
-    };
+    let target = find_member(members, node)?;
     for (name, member) in members.iter().filter(|(name, _)| name != node) {
         if !member.status(READ_TIMEOUT).await.is_ok_and(|status| status.member_id == status.leader_id) {
             continue;
