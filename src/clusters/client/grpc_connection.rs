@@ -27,7 +27,7 @@ use std::{fmt, io};
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock::{StallAwareInstant, sleep_until, timeout_at};
-use defib_transport::{CONNECT_TIMEOUT, ProbeError, io_errors, tls};
+use defib_transport::{ProbeError, io_errors, tls};
 use http_body_util::LengthLimitError;
 use hyper::http::uri::Authority;
 use rustls::ClientConfig;
@@ -42,11 +42,7 @@ use tonic::{Code, Status};
 pub use self::channel::GrpcChannel;
 use super::connection_age::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
-use super::handshake_queue;
-
-/// When a server does not respond, its address is redialed at most this long before the deadline. Slightly longer than
-/// the connect timeout.
-const MAX_REDIAL_LEAD_TIME: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
+use super::{handshake_queue, redial_lead_time};
 
 /// An address and the cached connection to it, if any. Requests go through a client of type `Client`.
 pub struct CachedGrpcConnection<Client = GrpcChannel> {
@@ -128,7 +124,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         self.lock_connection().take_if(|connection| !connection.expiry.is_reusable());
         let cached = self.lock_connection().as_ref().map(|connection| connection.client.clone());
         if let Some(client) = cached {
-            let lead_time = MAX_REDIAL_LEAD_TIME.min(timeout * 2 / 3);
+            let lead_time = redial_lead_time(timeout);
             match self.await_with_redial(self.await_response(deadline, request(client)), deadline, lead_time).await {
                 Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 response => return response,

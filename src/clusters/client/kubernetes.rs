@@ -31,7 +31,7 @@ use defib_transport::http_request::{MAX_RESPONSE_HEAD_BYTES, classify_hyper_erro
 use defib_transport::io_errors::{classify_io_error, dial};
 use defib_transport::proxy::BoxedStream;
 use defib_transport::server_route::dial_address;
-use defib_transport::{CONNECT_TIMEOUT, ProbeError, dns};
+use defib_transport::{ProbeError, dns};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::Method;
 use hyper::body::Bytes;
@@ -49,17 +49,13 @@ use self::routed_connection::ConnectionRouting;
 pub(super) use self::routed_connection::connect_via_kubeconfig;
 use super::connection_age::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
-use super::handshake_queue;
+use super::{handshake_queue, redial_lead_time};
 
 /// The reason reported when the server authenticates the client but no role permits the request.
 pub(crate) const HTTP_403_MESSAGE: &str = "status 403";
 
 /// Maximum size of a response body. A verbose `/readyz` returns 2 KiB.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
-
-/// An unresponsive server is dialed again at most this long before the deadline. Slightly longer than the connect
-/// timeout, so that the dial finishes first.
-const MAX_REDIAL_LEAD_TIME: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
 /// A persistent connection is replaced after this time. An API server reloads its certificate without closing
 /// connections, so only a new handshake reveals a bad one.
@@ -252,8 +248,7 @@ impl ApiServerClient {
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let lead_time =
-                MAX_REDIAL_LEAD_TIME.min(deadline.saturating_duration_since(StallAwareInstant::now()) * 2 / 3);
+            let lead_time = redial_lead_time(deadline.saturating_duration_since(StallAwareInstant::now()));
             sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use defib_config::PemFilePaths;
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
+use defib_transport::CONNECT_TIMEOUT;
 use defib_transport::credential_cache::{CredentialMetadata, CredentialSource};
 use defib_transport::tls::PemCredentialLoader;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -102,6 +103,22 @@ impl TlsFixture {
         handler: impl Fn(TlsStream<TcpStream>) -> F + Send + Copy + 'static,
     ) -> (SocketAddr, Arc<AtomicUsize>) {
         serve_tls(self.acceptor(loopback_params(), None), handler).await
+    }
+
+    /// Starts a server that closes its port after the first connection, and then runs `handler` on that connection.
+    async fn serve_one_connection<F: Future<Output = ()> + Send>(
+        &self,
+        handler: impl FnOnce(TlsStream<TcpStream>) -> F + Send + 'static,
+    ) -> SocketAddr {
+        let acceptor = self.acceptor(loopback_params(), None);
+        let (listener, address) = bind_loopback().await;
+        tokio::spawn(async move {
+            let (stream, _) = listener.accept().await.unwrap();
+            drop(listener);
+            let stream = acceptor.accept(stream).await.unwrap();
+            handler(stream).await;
+        });
+        address
     }
 }
 
@@ -423,16 +440,12 @@ async fn reuses_connection_and_reconnects_after_close() {
 #[tokio::test]
 async fn cached_connection_does_not_hide_closed_port() {
     let fixture = TlsFixture::new();
-    let acceptor = fixture.acceptor(loopback_params(), None);
-    let (listener, address) = bind_loopback().await;
-    tokio::spawn(async move {
-        let (stream, _) = listener.accept().await.unwrap();
-        drop(listener);
-        let mut stream = acceptor.accept(stream).await.unwrap();
+    let respond_once = |mut stream: TlsStream<TcpStream>| async move {
         read_request_head(&mut stream).await;
         stream.write_all(OK_RESPONSE).await.unwrap();
-        while stream.read_u8().await.is_ok() {}
-    });
+        never_respond(stream).await;
+    };
+    let address = fixture.serve_one_connection(respond_once).await;
     let client = fixture.client(address);
     assert_eq!(client.get("/livez", long_deadline()).await.unwrap().status, 200);
     assert_eq!(
@@ -495,14 +508,7 @@ async fn vip_probe_uses_new_connection_and_identifies_server() {
 #[tokio::test]
 async fn vip_lost_during_request_is_reported_before_deadline() {
     let fixture = TlsFixture::new();
-    let acceptor = fixture.acceptor(loopback_params(), None);
-    let (listener, address) = bind_loopback().await;
-    tokio::spawn(async move {
-        let (stream, _) = listener.accept().await.unwrap();
-        drop(listener);
-        let mut stream = acceptor.accept(stream).await.unwrap();
-        while stream.read_u8().await.is_ok() {}
-    });
+    let address = fixture.serve_one_connection(never_respond).await;
     let started_at = StallAwareInstant::now();
     let timeouts = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
     let outcome = probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, timeouts).await;
