@@ -143,7 +143,7 @@ pub async fn discover(
     cached: Option<&DiscoveredCluster>,
     now_ms: i64,
 ) -> DiscoveredCluster {
-    let mut kubeconfig_only_cluster = DiscoveredCluster::without_nodes(client, now_ms);
+    let mut kubeconfig_only_cluster = DiscoveredCluster::from_kubeconfig(client, now_ms);
     if specified_nodes.is_empty()
         && let Some(reason) = endpoint::detect_proxy_or_provider(client).or(endpoint::detect_unverified_tls(client))
     {
@@ -177,18 +177,25 @@ impl DiscoveredCluster {
         )
     }
 
-    fn without_nodes(client: &KubectlClient, now_ms: i64) -> DiscoveredCluster {
+    fn from_kubeconfig(client: &KubectlClient, now_ms: i64) -> DiscoveredCluster {
         // The users of kubeadm's admin.conf and super-admin.conf.
         let is_kubeadm = matches!(client.user_name(), Some("kubernetes-admin" | "kubernetes-super-admin"));
+        let name = config_entry::cluster_name(client.context_name());
+        let endpoint = DiscoveredEndpoint::new(&client.server().host, client.server().port);
+        let platform = if is_kubeadm { Platform::Kubeadm } else { Platform::Other };
+        DiscoveredCluster::without_nodes(name, endpoint, platform, now_ms)
+    }
+
+    fn without_nodes(name: String, endpoint: DiscoveredEndpoint, platform: Platform, now_ms: i64) -> DiscoveredCluster {
         DiscoveredCluster {
-            name: config_entry::cluster_name(client.context_name()),
+            name,
             nodes: Vec::new(),
             omitted_nodes: Vec::new(),
             is_limited_to_specified_nodes: false,
             apiserver_port: DEFAULT_APISERVER_PORT,
             etcd_port: DEFAULT_ETCD_PORT,
-            endpoint: DiscoveredEndpoint::new(&client.server().host, client.server().port),
-            platform: if is_kubeadm { Platform::Kubeadm } else { Platform::Other },
+            endpoint,
+            platform,
             datastore: DatastoreKind::Unknown,
             is_etcd_reachable: false,
             endpoint_only_reason: None,

@@ -35,25 +35,9 @@ fn objects(version: &str, nodes: Vec<Value>, endpoint_slice_hosts: &[u8]) -> Clu
 }
 
 fn interpret_at(objects: &ClusterObjects, cached: Option<&DiscoveredCluster>, now_ms: i64) -> DiscoveredCluster {
-    let blank = DiscoveredCluster {
-        name: "prod".to_owned(),
-        nodes: Vec::new(),
-        omitted_nodes: Vec::new(),
-        is_limited_to_specified_nodes: false,
-        apiserver_port: DEFAULT_APISERVER_PORT,
-        etcd_port: DEFAULT_ETCD_PORT,
-        endpoint: DiscoveredEndpoint {
-            addresses: vec![[192, 0, 2, 100].into()],
-            ..DiscoveredEndpoint::new("192.0.2.100", 6443)
-        },
-        platform: Platform::Other,
-        datastore: DatastoreKind::Unknown,
-        is_etcd_reachable: false,
-        endpoint_only_reason: None,
-        endpoint_error: None,
-        node_source: NodeSource::UserSpecified,
-        discovered_at_ms: now_ms,
-    };
+    let endpoint =
+        DiscoveredEndpoint { addresses: vec![[192, 0, 2, 100].into()], ..DiscoveredEndpoint::new("192.0.2.100", 6443) };
+    let blank = DiscoveredCluster::without_nodes("prod".to_owned(), endpoint, Platform::Other, now_ms);
     let mut cluster = control_plane::interpret_objects(blank, objects, cached);
     cluster.is_etcd_reachable = matches!(cluster.datastore, DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd);
     control_plane::omit_unsupported_nodes(&mut cluster);
