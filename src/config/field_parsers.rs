@@ -71,6 +71,30 @@ pub(super) fn parse_socket_addr(
     Some(address)
 }
 
+/// Parses the address of a listener. `conflict_reason` is reported if it conflicts with one of `other_listeners`.
+pub(super) fn parse_listener_addr(
+    reader: &YamlReader<'_>,
+    node: &YamlNode,
+    key: &str,
+    example: &str,
+    other_listeners: &[SocketAddr],
+    conflict_reason: &str,
+) -> Option<SocketAddr> {
+    let expected = format!("an address with a port, such as {example}");
+    let address = canonicalize_addr(reader.parse_scalar(node, key, &expected)?);
+    let reason = if address.port() == 0 {
+        "has an invalid port; expected a port from 1 to 65535"
+    } else if address.ip().is_multicast() {
+        "is a multicast address; expected an address of this host"
+    } else if other_listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
+        conflict_reason
+    } else {
+        return Some(address);
+    };
+    reader.report_error(node.position, format!("`{key}` address {address} {reason}"));
+    None
+}
+
 /// Canonicalizes an address: `::ffff:192.0.2.1` becomes 192.0.2.1. Applied to every address in the file, so that
 /// equivalent addresses compare equal.
 pub(super) fn canonicalize_addr(address: SocketAddr) -> SocketAddr {

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 
 use defib_formats::yaml::{YamlNode, YamlReader};
 
-use super::field_parsers::{canonicalize_addr, listeners_conflict};
+use super::field_parsers::parse_listener_addr;
 use super::key_definitions::{self, key_names};
 
 const DEFAULT_LOG_STORAGE_MIB: usize = 64;
@@ -41,17 +41,6 @@ pub(super) fn parse_log_receiver(
 }
 
 fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
-    let address =
-        canonicalize_addr(reader.parse_scalar(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
-    let reason = if address.port() == 0 {
-        "has an invalid port; expected a port from 1 to 65535"
-    } else if address.ip().is_multicast() {
-        "is a multicast address; expected an address of this host"
-    } else if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
-        "conflicts with the dashboard or metrics listener; use a different port"
-    } else {
-        return Some(address);
-    };
-    reader.report_error(node.position, format!("`listen` address {address} {reason}"));
-    None
+    let conflict_reason = "conflicts with the dashboard or metrics listener; use a different port";
+    parse_listener_addr(reader, node, "listen", "192.0.2.10:6050", listeners, conflict_reason)
 }

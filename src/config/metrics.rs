@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
 
-use super::field_parsers::{canonicalize_addr, listeners_conflict, parse_keyword};
+use super::field_parsers::{parse_keyword, parse_listener_addr};
 use super::key_definitions::{self, key_names};
 use super::notify::parse_credential_path;
 
@@ -68,17 +68,13 @@ fn parse_listen_addr(
     node: &YamlNode,
     dashboard_address: Option<SocketAddr>,
 ) -> Option<SocketAddr> {
-    let expected = "an address with a port, such as 192.0.2.10:9871";
-    let address = canonicalize_addr(reader.parse_scalar(node, "metrics-listen", expected)?);
-    let reason = if address.port() == 0 {
-        "has an invalid port; expected a port from 1 to 65535"
-    } else if address.ip().is_multicast() {
-        "is a multicast address; expected an address of this host"
-    } else if dashboard_address.is_some_and(|dashboard_address| listeners_conflict(dashboard_address, address)) {
-        "conflicts with the dashboard listener (`listen`); use a different port"
-    } else {
-        return Some(address);
-    };
-    reader.report_error(node.position, format!("`metrics-listen` address {address} {reason}"));
-    None
+    let conflict_reason = "conflicts with the dashboard listener (`listen`); use a different port";
+    parse_listener_addr(
+        reader,
+        node,
+        "metrics-listen",
+        "192.0.2.10:9871",
+        dashboard_address.as_slice(),
+        conflict_reason,
+    )
 }
