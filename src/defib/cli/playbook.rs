@@ -121,13 +121,15 @@ fn to_playbooks(sources: &[PlaybookWithSource]) -> Vec<Playbook> {
     sources.iter().map(|source| source.playbook.clone()).collect()
 }
 
+pub(super) fn report_playbook_not_found(name: &str, known_names: &[&str]) -> CliExit {
+    let suggestion = suggest_or_list_candidates(name, known_names, "the available playbooks are");
+    report_usage_error(&format!("playbook {name} not found; {suggestion}"))
+}
+
 fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     let Some(source) = sources.iter().find(|source| source.playbook.name == name) else {
         let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).collect();
-        return report_usage_error(&format!(
-            "playbook {name} not found; {}",
-            suggest_or_list_candidates(name, &names, "the available playbooks are")
-        ));
+        return report_playbook_not_found(name, &names);
     };
     // Printed as a YAML comment, so that the output is a valid playbook.
     let copy_note = match source.playbook.test_evidence {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use defib_config::ClusterConfig;
 use defib_engine::playbook::Playbook;
-use defib_formats::yaml::suggest_or_list_candidates;
 
 use crate::cli::admin_login_args::AdminLoginArgs;
+use crate::cli::playbook::report_playbook_not_found;
 use crate::cli::{CliExit, OutputFormat, parse_duration, report_usage_error, require_configured_node};
 
 const GUIDED_HEADING: &str = "Repairs through your own SSH login (require a terminal)";
@@ -136,10 +136,7 @@ pub(super) fn validate_args(
     if let Some(name) = args.playbook.as_deref()
         && !names.contains(&name)
     {
-        return usage_error(format!(
-            "playbook {name} not found; {}",
-            suggest_or_list_candidates(name, &names, "the available playbooks are")
-        ));
+        return Err(report_playbook_not_found(name, &names));
     }
     let node_args = [&args.node, &args.confirm, &args.replace_etcd_member, &args.revert_config];
     for name in node_args.into_iter().flatten().chain(&args.declared_failed_nodes) {
