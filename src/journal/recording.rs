@@ -31,6 +31,7 @@ use std::path::PathBuf;
 
 use codec::{DecodeError, RecordingCodec, decode_field, fields};
 use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
@@ -42,6 +43,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 pub use writer::RecordingWriter;
 
+use super::engine_output_to_rows;
 use super::record_body::RecordBody;
 
 /// The format that this version writes, and the newest that it reads.
@@ -171,6 +173,22 @@ impl From<&RecordBody> for RecordedRow {
     fn from(body: &RecordBody) -> RecordedRow {
         let (kind, body) = body.to_columns().unwrap_or_default();
         RecordedRow { kind, body }
+    }
+}
+
+impl RecordedBatch {
+    /// Converts a batch that the engine wrote in the iteration that started at `now`.
+    pub fn from_engine_output(batch: &JournalBatch, now: ClockReading) -> RecordedBatch {
+        let rows = engine_output_to_rows::to_write_batch(batch, None);
+        let intents = rows.step_intents.into_iter().map(|row| RecordedAction {
+            step_id: row.step_id,
+            run_id: row.run_id,
+            playbook: row.playbook,
+            node: row.node,
+            action: row.action,
+        });
+        let records = rows.records.iter().map(|row| RecordedRow::from(&row.body)).collect();
+        RecordedBatch { now, batch_number: batch.id, records, intents: intents.collect() }
     }
 }
 

@@ -25,10 +25,10 @@ use defib_engine::safety::blocker::Blocker;
 use defib_engine::safety_check::EnabledSafetyChecks;
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::ClockReading;
+use defib_journal::RecordBody;
 use defib_journal::recording::{
     RecordedAction, RecordedBatch, RecordedEngineInput, RecordedRow, Recording, RecordingHeader, RecordingLine,
 };
-use defib_journal::{RecordBody, engine_output_to_rows};
 
 use crate::engine_driver::{EngineDriver, EngineIo};
 
@@ -207,15 +207,8 @@ impl<'a> ReplayEngine<'a> {
         driver.run_iteration(events, input.now);
         for batch in driver.io.batches.drain(..) {
             replayed.push_batch(batch.id);
-            let rows = engine_output_to_rows::to_write_batch(&batch, None);
-            let steps = rows.step_intents.into_iter().map(|row| RecordedAction {
-                step_id: row.step_id,
-                run_id: row.run_id,
-                playbook: row.playbook,
-                node: row.node,
-                action: row.action,
-            });
-            replayed.extend(rows.records.iter().map(|row| RecordedRow::from(&row.body)), steps);
+            let RecordedBatch { records, intents, .. } = RecordedBatch::from_engine_output(&batch, input.now);
+            replayed.extend(records.into_iter(), intents.into_iter());
         }
         for batch in recorded_batches {
             recorded.push_batch(batch.batch_number);

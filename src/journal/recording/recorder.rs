@@ -25,10 +25,10 @@ use super::codec::RecordingCodec;
 use super::line_buffer::LineBuffer;
 use super::writer::RecordingStart;
 use super::{
-    ENGINE_INPUT_KEY, MAX_FILE_BYTES, RECORDINGS_DIR, RecordedAction, RecordedBatch, RecordedRow, RecordedSettings,
-    RecordedState, RecordingHeader, RecordingLine, RecordingWriter, numbered_checksummed_line, to_json,
+    ENGINE_INPUT_KEY, MAX_FILE_BYTES, RECORDINGS_DIR, RecordedBatch, RecordedSettings, RecordedState, RecordingHeader,
+    RecordingLine, RecordingWriter, numbered_checksummed_line, to_json,
 };
-use crate::{engine_output_to_rows, restore};
+use crate::restore;
 
 /// How long lines are buffered. A replay needs at least the five minutes of history that the engine uses to compute
 /// rates and to decide whether a pod has settled.
@@ -206,23 +206,7 @@ impl FlightRecorder {
     pub fn record_batch(&mut self, batch: &JournalBatch) {
         let now = self.iteration_started_at;
         let Some(ring) = self.rings.get_mut(&batch.cluster) else { return };
-        let rows = engine_output_to_rows::to_write_batch(batch, None);
-        let line = RecordingLine::Batch(RecordedBatch {
-            now,
-            batch_number: batch.id,
-            records: rows.records.iter().map(|row| RecordedRow::from(&row.body)).collect(),
-            intents: rows
-                .step_intents
-                .into_iter()
-                .map(|row| RecordedAction {
-                    step_id: row.step_id,
-                    run_id: row.run_id,
-                    playbook: row.playbook,
-                    node: row.node,
-                    action: row.action,
-                })
-                .collect(),
-        });
+        let line = RecordingLine::Batch(RecordedBatch::from_engine_output(batch, now));
         ring.push_line(&batch.cluster, &self.writer, &to_json(&line.encode()), now, Some(batch));
         for record in &batch.records {
             let JournalRecord::IncidentChanged { incident_id, state, .. } = record else { continue };
