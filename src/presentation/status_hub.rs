@@ -17,6 +17,7 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_journal::{NotificationAck, NotificationBody, UnnumberedRecord};
 use defib_system::clock::Clock;
+use defib_system::secret::constant_time_eq;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -123,8 +124,7 @@ struct NotifiedOutage {
 impl NotifiedOutage {
     /// Returns whether `ack_tokens` contains this outage's token. Compares in constant time.
     fn matches_any_ack_token(&self, ack_tokens: &str) -> bool {
-        let differs = |token: &str| token.bytes().zip(self.ack_token.bytes()).fold(0, |diff, (a, b)| diff | (a ^ b));
-        ack_tokens.split('-').any(|token| token.len() == self.ack_token.len() && differs(token) == 0)
+        ack_tokens.split('-').any(|token| constant_time_eq(token, &self.ack_token))
     }
 }
 

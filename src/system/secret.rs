@@ -1,4 +1,4 @@
-//! Reads the one-line files that operators supply: a token, a secret, or a URL that may be secret.
+//! Compares secrets, and reads the one-line files that operators supply: a token, a secret, or a secret URL.
 //!
 //! Such a line is copied from a web page, a shell or another file, and often includes extra text. defib does not guess
 //! which part was meant: it rejects the line with the cause, before anything is sent. No error includes the line. Does
@@ -57,6 +57,12 @@ const HEADER_PREFIXES: [&str; 4] = ["Authorization:", "Bearer ", "Basic ", "PVEA
 const VARIABLE_KEYWORDS: [&str; 5] = ["token", "secret", "key", "password", "url"];
 /// A shorter name does not count, because a random secret such as `K=8f!a` may look like an assignment.
 const MIN_VARIABLE_NAME_BYTES: usize = 3;
+
+/// Compares in constant time, so that the time does not show how much of a guess is right.
+pub fn constant_time_eq(left: &str, right: &str) -> bool {
+    left.len() == right.len()
+        && left.bytes().zip(right.bytes()).fold(0, |bits, (left, right)| bits | (left ^ right)) == 0
+}
 
 /// Returns the trimmed first line of the file.
 ///

@@ -13,9 +13,10 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use defib_system::secret::constant_time_eq;
 use hyper::header::{COOKIE, HeaderMap};
 
-use super::request_guard::{constant_time_eq, random_token};
+use super::request_guard::random_token;
 
 const LINK_TTL: Duration = Duration::from_secs(5 * 60);
 /// Long enough for one on-call shift.

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use defib_config::MetricsListenerConfig;
 use defib_formats::sanitize::format_error_chain;
 use defib_system::listener::bind_with_retry;
+use defib_system::secret;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_transport::metrics_auth;
 use defib_transport::metrics_auth::MetricsAuth;
@@ -111,6 +112,6 @@ fn handle_request(endpoints: &MonitoringEndpoints, token: Option<&str>, request:
 fn has_bearer_token(headers: &HeaderMap, token: &str) -> bool {
     let presented = request_guard::unique_header_value(headers, &AUTHORIZATION).and_then(|value| value.split_once(' '));
     presented.is_some_and(|(scheme, presented)| {
-        scheme.eq_ignore_ascii_case("bearer") && request_guard::constant_time_eq(presented, token)
+        scheme.eq_ignore_ascii_case("bearer") && secret::constant_time_eq(presented, token)
     })
 }
