@@ -2,7 +2,6 @@
 //! holds, and how often it allocates for an observation (a probe result) that causes no output.
 //!
 //! A separate binary, so that nothing else pays for the counting. Prints one JSON object, which `defib-bench` reads.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
 mod bench_environment;
 
@@ -12,10 +11,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bench_environment::WARMUP_S;
+use defib_bench_reports::AllocationReport;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::time::MonotonicTime;
-use serde::Serialize;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
@@ -24,61 +23,13 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// Virtual seconds in which allocations are counted.
 const MEASUREMENT_DURATION_S: u64 = 20;
 
-/// The JSON output.
-#[derive(Default, Serialize)]
-struct AllocationOutput {
-    /// Bytes that the engine holds at the end.
-    heap_bytes: usize,
-    /// Observations that produced no engine output.
-    #[serde(rename = "quiet")]
-    observations_without_output: NoOutputAllocationCounts,
-}
-
-/// Observations without output, by case: identical to the previous one, with new values to store, or coinciding with
-/// the cluster's regular evaluation.
-#[derive(Default, Serialize)]
-struct NoOutputAllocationCounts {
-    #[serde(rename = "same")]
-    unchanged: AllocationCounter,
-    #[serde(rename = "kept")]
-    stored: AllocationCounter,
-    #[serde(rename = "judged")]
-    evaluated: AllocationCounter,
-}
-
-/// The number of observations, how many of them allocated, and the total number of allocations.
-#[derive(Default, Serialize)]
-struct AllocationCounter {
-    observations: usize,
-    #[serde(rename = "that_allocate")]
-    allocating_observations: usize,
-    allocations: usize,
-}
-
-impl AllocationCounter {
-    fn record(&mut self, allocations: usize) {
-        self.observations += 1;
-        self.allocating_observations += usize::from(allocations > 0);
-        self.allocations += allocations;
-    }
-}
-
 fn main() -> ExitCode {
-    match measure() {
-        Ok(output) => {
-            println!("{}", serde_json::to_string(&output).unwrap_or_default());
-            ExitCode::SUCCESS
-        }
-        Err(errors) => {
-            eprintln!("defib-bench-allocations: {errors}");
-            ExitCode::FAILURE
-        }
-    }
+    bench_environment::print_report("defib-bench-allocations", measure())
 }
 
-fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
+fn measure() -> Result<AllocationReport, defib_formats::yaml::YamlErrors> {
     let (mut environment, mut engine) = bench_environment::new_environment_and_engine()?;
-    let mut output = AllocationOutput::default();
+    let mut output = AllocationReport::default();
     let mut last_outcomes = BTreeMap::new();
     for second in 1..=WARMUP_S + MEASUREMENT_DURATION_S {
         for (at, event) in environment.events_until(MonotonicTime(0) + Duration::from_secs(second)) {

@@ -3,6 +3,7 @@
 //! Probes follow the daemon's own schedule, so no two clusters are probed in lockstep.
 
 use std::collections::BTreeSet;
+use std::process::ExitCode;
 
 use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::event::EngineEvent;
@@ -12,8 +13,10 @@ use defib_engine::observation::{Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::time::probe_schedule::ProbeSchedule;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
+use defib_formats::yaml::YamlErrors;
 use defib_simulator::ClusterModel;
 use defib_simulator::vip::SimulatedVipProvider;
+use serde::Serialize;
 
 /// The fleet size that the engine's performance goals are set for.
 pub(crate) const CLUSTER_COUNT: usize = 1_000;
@@ -32,7 +35,7 @@ pub(crate) fn clock_reading_at(at: MonotonicTime) -> ClockReading {
 }
 
 /// Creates the environment and a fresh engine with the built-in playbooks.
-pub(crate) fn new_environment_and_engine() -> Result<(BenchEnvironment, FleetEngine), defib_formats::yaml::YamlErrors> {
+pub(crate) fn new_environment_and_engine() -> Result<(BenchEnvironment, FleetEngine), YamlErrors> {
     let settings = settings(
         CLUSTER_COUNT,
         defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)?,
@@ -41,6 +44,21 @@ pub(crate) fn new_environment_and_engine() -> Result<(BenchEnvironment, FleetEng
         BenchEnvironment::new(&settings),
         FleetEngine::restore(&settings, &SavedState::default(), clock_reading_at(MonotonicTime(0))),
     ))
+}
+
+/// Prints the report as JSON, or the errors under the binary's name.
+#[expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
+pub(crate) fn print_report(binary: &str, result: Result<impl Serialize, YamlErrors>) -> ExitCode {
+    match result {
+        Ok(report) => {
+            println!("{}", serde_json::to_string(&report).unwrap_or_default());
+            ExitCode::SUCCESS
+        }
+        Err(errors) => {
+            eprintln!("{binary}: {errors}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Polls until the engine has no more output. Returns whether it had any.

@@ -5,7 +5,6 @@
 //! common case. Whether a poll will evaluate is determined before its timer starts. There are no probes, sockets or
 //! journal. Prints one JSON object, which `defib-bench` reads. Allocations are counted separately by
 //! `defib-bench-allocations`, because counting slows down what is timed here.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
 mod bench_environment;
 
@@ -13,36 +12,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bench_environment::{CLUSTER_COUNT, WARMUP_S};
+use defib_bench_reports::TimingReport;
 use defib_engine::time::MonotonicTime;
-use serde::Serialize;
 
 /// Virtual seconds timed; each is a sample.
 const MEASURED_S: u64 = 20;
-
-/// The JSON output. Every list has one value per virtual second.
-#[derive(Default, Serialize)]
-struct TimingOutput {
-    clusters: usize,
-    observations: usize,
-    /// The number of cluster evaluations.
-    #[serde(rename = "judged")]
-    evaluations: usize,
-    /// Polls that found no cluster due.
-    #[serde(rename = "idle")]
-    idle_poll_count: usize,
-    /// Nanoseconds to ingest one observation.
-    #[serde(rename = "fold_ns")]
-    ingest_ns: Vec<f64>,
-    /// Nanoseconds to evaluate one cluster.
-    #[serde(rename = "judge_ns")]
-    evaluate_ns: Vec<f64>,
-    /// Nanoseconds for a poll that evaluates no cluster.
-    #[serde(rename = "idle_ns")]
-    idle_poll_ns: Vec<f64>,
-    /// Percent of a core, all three together.
-    #[serde(rename = "share")]
-    cpu_percent: Vec<f64>,
-}
 
 /// The total duration and count of an operation.
 #[derive(Default)]
@@ -64,21 +38,12 @@ impl OperationTimer {
 }
 
 fn main() -> ExitCode {
-    match measure() {
-        Ok(output) => {
-            println!("{}", serde_json::to_string(&output).unwrap_or_default());
-            ExitCode::SUCCESS
-        }
-        Err(errors) => {
-            eprintln!("defib-bench-engine: {errors}");
-            ExitCode::FAILURE
-        }
-    }
+    bench_environment::print_report("defib-bench-engine", measure())
 }
 
-fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
+fn measure() -> Result<TimingReport, defib_formats::yaml::YamlErrors> {
     let (mut environment, mut engine) = bench_environment::new_environment_and_engine()?;
-    let mut output = TimingOutput { clusters: CLUSTER_COUNT, ..TimingOutput::default() };
+    let mut output = TimingReport { clusters: CLUSTER_COUNT, ..TimingReport::default() };
     for second in 1..=WARMUP_S + MEASURED_S {
         let events = environment.events_until(MonotonicTime(0) + Duration::from_secs(second));
         let mut ingesting = OperationTimer::default();

@@ -3,7 +3,7 @@
 //! An *observation* is one probe result. An *evaluation* applies the diagnosis rules to one cluster. An *idle poll*
 //! finds that no cluster is due for evaluation.
 
-use serde::Deserialize;
+use defib_bench_reports::{AllocationCounter, AllocationReport, TimingReport};
 use serde::de::DeserializeOwned;
 
 use crate::error::BenchError;
@@ -14,62 +14,12 @@ const TIMING_BINARY: &str = "defib-bench-engine";
 /// The binary that counts allocations. Separate, because counting takes time.
 const ALLOCATION_BINARY: &str = "defib-bench-allocations";
 
-/// The output of [`TIMING_BINARY`].
-#[derive(Deserialize)]
-struct TimingReport {
-    clusters: usize,
-    observations: usize,
-    #[serde(rename = "judged")]
-    evaluations: usize,
-    #[serde(rename = "idle")]
-    idle_poll_count: usize,
-    #[serde(rename = "fold_ns")]
-    ingest_ns: Vec<f64>,
-    #[serde(rename = "judge_ns")]
-    evaluate_ns: Vec<f64>,
-    #[serde(rename = "idle_ns")]
-    idle_poll_ns: Vec<f64>,
-    #[serde(rename = "share")]
-    cpu_percent: Vec<f64>,
-}
-
-/// The output of [`ALLOCATION_BINARY`].
-#[derive(Deserialize)]
-struct AllocationReport {
-    heap_bytes: usize,
-    #[serde(rename = "quiet")]
-    observations_without_output: NoOutputAllocationReport,
-}
-
-/// Observations without output: identical to the previous one, with new values to store, or coinciding with an
-/// evaluation.
-#[derive(Deserialize)]
-struct NoOutputAllocationReport {
-    #[serde(rename = "same")]
-    unchanged: AllocationCounts,
-    #[serde(rename = "kept")]
-    stored: AllocationCounts,
-    #[serde(rename = "judged")]
-    evaluated: AllocationCounts,
-}
-
-#[derive(Deserialize)]
-struct AllocationCounts {
-    observations: usize,
-    #[serde(rename = "that_allocate")]
-    allocating_observations: usize,
-    allocations: usize,
-}
-
-impl AllocationCounts {
-    fn to_measurement(&self, name: &str, goal: Option<MeasurementGoal>) -> Measurement {
-        let percent = 100.0 * self.allocating_observations as f64 / self.observations.max(1) as f64;
-        let mean_allocations = self.allocations as f64 / self.allocating_observations.max(1) as f64;
-        Measurement::from_samples(name, "%", vec![percent], goal).with_note(format!(
-            "{} of {}, with {mean_allocations:.0} allocations each",
-            self.allocating_observations, self.observations
-        ))
-    }
+fn allocating_share(name: &str, counter: &AllocationCounter, goal: Option<MeasurementGoal>) -> Measurement {
+    let AllocationCounter { observations, allocating_observations, allocations } = *counter;
+    let percent = 100.0 * allocating_observations as f64 / observations.max(1) as f64;
+    let mean_allocations = allocations as f64 / allocating_observations.max(1) as f64;
+    Measurement::from_samples(name, "%", vec![percent], goal)
+        .with_note(format!("{allocating_observations} of {observations}, with {mean_allocations:.0} allocations each"))
 }
 
 /// Runs both binaries in turn. Each takes about half a minute of one core.
@@ -86,7 +36,7 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
         cpu_percent,
     } = run_and_parse(TIMING_BINARY)?;
     progress("counting the engine's allocations");
-    let AllocationReport { heap_bytes, observations_without_output } = run_and_parse(ALLOCATION_BINARY)?;
+    let AllocationReport { heap_bytes, observations_without_output: counts } = run_and_parse(ALLOCATION_BINARY)?;
     let sampling_note = "one mean per virtual second";
     Ok(vec![
         Measurement::from_samples("engine: ingest one observation", "ns", ingest_ns, None)
@@ -107,13 +57,13 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
             vec![heap_bytes as f64 / 1e6],
             Some(MeasurementGoal::MedianAtMost(128.0)),
         ),
-        observations_without_output
-            .unchanged
-            .to_measurement("engine: unchanged observations that allocate", Some(MeasurementGoal::MedianAtMost(0.0))),
-        observations_without_output.stored.to_measurement("engine: changed observations that allocate", None),
-        observations_without_output
-            .evaluated
-            .to_measurement("engine: observations with an evaluation that allocate", None),
+        allocating_share(
+            "engine: unchanged observations that allocate",
+            &counts.unchanged,
+            Some(MeasurementGoal::MedianAtMost(0.0)),
+        ),
+        allocating_share("engine: changed observations that allocate", &counts.stored, None),
+        allocating_share("engine: observations with an evaluation that allocate", &counts.evaluated, None),
     ])
 }
 
