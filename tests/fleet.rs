@@ -104,15 +104,13 @@ impl FleetFixture {
         let is_daemon_running = false;
         worlds.values_mut().for_each(|world| drop(world.advance_to(start, is_daemon_running)));
         let driver = EngineDriver::new(&settings, saved, clock_at(start), CollectedOutput::default());
-        let journal_records = Vec::new();
-        let mutating_steps = Vec::new();
         let mut fixture = FleetFixture {
             worlds,
             driver,
             now: start,
             next_iteration_at: Some(start),
-            journal_records,
-            mutating_steps,
+            journal_records: Vec::new(),
+            mutating_steps: Vec::new(),
         };
         // Let the healthy clusters settle before any fault.
         fixture.run_for(Duration::from_secs(400));
@@ -191,6 +189,14 @@ impl FleetFixture {
         (0..60).map(evaluation_after_a_second).collect::<BTreeSet<_>>().len()
     }
 
+    /// Returns when and in which cluster each mutating step started. Panics unless there are two, both of this level.
+    #[track_caller]
+    fn expect_two_steps(&self, risk_level: ActionRiskLevel) -> [(MonotonicTime, ClusterId); 2] {
+        let [first, second] = self.mutating_steps.as_slice() else { panic!("{:?}", self.mutating_steps) };
+        assert!(self.mutating_steps.iter().all(|(.., level)| *level == risk_level), "{:?}", self.mutating_steps);
+        [first, second].map(|(at, cluster, _)| (*at, cluster.clone()))
+    }
+
     fn has_regression(&self) -> bool {
         self.journal_records.iter().any(|(.., record)| matches!(record, JournalRecord::PostRepairRegression(_)))
     }
@@ -212,21 +218,16 @@ fn takes_down_one_machine_at_a_time_across_clusters() {
     fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
     fixture.run_for(Duration::from_secs(1_200));
 
-    let [
-        (first_at, first_cluster, ActionRiskLevel::InterruptsMachine),
-        (second_at, second_cluster, ActionRiskLevel::InterruptsMachine),
-    ] = fixture.mutating_steps.as_slice()
-    else {
-        panic!("{:?}", fixture.mutating_steps)
-    };
+    let [(first_at, first_cluster), (second_at, second_cluster)] =
+        fixture.expect_two_steps(ActionRiskLevel::InterruptsMachine);
     assert_ne!(first_cluster, second_cluster);
-    let recovered_at = fixture.run_ended_at(first_cluster, RunOutcome::Recovered).unwrap();
-    assert!(first_at < &recovered_at && &recovered_at <= second_at, "{first_at:?} {recovered_at:?} {second_at:?}");
-    assert!(fixture.run_ended_at(second_cluster, RunOutcome::Recovered).is_some());
+    let recovered_at = fixture.run_ended_at(&first_cluster, RunOutcome::Recovered).unwrap();
+    assert!(first_at < recovered_at && recovered_at <= second_at, "{first_at:?} {recovered_at:?} {second_at:?}");
+    assert!(fixture.run_ended_at(&second_cluster, RunOutcome::Recovered).is_some());
 
     let mut blockers = fixture.journal_records.iter().filter_map(|(at, cluster_id, record)| match record {
         JournalRecord::BlockerChanged { check_name: "one-at-a-time", is_raised, text, .. }
-            if cluster_id == second_cluster =>
+            if *cluster_id == second_cluster =>
         {
             Some((at, *is_raised, text.as_str()))
         }
@@ -237,7 +238,7 @@ fn takes_down_one_machine_at_a_time_across_clusters() {
     };
     assert!(blockers.any(|blocker| is_other_cluster(&blocker)), "{:?}", fixture.journal_records);
     let (cleared_at, ..) = blockers.find(|(_, is_raised, _)| !is_raised).unwrap();
-    assert!(cleared_at >= &recovered_at && cleared_at <= second_at, "{cleared_at:?}");
+    assert!(*cleared_at >= recovered_at && *cleared_at <= second_at, "{cleared_at:?}");
 }
 
 #[test]
@@ -248,15 +249,10 @@ fn disruptive_limit_is_shared_by_all_clusters() {
     fixture.run_for(Duration::from_secs(600));
     fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
     fixture.run_for(Duration::from_secs(4_800));
-    let [
-        (first_at, first_cluster, ActionRiskLevel::InterruptsMachine),
-        (second_at, second_cluster, ActionRiskLevel::InterruptsMachine),
-    ] = fixture.mutating_steps.as_slice()
-    else {
-        panic!("{:?}", fixture.mutating_steps)
-    };
+    let [(first_at, first_cluster), (second_at, second_cluster)] =
+        fixture.expect_two_steps(ActionRiskLevel::InterruptsMachine);
     assert_eq!((first_cluster.as_str(), second_cluster.as_str()), (EAST, WEST));
-    let apart = second_at.duration_since(*first_at);
+    let apart = second_at.duration_since(first_at);
     // A reboot is announced for a minute once the limit allows it.
     assert!(apart >= Duration::from_secs(3_600) && apart < Duration::from_secs(3_720), "{apart:?}");
     let blocked = fixture.journal_records.iter().any(|(_, cluster_id, record)| match record {
@@ -305,22 +301,17 @@ fn service_steps_in_two_clusters_run_concurrently() {
     fixture.inject(EAST, FaultKind::HangApiserver, "cp2");
     fixture.inject(WEST, FaultKind::HangApiserver, "cp3");
     fixture.run_for(Duration::from_secs(70));
-    let [
-        (first_at, first_cluster, ActionRiskLevel::AffectsOneService),
-        (second_at, second_cluster, ActionRiskLevel::AffectsOneService),
-    ] = fixture.mutating_steps.as_slice()
-    else {
-        panic!("{:?}", fixture.mutating_steps)
-    };
+    let [(first_at, first_cluster), (second_at, second_cluster)] =
+        fixture.expect_two_steps(ActionRiskLevel::AffectsOneService);
     assert!(
-        first_cluster != second_cluster && second_at.duration_since(*first_at) < Duration::from_secs(10),
+        first_cluster != second_cluster && second_at.duration_since(first_at) < Duration::from_secs(10),
         "{:?}",
         fixture.mutating_steps
     );
     assert_eq!(
         (
-            fixture.run_ended_at(first_cluster, RunOutcome::Recovered),
-            fixture.run_ended_at(second_cluster, RunOutcome::Recovered)
+            fixture.run_ended_at(&first_cluster, RunOutcome::Recovered),
+            fixture.run_ended_at(&second_cluster, RunOutcome::Recovered)
         ),
         (None, None)
     );

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 /// etcd's bucket bounds in seconds, and `+Inf`.
 fn bounds() -> impl Iterator<Item = f64> {
-    (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY])
+    (0..14).map(|exponent| 0.001 * f64::from(1 << exponent)).chain([f64::INFINITY])
 }
 
 fn histogram(counts: &[f64]) -> HistogramSample {
@@ -45,6 +45,10 @@ fn scrapes() -> impl Strategy<Value = (Vec<u32>, Vec<u32>)> {
     (counts(), counts())
 }
 
+fn add_increments(counts: &[u32], increments: &[u32]) -> Vec<u32> {
+    counts.iter().zip(increments).map(|(count, increment)| count + increment).collect()
+}
+
 fn cumulative(counts: &[u32]) -> HistogramSample {
     let mut sum = 0.0;
     let rising = counts.iter().map(|&count| {
@@ -57,7 +61,7 @@ fn cumulative(counts: &[u32]) -> HistogramSample {
 proptest! {
     #[test]
     fn lies_in_the_bucket_of_its_rank((before, increments) in scrapes(), q in 0.001..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
+        let after = add_increments(&before, &increments);
         let total: u32 = increments.iter().sum();
         let value = histogram_quantile(q, &cumulative(&before), &cumulative(&after));
         prop_assert_eq!(value.is_some(), total > 0);
@@ -74,21 +78,21 @@ proptest! {
 
     #[test]
     fn rises_with_its_rank((before, increments) in scrapes(), a in 0.0..=1.0_f64, b in 0.0..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
-        let quantile_at = |q| histogram_quantile(q, &cumulative(&before), &cumulative(&after));
+        let after = add_increments(&before, &increments);
+        let quantile_at = |quantile| histogram_quantile(quantile, &cumulative(&before), &cumulative(&after));
         prop_assert!(quantile_at(a.min(b)) <= quantile_at(a.max(b)));
     }
 
     #[test]
     fn counts_before_the_window_are_ignored((before, increments) in scrapes(), q in 0.0..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
+        let after = add_increments(&before, &increments);
         let fresh = histogram_quantile(q, &cumulative(&[0; 15]), &cumulative(&increments));
         prop_assert_eq!(histogram_quantile(q, &cumulative(&before), &cumulative(&after)), fresh);
     }
 
     #[test]
     fn counter_reset_gives_no_value((before, increments) in scrapes(), q in 0.0..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
+        let after = add_increments(&before, &increments);
         prop_assume!(before != after);
         prop_assert_eq!(histogram_quantile(q, &cumulative(&after), &cumulative(&before)), None);
     }

@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{DEFIB_BIN, E2eContext, parse_json_stdout};
+use crate::support::{DEFIB_BIN, E2eContext, parse_json_stdout, stdout_and_stderr};
 
 const CHART: &str = "deploy/helm/defib";
 const EXAMPLE_VALUES: &str = "deploy/helm/example-values.yaml";
@@ -34,7 +34,7 @@ fn stderr_of(output: &Output) -> String {
 
 #[track_caller]
 fn assert_success(output: Output) -> Output {
-    assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), stderr_of(&output));
+    assert!(output.status.success(), "{}", stdout_and_stderr(&output));
     output
 }
 

@@ -11,6 +11,7 @@ use defib_harness::{TestOutcome, TestResult};
 use defib_lab::layout::LAB_NAME_VAR;
 use libtest_mimic::Failed;
 
+use crate::support::stdout_and_stderr;
 use crate::{CASE_NAME_VAR, teardown};
 
 /// The labs that no case uses at the moment.
@@ -213,7 +214,7 @@ impl PooledLab {
     /// Returns the command's output. If the command fails, the error has it.
     fn run(&self, command: &mut Command) -> Result<String, Failed> {
         let output = command.env(LAB_NAME_VAR, &self.name).stdin(Stdio::null()).output().unwrap();
-        let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+        let text = stdout_and_stderr(&output);
         if output.status.success() { Ok(text) } else { Err(format!("{}\n{text}", output.status).into()) }
     }
 }

@@ -13,7 +13,7 @@ use defib_lab::layout::{API_SERVER_PORT, TALOS_PORT, VIP};
 use defib_lab::{LabNode, provide_talosctl};
 use serde_json::{Value, json};
 
-use crate::support::{DEFIB_BIN, E2eContext, TestConfig, run_json_client, wait_until};
+use crate::support::{DEFIB_BIN, E2eContext, TestConfig, run_json_client, stdout_and_stderr, wait_until};
 use crate::talos_client::{TALOS_CALL_TIMEOUT, client_from_talosconfig, talos_call_deadline};
 
 /// The gRPC service, the method, its request as JSON, and the code and message that a real Talos returns.
@@ -207,10 +207,7 @@ pub(crate) fn initial_talosconfig_suffices(e2e: &E2eContext) {
     let talosconfig = path("talosconfig");
     let config_file = path("defib.yaml");
     let text = |path: PathBuf| path.display().to_string();
-    let code_and_output = |output: Output| {
-        let combined = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-        (output.status.code().unwrap(), combined)
-    };
+    let code_and_output = |output: Output| (output.status.code().unwrap(), stdout_and_stderr(&output));
     let secrets = text(layout.pki_dir().join("secrets.yaml"));
     let api = format!("https://{VIP}:{API_SERVER_PORT}");
     let file = text(talosconfig.clone());

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::DrillError;
 use super::clock::{UnixMs, now_unix_ms, poll_until};
-use super::context::{DrillContext, VIP_TARGET_NAME};
+use super::context::DrillContext;
 use super::crash_loop_back_off::{
     CrashLoop, await_recovery, await_repair_verification, kill_apiservers_and_check_back_off,
 };
@@ -110,10 +110,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
 fn starve_until_back_off(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
     let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
     host_starvation_common::start_noisy_neighbors(context)?;
-    let vip_lost = |target_states: &ReadyzTargetStates| {
-        target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
-    };
-    context.readyz_probes.wait_for_target_states("the VIP to be lost", VIP_LOSS_TIMEOUT, vip_lost)?;
+    host_starvation_common::await_vip_loss(context, VIP_LOSS_TIMEOUT)?;
     context.timeline.log(TimelineSource::Lab, "the VIP is lost; the API servers on cp1 and cp2 now crash at startup");
     let check_back_off = |context: &mut DrillContext<'_>, crash_loops: &mut [CrashLoop]| {
         kill_apiservers_and_check_back_off(context, crash_loops, MIN_BACK_OFF_S)

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use super::DrillError;
 use super::clock::{UnixMs, now_unix_ms, poll_until};
-use super::context::{DrillContext, DrillVmState};
+use super::context::{DrillContext, DrillVmState, VIP_TARGET_NAME};
 use super::crash_loop_back_off::{await_apiservers_and_vip, start_defib_and_warm_up};
 use super::journal::{DrillIncident, DrillJournal, DrillJournalRecord};
+use super::readyz_probes::ReadyzTargetStates;
 use super::timeline::TimelineSource;
 use super::verdict::{self, DrillEvaluationInput, DrillVerdict, MutatingCall};
 use crate::layout::LabNode;
@@ -77,6 +78,13 @@ pub(super) fn start_noisy_neighbors(context: &DrillContext<'_>) -> Result<(), Dr
     let line = "other VMs saturate the host's CPU, and no VM has CPU priority";
     context.timeline.log(TimelineSource::Lab, line);
     Ok(())
+}
+
+pub(super) fn await_vip_loss(context: &DrillContext<'_>, timeout: Duration) -> Result<(), DrillError> {
+    let vip_lost = |target_states: &ReadyzTargetStates| {
+        target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
+    };
+    Ok(context.readyz_probes.wait_for_target_states("the VIP to be lost", timeout, vip_lost)?)
 }
 
 /// Stops the neighbors' load and returns the time.

@@ -11,10 +11,9 @@
 use std::time::Duration;
 
 use super::DrillError;
-use super::context::{DrillContext, VIP_TARGET_NAME};
+use super::context::DrillContext;
 use super::crash_loop_back_off::{await_recovery, await_repair_verification};
 use super::host_starvation_common::{self, CPU_PRIORITY_ACTION, CPU_PRIORITY_PLAYBOOK, DrillInitialState};
-use super::readyz_probes::ReadyzTargetStates;
 use super::timeline::TimelineSource;
 use super::verdict::{DrillEvaluationInput, DrillVerdict, ExpectedAction};
 use crate::layout::LabNode;
@@ -42,10 +41,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let fault_ended_at = if context.is_defib_enabled() {
         host_starvation_common::await_raised_cpu_share(context, &LabNode::CONTROL_PLANES, STARVATION_TIMEOUT)?
     } else {
-        let vip_lost = |target_states: &ReadyzTargetStates| {
-            target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
-        };
-        context.readyz_probes.wait_for_target_states("the VIP to be lost", STARVATION_TIMEOUT, vip_lost)?;
+        host_starvation_common::await_vip_loss(context, STARVATION_TIMEOUT)?;
         context.timeline.log(TimelineSource::Lab, "the VIP is lost; the CPU starvation continues for 30 s");
         std::thread::sleep(STARVATION_DURATION);
         host_starvation_common::stop_noisy_neighbors(context)?
