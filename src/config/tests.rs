@@ -232,10 +232,11 @@ clusters:
 
 #[test]
 fn reports_individual_errors() {
-    let many_nodes = (1..=10).map(|n| format!("{{ name: n{n}, address: 192.0.2.{n} }}")).collect::<Vec<_>>().join(", ");
+    let many_nodes =
+        (1..=10).map(|host| format!("{{ name: n{host}, address: 192.0.2.{host} }}")).collect::<Vec<_>>().join(", ");
     let many_clusters = |count: usize| {
-        let cluster = |n: usize| {
-            format!("  - {{ name: c{n}, nodes: [{{ name: a, address: 127.1.{}.{} }}] }}\n", n / 250, n % 250 + 1)
+        let cluster = |id: usize| {
+            format!("  - {{ name: c{id}, nodes: [{{ name: a, address: 127.1.{}.{} }}] }}\n", id / 250, id % 250 + 1)
         };
         format!("clusters:\n{}", (0..count).map(cluster).collect::<String>())
     };
@@ -283,9 +284,9 @@ fn reports_individual_errors() {
 
 #[test]
 fn rejects_duplicate_machine_in_any_address_notation() {
-    let two_cluster_errors = |a: &str, b: &str| {
+    let two_cluster_errors = |first: &str, second: &str| {
         let cluster = |name: &str, lines: &str| format!("  - name: {name}\n    {lines}\n");
-        error_lines(format!("clusters:\n{}{}", cluster("a", a), cluster("b", b)))
+        error_lines(format!("clusters:\n{}{}", cluster("a", first), cluster("b", second)))
     };
     let node = |address: &str| format!("nodes: [{{ name: n, address: \"{address}\" }}]");
     let first_node = node("192.0.2.1");
@@ -310,8 +311,9 @@ fn rejects_duplicate_machine_in_any_address_notation() {
         assert!(errors.len() == 1 && errors[0].contains(expected), "{a}\n{b}\n{errors:?}");
     }
     let one_cluster_errors = |lines: &str| error_lines(format!("clusters:\n  - name: a\n{lines}"));
-    let nodes = |a: &str, b: &str| {
-        format!("    nodes:\n      - {{ name: n, address: \"{a}\" }}\n      - {{ name: m, address: \"{b}\" }}\n")
+    let nodes = |first: &str, second: &str| {
+        let entry = |name: &str, address: &str| format!("      - {{ name: {name}, address: \"{address}\" }}\n");
+        format!("    nodes:\n{}{}", entry("n", first), entry("m", second))
     };
     assert_eq!(
         one_cluster_errors(&nodes("192.0.2.1", "::ffff:192.0.2.1")),

@@ -78,9 +78,10 @@ fn mutate(rng: &mut SplitMix64, valid: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = rng.choose(valid).cloned().unwrap_or_default();
     for _ in 0..rng.next_in_range(1, 6) {
         let mut random_offset = |length: usize| usize::try_from(rng.next_in_range(0, length as u64)).unwrap();
-        let from = random_offset(bytes.len());
-        let to = random_offset(bytes.len());
-        let (from, to) = (from.min(to), from.max(to).min(from.min(to) + 64));
+        let first_offset = random_offset(bytes.len());
+        let second_offset = random_offset(bytes.len());
+        let from = first_offset.min(second_offset);
+        let to = first_offset.max(second_offset).min(from + 64);
         match rng.next_in_range(0, 5) {
             0 => drop(bytes.drain(from..to)),
             1 => {

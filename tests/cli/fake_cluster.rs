@@ -72,7 +72,8 @@ impl StoppableListener {
 
 fn relay(client: &TcpStream, server: &TcpStream) {
     for (from, to) in [(client, server), (server, client)] {
-        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        let mut from = from.try_clone().unwrap();
+        let mut to = to.try_clone().unwrap();
         std::thread::spawn(move || {
             let _ = std::io::copy(&mut from, &mut to);
             let _ = to.shutdown(std::net::Shutdown::Write);

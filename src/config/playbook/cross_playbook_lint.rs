@@ -92,8 +92,10 @@ fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: 
     let escalates_to = |from, to: &Playbook| escalation_chain(playbooks.clone(), from).contains(&to.name.as_str());
     // No escalation can order such a pair, because clusters without SSH have only one of the two.
     let same_finding = a.trigger.rule.name == b.trigger.rule.name && a.requires_ssh() == b.requires_ssh();
-    let excludes = |a: &Playbook, b: &Playbook| {
-        MUTUALLY_EXCLUSIVE_CHECKS.iter().any(|(first, second)| a.requires_check(first) && b.requires_check(second))
+    let excludes = |left: &Playbook, right: &Playbook| {
+        MUTUALLY_EXCLUSIVE_CHECKS
+            .iter()
+            .any(|(first, second)| left.requires_check(first) && right.requires_check(second))
     };
     // A leadership transfer runs only while the repair that it prepares is blocked.
     if excludes(a, b) || excludes(b, a) || a.prepares_repair() != b.prepares_repair() {

@@ -350,7 +350,7 @@ impl ClusterChecker<'_> {
                 subsystem_health.problems.extend(failed_subsystems.remove(cluster));
             }
         }
-        observations.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
+        observations.sort_by(|left, right| (&left.target, left.kind).cmp(&(&right.target, right.kind)));
         if first_pass {
             for text in privileges::missing_hypervisor_privileges(clients, &observations).await {
                 print_error(&format!("defib: {text}"));

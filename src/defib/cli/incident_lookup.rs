@@ -78,7 +78,8 @@ impl IncidentSelector {
         config: &Config,
     ) -> Result<&'a IncidentListEntry, CliExit> {
         let journal = config.journal_dir.components().as_path().display();
-        let (table, id_column) = ("record", "seq");
+        let table = "record";
+        let id_column = "seq";
         let damage_note = match unreadable_rows.describe(table, id_column) {
             Some(rows) => format!("; corrupt entries may hide an incident; found {rows}"),
             None => String::new(),

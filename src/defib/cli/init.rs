@@ -406,7 +406,7 @@ fn nodes_from_members(list: &EtcdMembers) -> Option<Vec<DiscoveredNode>> {
     if nodes.is_empty() {
         return None;
     }
-    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    nodes.sort_by(|left, right| left.name.cmp(&right.name));
     Some(nodes)
 }
 
@@ -525,7 +525,8 @@ mod tests {
         let to_nodes = |members: &[EtcdMember]| {
             super::nodes_from_members(&EtcdMembers { members: members.to_vec(), ..EtcdMembers::default() })
         };
-        let (cp2, cp1) = (member("cp2", "https://192.0.2.2:2380"), member("cp1", "https://[2001:db8::1]:2380"));
+        let cp2 = member("cp2", "https://192.0.2.2:2380");
+        let cp1 = member("cp1", "https://[2001:db8::1]:2380");
         let nodes = to_nodes(&[cp2.clone(), cp1.clone()]).unwrap();
         let summaries: Vec<_> = nodes.iter().map(|node| format!("{} {}", node.name, node.address)).collect();
         assert_eq!(summaries, ["cp1 2001:db8::1", "cp2 192.0.2.2"]);

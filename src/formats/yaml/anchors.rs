@@ -103,7 +103,9 @@ mod tests {
     #[test]
     fn rejects_recursive_large_and_deep_aliases() {
         let chain = |copies: usize| {
-            let level = |n: usize| format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); copies].join(", "));
+            let level = |depth: usize| {
+                format!("a{depth}: &a{depth} [{}]\n", vec![format!("*a{}", depth - 1); copies].join(", "))
+            };
             format!("a0: &a0 {}\n{}", "x".repeat(10_000), String::from_iter((1..30).map(level)))
         };
         for source in ["a: &a [*a]", &chain(10), &chain(1)] {

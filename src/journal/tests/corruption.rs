@@ -31,7 +31,7 @@ fn reports_corruption_and_deletes_nothing() {
         let dir = temp_journal_dir();
         let file = dir.path().join(JOURNAL_FILE);
         let mut damaged = bytes.clone();
-        damaged[start..end].iter_mut().enumerate().for_each(|(i, byte)| *byte = (i * 7 + 13) as u8);
+        damaged[start..end].iter_mut().enumerate().for_each(|(index, byte)| *byte = (index * 7 + 13) as u8);
         fs::write(&file, &damaged).unwrap();
         let error = Journal::open(dir.path(), NOW).unwrap_err();
         assert!(matches!(error, JournalError::Corrupt { .. }), "{start}: {error:?}");

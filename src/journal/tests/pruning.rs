@@ -219,7 +219,8 @@ proptest! {
             max_step_intents: 1_000,
             ..RetentionLimits::default()
         };
-        let (dir, mut expected) = (temp_journal_dir(), ExpectedState::default());
+        let dir = temp_journal_dir();
+        let mut expected = ExpectedState::default();
         let mut opened = open_with_limits(dir.path(), NOW, limits);
         for event in events {
             expected.apply(&opened.journal, &event);

@@ -208,7 +208,8 @@ mod tests {
         assert_eq!(errors.len(), 1);
         assert_eq!(errors[0].log_line, "XFS (sdb6): Filesystem has been shut down due to log error (0x2).");
         assert_eq!((errors[0].age.as_secs(), errors[0].is_persistent), (10, true));
-        let many: Vec<String> = (0..100).map(|n| line("13:11", &format!("I/O error, dev sd{n}, sector 0"))).collect();
+        let many: Vec<String> =
+            (0..100).map(|disk| line("13:11", &format!("I/O error, dev sd{disk}, sector 0"))).collect();
         assert_eq!(parse_lines(&many).len(), MAX_DEVICES);
     }
 

@@ -22,7 +22,7 @@ const GROUP_NEXT_STEP_LINE: &str =
 
 /// Sorts notifications so that those to be grouped are adjacent.
 pub(super) fn sort_notifications_for_grouping(notifications: &mut [NotificationBody]) {
-    notifications.sort_by(|a, b| group_key(a).cmp(&group_key(b)));
+    notifications.sort_by(|left, right| group_key(left).cmp(&group_key(right)));
 }
 
 /// Merges adjacent notifications that belong to one group.

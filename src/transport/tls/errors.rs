@@ -202,8 +202,9 @@ mod tests {
 
     /// Detects rustls identifiers, which join words in camel case, such as `UnknownCA`.
     fn is_plain_prose(text: &str) -> bool {
-        let is_camel_case =
-            |word: &str| word.chars().zip(word.chars().skip(1)).any(|(a, b)| a.is_lowercase() && b.is_uppercase());
+        let is_camel_case = |word: &str| {
+            word.chars().zip(word.chars().skip(1)).any(|(letter, next)| letter.is_lowercase() && next.is_uppercase())
+        };
         !text.split_whitespace().any(is_camel_case) && !text.contains(['{', '('])
     }
 

@@ -138,13 +138,13 @@ pub(crate) fn render_table(measurements: &[Measurement]) -> String {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
     let widths: [usize; 8] = std::array::from_fn(width);
     let line = |row: &[String; 8]| {
-        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, w))| match column {
-            1..=4 => format!("{cell:>w$}"),
-            _ => format!("{cell:<w$}"),
+        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, width))| match column {
+            1..=4 => format!("{cell:>width$}"),
+            _ => format!("{cell:<width$}"),
         });
         format!("| {} |", cells.collect::<Vec<_>>().join(" | "))
     };
-    let rule = widths.map(|w| "-".repeat(w + 2)).join("|");
+    let rule = widths.map(|width| "-".repeat(width + 2)).join("|");
     let mut lines: Vec<String> = rows.iter().map(line).collect();
     lines.insert(1, format!("|{rule}|"));
     lines.join("\n")

@@ -78,7 +78,8 @@ impl KubeVipPod {
         let pid_file = pid_dir.join(format!("{}-{round}.pid", std::process::id()));
         let system_dirs = ["/usr", "/bin", "/sbin", "/lib", "/lib64"].map(PathBuf::from);
         let paths = system_dirs.into_iter().chain([binary.clone(), e2e.lab.layout().pki_dir(), pid_dir.clone()]);
-        let (mut mounts, mut volumes) = (Vec::new(), Vec::new());
+        let mut mounts = Vec::new();
+        let mut volumes = Vec::new();
         for (index, path) in paths.filter(|path| path.exists()).enumerate() {
             mounts.push(json!({ "name": format!("v{index}"), "mountPath": path, "readOnly": path != pid_dir }));
             volumes.push(json!({ "name": format!("v{index}"), "hostPath": { "path": path } }));

@@ -44,9 +44,11 @@ impl PostmortemBuilder<'_> {
     fn changes(&self, filter: impl Fn(&ClusterChange) -> bool) -> Vec<ChangeRow> {
         let changes = self.input.rows.iter().filter_map(|row| Some((row.seq, change_from_row(row)?)));
         let mut changes: Vec<ChangeRow> = changes.filter(|(_, change)| filter(change)).collect();
-        changes.sort_by(|(_, a), (_, b)| (a.latest_at, &a.description).cmp(&(b.latest_at, &b.description)));
-        changes.dedup_by(|(_, a), (_, b)| {
-            a.description == b.description && a.latest_at.duration_since(b.latest_at).as_secs() < 5
+        changes.sort_by(|(_, left), (_, right)| {
+            (left.latest_at, &left.description).cmp(&(right.latest_at, &right.description))
+        });
+        changes.dedup_by(|(_, later), (_, earlier)| {
+            later.description == earlier.description && later.latest_at.duration_since(earlier.latest_at).as_secs() < 5
         });
         changes
     }

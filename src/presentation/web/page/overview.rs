@@ -53,7 +53,8 @@ fn section(
     is_updated_by_script: bool,
 ) -> Markup {
     let mut sorted: Vec<&ClusterSummary> = cluster_summaries.iter().collect();
-    sorted.sort_by(|a, b| (b.level.urgency_rank(), &a.name).cmp(&(a.level.urgency_rank(), &b.name)));
+    sorted
+        .sort_by(|left, right| (right.level.urgency_rank(), &left.name).cmp(&(left.level.urgency_rank(), &right.name)));
     html! {
         section #overview data-live="" aria-label="Clusters by severity" {
             h1.title aria-live="polite" { (level_summary(cluster_summaries)) }
@@ -110,7 +111,7 @@ fn level_summary(cluster_summaries: &[ClusterSummary]) -> String {
     let mut levels: Vec<_> = cluster_summaries.iter().map(|cluster_summary| cluster_summary.level).collect();
     levels.sort_unstable_by_key(|level| level.urgency_rank());
     let mut parts: Vec<String> = Vec::new();
-    for group in levels.chunk_by(|a, b| a == b).rev() {
+    for group in levels.chunk_by(|left, right| left == right).rev() {
         if let Some(level) = group.first() {
             parts.push(format!("{} {}", group.len(), level.display_name().to_lowercase()));
         }

@@ -145,9 +145,9 @@ fn build_elf(machine: u16, code: &[u8]) -> Vec<u8> {
     const HEADER_BYTES: u64 = 64 + 56;
     let size = HEADER_BYTES + code.len() as u64;
     let mut out = vec![0x7f, b'E', b'L', b'F', 2, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    let push_u16s = |out: &mut Vec<u8>, values: &[u16]| values.iter().for_each(|v| out.extend(v.to_le_bytes()));
-    let push_u32s = |out: &mut Vec<u8>, values: &[u32]| values.iter().for_each(|v| out.extend(v.to_le_bytes()));
-    let push_u64s = |out: &mut Vec<u8>, values: &[u64]| values.iter().for_each(|v| out.extend(v.to_le_bytes()));
+    let push_u16s = |out: &mut Vec<u8>, values: &[u16]| values.iter().for_each(|value| out.extend(value.to_le_bytes()));
+    let push_u32s = |out: &mut Vec<u8>, values: &[u32]| values.iter().for_each(|value| out.extend(value.to_le_bytes()));
+    let push_u64s = |out: &mut Vec<u8>, values: &[u64]| values.iter().for_each(|value| out.extend(value.to_le_bytes()));
     push_u16s(&mut out, &[2, machine]); // e_type, e_machine
     push_u32s(&mut out, &[1]); // e_version
     push_u64s(&mut out, &[BASE + HEADER_BYTES, 64, 0]); // e_entry, e_phoff, e_shoff
