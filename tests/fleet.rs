@@ -192,9 +192,9 @@ impl FleetFixture {
     /// Returns when and in which cluster each mutating step started. Panics unless there are two, both of this level.
     #[track_caller]
     fn expect_two_steps(&self, risk_level: ActionRiskLevel) -> [(MonotonicTime, ClusterId); 2] {
-        let [first, second] = self.mutating_steps.as_slice() else { panic!("{:?}", self.mutating_steps) };
-        assert!(self.mutating_steps.iter().all(|(.., level)| *level == risk_level), "{:?}", self.mutating_steps);
-        [first, second].map(|(at, cluster, _)| (*at, cluster.clone()))
+        let steps = &self.mutating_steps;
+        assert!(steps.len() == 2 && steps.iter().all(|(.., level)| *level == risk_level), "{steps:?}");
+        [&steps[0], &steps[1]].map(|(at, cluster, _)| (*at, cluster.clone()))
     }
 
     fn has_regression(&self) -> bool {
