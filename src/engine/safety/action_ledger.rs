@@ -47,12 +47,6 @@ pub struct StepReservation {
     pub changed_nothing: bool,
 }
 
-impl StepReservation {
-    fn is_for(&self, cluster: &str, node: &str, playbook: &str) -> bool {
-        self.cluster == cluster && self.node == node && self.playbook == playbook
-    }
-}
-
 /// Whether a run repaired the finding that triggered it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RepairStatus {
@@ -266,6 +260,12 @@ pub const INEFFECTIVE_RUN_BACKOFF: Duration = Duration::from_secs(3_600);
 pub(crate) const UNVERIFIED_DISRUPTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 impl ActionLedger {
+    fn entries_for(&self, cluster: &str, node: &str, playbook: &str) -> impl Iterator<Item = &LedgerEntry> {
+        self.entries.iter().filter(move |LedgerEntry { reservation, .. }| {
+            reservation.cluster == cluster && reservation.node == node && reservation.playbook == playbook
+        })
+    }
+
     /// How long ago a playbook's newest run on a node was reserved; `None`: there is no run that is still remembered.
     pub fn last_run_age(
         &self,
@@ -274,8 +274,7 @@ impl ActionLedger {
         playbook: &str,
         now: ClockReading,
     ) -> Option<Duration> {
-        let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
-        self.entries.iter().filter(matches).map(|entry| entry.age.as_of(now)).min()
+        self.entries_for(cluster, node, playbook).map(|entry| entry.age.as_of(now)).min()
     }
 
     /// Opens the ledger with the reservations of earlier processes and the operators' acknowledgements.
@@ -389,11 +388,8 @@ impl ActionLedger {
     ) -> Option<Duration> {
         let ack_age =
             self.acks.iter().filter(|((_, acked_node), _)| acked_node == node).map(|(_, ack)| ack.as_of(now)).min();
-        let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
         let failed = self
-            .entries
-            .iter()
-            .filter(matches)
+            .entries_for(cluster, node, playbook)
             .filter(|entry| entry.reservation.repair_status == RepairStatus::Ineffective);
         let ages = failed.map(|entry| entry.age.as_of(now)).filter(|age| ack_age.is_none_or(|ack_age| *age < ack_age));
         ages.filter(|age| *age < INEFFECTIVE_RUN_BACKOFF).min()
@@ -475,13 +471,12 @@ impl ActionLedger {
         playbook: &str,
         now: ClockReading,
     ) -> bool {
-        let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
-        if self.entries.iter().filter(matches).count() < MAX_REPEATED_RUNS {
+        if self.entries_for(cluster, node, playbook).count() < MAX_REPEATED_RUNS {
             return false;
         }
         let ack_age = self.acks.get(&(playbook.to_owned(), node.clone())).map(|age| age.as_of(now));
         let mut runs: BTreeMap<&str, Duration> = BTreeMap::new();
-        for entry in self.entries.iter().filter(matches) {
+        for entry in self.entries_for(cluster, node, playbook) {
             let age = entry.age.as_of(now);
             if ack_age.is_none_or(|ack_age| age < ack_age) {
                 runs.entry(&entry.reservation.run_id).and_modify(|min_age| *min_age = age.min(*min_age)).or_insert(age);
@@ -504,11 +499,10 @@ impl ActionLedger {
         limits: &PlaybookLimits,
         now: ClockReading,
     ) -> Vec<RateLimitUsage> {
-        let entries = || {
-            self.entries
-                .iter()
-                .filter(|entry| entry.reservation.cluster == *cluster && entry.reservation.playbook == playbook)
-        };
+        let entries = self
+            .entries
+            .iter()
+            .filter(|entry| entry.reservation.cluster == *cluster && entry.reservation.playbook == playbook);
         let to_usage = |subject: FindingSubject, window: SlidingWindow, needs_ack_after_repeated_runs| RateLimitUsage {
             playbook: playbook.to_owned(),
             subject,
@@ -523,10 +517,9 @@ impl ActionLedger {
             needs_ack_after_repeated_runs,
         };
         let cluster_usage =
-            to_usage(FindingSubject::Cluster, self.sliding_window(entries(), limits.per_cluster, now), false);
+            to_usage(FindingSubject::Cluster, self.sliding_window(entries, limits.per_cluster, now), false);
         let node_usage = |node: &NodeName| {
-            let window =
-                self.sliding_window(entries().filter(|entry| entry.reservation.node == *node), limits.per_node, now);
+            let window = self.sliding_window(self.entries_for(cluster, node, playbook), limits.per_node, now);
             to_usage(
                 FindingSubject::Node(node.clone()),
                 window,

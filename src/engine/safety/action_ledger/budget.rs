@@ -92,10 +92,9 @@ impl ActionLedger {
         blocking: &mut BlockingLimits,
     ) -> Vec<ReasonMessage> {
         let RateLimitRequest { cluster, node, playbook, playbook_limits: limits, .. } = *request;
-        let entries = || self.entries_in(cluster).filter(|entry| entry.reservation.playbook == playbook);
-        let node_window =
-            self.sliding_window(entries().filter(|entry| entry.reservation.node == *node), limits.per_node, now);
-        let cluster_window = self.sliding_window(entries(), limits.per_cluster, now);
+        let entries = self.entries_in(cluster).filter(|entry| entry.reservation.playbook == playbook);
+        let node_window = self.sliding_window(self.entries_for(cluster, node, playbook), limits.per_node, now);
+        let cluster_window = self.sliding_window(entries, limits.per_cluster, now);
         let mut usages = Vec::new();
         for (window, scope) in [(node_window, node), (cluster_window, cluster)] {
             let usage = window.describe_usage(scope);
