@@ -177,7 +177,7 @@ impl IncidentTracker {
     pub fn open_incidents(&self) -> Vec<Incident> {
         let mut open: Vec<_> =
             self.tracked.iter().filter(|tracked| tracked.is_open()).map(|tracked| tracked.current.clone()).collect();
-        open.sort_by(|a, b| (a.last_opened_at, &a.id).cmp(&(b.last_opened_at, &b.id)));
+        open.sort_by(|left, right| (left.last_opened_at, &left.id).cmp(&(right.last_opened_at, &right.id)));
         open
     }
 
@@ -533,11 +533,11 @@ fn causal_groups_from(
         groups.push(group);
     }
     let since = |group: &BTreeSet<FindingKey>| group.iter().filter_map(|key| graph.get(key)).min().copied();
-    groups.sort_by(|a, b| (since(a), a).cmp(&(since(b), b)));
+    groups.sort_by(|left, right| (since(left), left).cmp(&(since(right), right)));
     groups
 }
 
-fn is_outage_or_degraded(key: &FindingKey) -> bool {
+pub(crate) fn is_outage_or_degraded(key: &FindingKey) -> bool {
     diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
 }
 

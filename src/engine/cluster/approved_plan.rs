@@ -18,9 +18,8 @@ use std::time::Duration;
 use super::active_run::ActiveRun;
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
-use crate::diagnosis;
 use crate::finding::FindingKey;
-use crate::incident::FindingGraph;
+use crate::incident::{FindingGraph, is_outage_or_degraded};
 use crate::interface::command::{ManualRunExemptions, ManualRunOptions, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::status::FollowUpRun;
@@ -108,14 +107,11 @@ pub(super) fn clears_within_plan_ttl(blocker: &Blocker, approved_at: MonotonicTi
 impl ApprovedPlan {
     /// Returns a finding that has no cause, is or explains a failure, and was unknown at the approval.
     fn find_new_root_cause<'a>(&self, open_findings: &'a FindingGraph) -> Option<&'a FindingKey> {
-        let is_failure = |key: &FindingKey| {
-            diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
-        };
         open_findings.keys().find(|key| {
             !self.known_findings.contains(key)
                 && !self.known_root_cause_rules.contains(key.rule_name)
                 && open_findings.causes(key).is_empty()
-                && open_findings.with_all_effects(key).into_iter().any(is_failure)
+                && open_findings.with_all_effects(key).into_iter().any(is_outage_or_degraded)
         })
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{CausalLinkModifiers, Evidence, FindingKey, RuleVerdict, Severity};
-use crate::incident::{CausalGraphNode, FindingGraph, FindingPresence};
+use crate::incident::{CausalGraphNode, FindingGraph, FindingPresence, is_outage_or_degraded};
 use crate::interface::record::JournalRecord;
 use crate::reason::UnknownVerdictReason;
 use crate::time::debounce::{DebounceSignal, DebounceTiming, DebounceTransition, Debouncer};
@@ -82,7 +82,8 @@ impl TrackedFinding {
     pub(super) fn stop_monitoring(&mut self, key: &FindingKey) -> Option<JournalRecord> {
         let previous = std::mem::replace(self, TrackedFinding::new(self.rule));
         let text = "no longer monitored after a configuration change";
-        let (is_open, is_flapping) = (false, false);
+        let is_open = false;
+        let is_flapping = false;
         previous.open_since().map(|_| finding_changed_record(key, is_open, is_flapping, text.to_owned()))
     }
 
@@ -373,9 +374,6 @@ impl TrackedFinding {
     }
 
     fn on_close(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
-        let is_outage_or_degraded = |cause: &FindingKey| {
-            diagnosis::find_rule(cause.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded())
-        };
         let is_failure = self.rule.severity.is_outage_or_degraded();
         let history = self.history_mut();
         // The effects of a failure recur with that failure, so they are not counted separately.
