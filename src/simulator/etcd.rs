@@ -78,11 +78,11 @@ impl SimulatedEtcd {
                 && !node.faults.is_host_overcommitted
                 && !node.faults.is_fully_starved_by_host
         };
-        let connected = |a: &NodeName, b: &NodeName| {
-            let pair = |(from, to): &(NodeName, NodeName)| (from, to) == (a, b) || (from, to) == (b, a);
+        let connected = |node: &NodeName, peer: &NodeName| {
+            let pair = |(from, to): &(NodeName, NodeName)| (from, to) == (node, peer) || (from, to) == (peer, node);
             !partitions.iter().any(pair)
-                && !self.closed_peer_port_members.contains(a)
-                && !self.closed_peer_port_members.contains(b)
+                && !self.closed_peer_port_members.contains(node)
+                && !self.closed_peer_port_members.contains(peer)
         };
         let group = |origin: &NodeName| -> BTreeSet<NodeName> {
             reachable_members(nodes, origin, is_alive, connected).cloned().collect()

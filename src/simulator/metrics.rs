@@ -62,7 +62,7 @@ impl ClusterModel {
         let fast = node.counters.fast_writes;
         let slow = node.counters.slow_writes;
         // The bucket bounds of etcd: from 1 ms, doubling.
-        let bounds = (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY]);
+        let bounds = (0..14).map(|exponent| 0.001 * f64::from(1 << exponent)).chain([f64::INFINITY]);
         let buckets = bounds.map(|bound| (bound, fast + if bound > 0.5 { slow } else { 0.0 })).collect();
         let writes = HistogramSample { buckets, sum: fast * 0.001 + slow * 0.5, count: fast + slow };
         EtcdMetrics {

@@ -365,7 +365,8 @@ mod tests {
             let advice = MemoryAdvice::new(None, mib * MIB + 4_096);
             (advice.current_bytes / MIB, advice.recommended_bytes / MIB)
         });
-        let gib = [(2, 4), (3, 5), (4, 7), (8, 14), (12, 20), (16, 28), (64, 112)].map(|(a, b)| (a << 10, b << 10));
+        let gib = [(2, 4), (3, 5), (4, 7), (8, 14), (12, 20), (16, 28), (64, 112)]
+            .map(|(current, recommended)| (current << 10, recommended << 10));
         assert_eq!((sizes[0], &sizes[1..]), ((1_024, 1_792), &gib[..]));
         for total in [0, 1, u64::MAX] {
             let absurd = OomKill { rss_bytes: u64::MAX, ..OomKill::default() };

@@ -375,7 +375,8 @@ mod tests {
                     "subject" => sample_line("line", &format!("{phrase}: {}", sample_clause(older))),
                     _ => sample_line(scope, phrase),
                 };
-                let (standard, older) = (line(standard), line(older));
+                let standard = line(standard);
+                let older = line(older);
                 assert_eq!(normalize(&standard), older);
                 assert_eq!(normalize(&older), older);
                 assert_eq!(parse(CLUSTER, &older), Ok(()), "{standard}");

@@ -21,7 +21,7 @@ pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHo
     let mut guests = significant_guests(view, host);
     let mut named: Vec<String> = guests.by_ref().take(MAX_LISTED_CONSUMERS).map(describe_guest).collect();
     let waiting = guests.filter_map(|guest| Some((cpu_pressure(guest)?, guest)));
-    if let Some((_, guest)) = waiting.max_by(|(a, _), (b, _)| a.total_cmp(b)) {
+    if let Some((_, guest)) = waiting.max_by(|(left, _), (right, _)| left.total_cmp(right)) {
         named.push(describe_guest(guest));
     }
     named.extend(host.running_tasks.iter().take(MAX_LISTED_CONSUMERS).map(describe_task));

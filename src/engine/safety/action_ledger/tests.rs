@@ -188,7 +188,8 @@ fn a_reservation_is_remembered_for_thirty_days() {
 
 #[test]
 fn five_runs_in_a_day_exhaust_a_playbook_until_acknowledged() {
-    let runs = |count: i64| (0..count).map(|n| reservation("n", &format!("r{n}"), n * 4 * 3_600)).collect::<Vec<_>>();
+    let runs =
+        |count: i64| (0..count).map(|run| reservation("n", &format!("r{run}"), run * 4 * 3_600)).collect::<Vec<_>>();
     let twenty_days_s = 86_400 * 20;
     assert!(
         !check_limits(
