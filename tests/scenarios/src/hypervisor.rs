@@ -12,6 +12,7 @@ use defib_engine::observation::{
 use defib_engine::time::UnixMs;
 
 use super::probe_response::{SimResponse, parse_response};
+use super::world::parse_number;
 
 const GIB: u64 = 1 << 30;
 
@@ -220,8 +221,4 @@ fn parse_stopped_by(actor: &str) -> VmStopInitiator {
 /// Parses a percentage as the probe reports it: an exact 0 is `None`.
 fn parse_percent(token: &str) -> Result<Option<f64>, String> {
     parse_number(token).map(|value: f64| (value > 0.0).then_some(value))
-}
-
-fn parse_number<T: std::str::FromStr>(token: &str) -> Result<T, String> {
-    token.parse().map_err(|_| format!("`{token}` is not a number"))
 }

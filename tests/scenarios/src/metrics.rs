@@ -11,7 +11,7 @@ use defib_engine::observation::{
 };
 use defib_engine::time::MonotonicTime;
 
-use super::world::{parse_duration, wall_clock_at};
+use super::world::{parse_duration, parse_number, wall_clock_at};
 
 const MIB: f64 = 1024.0 * 1024.0;
 const GIB: u64 = 1024 * 1024 * 1024;
@@ -42,7 +42,7 @@ struct LatencyHistogram([RateCounter; 15]);
 
 impl LatencyHistogram {
     fn bounds() -> impl Iterator<Item = f64> {
-        (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY])
+        (0..14).map(|exponent| 0.001 * f64::from(1 << exponent)).chain([f64::INFINITY])
     }
 
     fn set_latency(&mut self, latency: Duration, now: MonotonicTime) {
@@ -143,20 +143,13 @@ impl SimNodeMetrics {
             ["heartbeats", "late", "1/s"] => self.late_heartbeats.set_rate(1.0, now),
             ["messages", "fail", "1/s"] => self.failed_sends.set_rate(1.0, now),
             ["messages", "arrive"] => self.failed_sends.set_rate(0.0, now),
-            ["hears", "nothing", "from", node] => {
-                let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
-                self.stalled_peer_id = Some(number.ok_or_else(|| format!("invalid node `{node}`"))?);
-            }
-            ["hears", node] => self.active_peer_id = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
+            ["hears", "nothing", "from", node] => self.stalled_peer_id = Some(parse_member_id(node)?),
+            ["hears", node] => self.active_peer_id = parse_member_id(node).ok(),
             ["receives", rate, "B/s", "from", node] => {
-                let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
-                let counter = self.received_bytes.entry(number.ok_or_else(|| format!("invalid node `{node}`"))?);
+                let counter = self.received_bytes.entry(parse_member_id(node)?);
                 counter.or_default().set_rate(parse_number(rate)?, now);
             }
-            ["disconnected", "from", node] => {
-                let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
-                self.disconnected_peer_id = Some(number.ok_or_else(|| format!("invalid node `{node}`"))?);
-            }
+            ["disconnected", "from", node] => self.disconnected_peer_id = Some(parse_member_id(node)?),
             ["metrics", "say", "no", "leader"] => self.leaderless = true,
             ["heartbeats", "in", "time"] => self.late_heartbeats.set_rate(0.0, now),
             ["restarts"] => {
@@ -186,7 +179,7 @@ impl SimNodeMetrics {
 
     /// Applies `3000 MiB`. Everything else on the node uses a fifth of its memory.
     pub(crate) fn set_apiserver_memory(&mut self, size: &str) -> Result<(), String> {
-        let mib = parse_number(size.trim_end_matches(" MiB"))? as u64;
+        let mib = parse_number::<f64>(size.trim_end_matches(" MiB"))? as u64;
         self.apiserver_resident_mib = Some(mib);
         self.memory_available_percent = 80_u64.saturating_sub(mib * 100 / self.memory_total_mib.max(1)).max(1);
         Ok(())
@@ -196,19 +189,19 @@ impl SimNodeMetrics {
     pub(crate) fn apply_machine_clause(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
         match tokens {
             ["steal", percent, "%"] => {
-                let share = parse_number(percent)? / 100.0;
+                let share = parse_number::<f64>(percent)? / 100.0;
                 self.steal_cpu_seconds.set_rate(share, now);
                 self.idle_cpu_seconds.set_rate(1.0 - share - self.iowait_cpu_seconds.per_s, now);
             }
             ["iowait", percent, "%"] => {
-                self.iowait_cpu_seconds.set_rate(parse_number(percent)? / 100.0, now);
+                self.iowait_cpu_seconds.set_rate(parse_number::<f64>(percent)? / 100.0, now);
                 self.idle_cpu_seconds.set_rate(1.0 - self.steal_cpu_seconds.per_s - self.iowait_cpu_seconds.per_s, now);
             }
             ["watchdog", state @ ("off" | "on")] => self.has_hardware_watchdog = *state == "on",
             ["swap", state @ ("off" | "on")] => self.has_swap = *state == "on",
-            ["disk", percent, "%"] => self.disk_available_percent = parse_number(percent)? as u64,
-            ["memory", percent, "%"] => self.memory_available_percent = parse_number(percent)? as u64,
-            ["has", size, "MiB"] => self.memory_total_mib = parse_number(size)? as u64,
+            ["disk", percent, "%"] => self.disk_available_percent = parse_number::<f64>(percent)? as u64,
+            ["memory", percent, "%"] => self.memory_available_percent = parse_number::<f64>(percent)? as u64,
+            ["has", size, "MiB"] => self.memory_total_mib = parse_number::<f64>(size)? as u64,
             ["kills", "list", "tasks"] => self.oom_scope = Some(OomScope::Cgroup),
             ["kills", "at", "the", "pod's", "limit"] => self.oom_scope = Some(OomScope::Pod),
             ["clock", "ahead", by] => self.clock_offset_ms = parse_duration(by)?.as_millis() as i64,
@@ -302,6 +295,7 @@ impl SimNodeMetrics {
     }
 }
 
-fn parse_number(token: &str) -> Result<f64, String> {
-    token.parse().map_err(|_| format!("`{token}` is not a number"))
+/// Returns the member ID of a node such as `cp2`.
+fn parse_member_id(node: &str) -> Result<u64, String> {
+    node.strip_prefix("cp").and_then(|number| number.parse().ok()).ok_or_else(|| format!("invalid node `{node}`"))
 }

@@ -9,6 +9,7 @@ use defib_engine::observation::{
 use defib_engine::time::MonotonicTime;
 
 use super::leases::SimNodeLeases;
+use super::world::parse_number;
 
 const MIB: u64 = 1024 * 1024;
 const HEALTHY_KUBELET_VERSION: &str = "v1.34.4";
@@ -37,7 +38,6 @@ impl SimWorkers {
     /// Applies the scenario line `worker NAME: clause`. Returns `false` if it is not recognized.
     pub(super) fn apply_worker_clause(&mut self, name: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let state = self.workers.entry(name.to_owned()).or_default();
-        let number = |token: &str| token.parse::<u64>().map_err(|_| format!("`{token}` is not a number"));
         let WorkerNode { is_lost, readiness_change_count, kubelet_version, talos_report, vm, .. } = &mut state.worker;
         let default_report = WorkerTalosReport {
             memory_total_bytes: 2_048 * MIB,
@@ -64,11 +64,11 @@ impl SimWorkers {
             ["rebooted"] => talos_report.get_or_insert(default_report).uptime = Duration::ZERO,
             ["status", "version", version] => {
                 let versions = &mut talos_report.get_or_insert(default_report).node_status_resource_version_range;
-                let latest = number(version)?;
+                let latest = parse_number(version)?;
                 *versions = Some((versions.map_or(latest, |(first, _)| first), latest));
             }
             [mib, "MiB", "available"] => {
-                talos_report.get_or_insert(default_report).memory_available_bytes = number(mib)? * MIB
+                talos_report.get_or_insert(default_report).memory_available_bytes = parse_number::<u64>(mib)? * MIB
             }
             ["oom-kills", process_name] => {
                 talos_report.get_or_insert(default_report);

@@ -418,6 +418,10 @@ fn fresh_snapshots(now: MonotonicTime) -> SnapshotStatus {
     SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest_snapshot, last_error: None }
 }
 
+pub(crate) fn parse_number<T: std::str::FromStr>(token: &str) -> Result<T, String> {
+    token.parse().map_err(|_| format!("`{token}` is not a number"))
+}
+
 /// Parses a duration such as `30s` or `2m40s`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|error| format!("`{text}` is not a duration: {error}"))

@@ -15,6 +15,7 @@ use defib_engine::playbook::Playbook;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 
 use super::credentials;
+use crate::world::parse_number;
 
 /// The settings and credentials with which a scenario starts.
 pub(super) struct ClusterSetup {
@@ -78,7 +79,7 @@ impl ClusterSetup {
             }
             // Addresses outside the cluster, with which defib tests its own network.
             ["canaries", count] => {
-                let count: usize = count.parse().map_err(|_| format!("`{count}` is not a number"))?;
+                let count: usize = parse_number(count)?;
                 settings.network_check_addresses = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
             }
             ["api", "permissions"] => self.can_read_api_objects = true,
