@@ -131,12 +131,7 @@ impl CircuitBreaker {
                 node,
                 kind: RegressionKind::ApiAvailabilityLost,
             },
-            etcd_serving_before_step: view
-                .nodes()
-                .iter()
-                .filter(|node| view.etcd_serves_linearizable_reads(node))
-                .cloned()
-                .collect(),
+            etcd_serving_before_step: view.serving_etcd_nodes().cloned().collect(),
             apiserver_ready_before_step: view.nodes().iter().filter(is_ready).cloned().collect(),
             shut_down_by_others: BTreeSet::new(),
             api_was_up: is_api_up(view) == Some(true),

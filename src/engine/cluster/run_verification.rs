@@ -100,7 +100,7 @@ impl ClusterEngine {
         {
             return Some("may still hold the VIP");
         }
-        let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
+        let has_quorum = view.is_any_etcd_member_serving();
         // A transfer takes the slow node out of the write path, but does not make that node faster.
         let moves_leader = matches!(run.playbook.mutating_step(), Some(Action::MoveEtcdLeader { .. }));
         if moves_leader

@@ -44,7 +44,7 @@ fn assess_alarm(view: &ClusterView<'_>, alarm: &str) -> RuleVerdict {
 
 /// Returns the verdict of a rule that found no fault. That proves nothing unless a member reports its status.
 fn absent_if_any_member_responds(view: &ClusterView<'_>) -> RuleVerdict {
-    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
+    if view.is_any_etcd_member_responding() {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::Unknown(reason!("no etcd member is responding").into())
@@ -53,11 +53,6 @@ fn absent_if_any_member_responds(view: &ClusterView<'_>) -> RuleVerdict {
 /// Returns the etcd service from the node's service list, if defib has that list.
 pub(super) fn etcd_service<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a NodeService> {
     view.node_probe_data::<NodeServices>(node).ok()?.etcd()
-}
-
-/// Whether the member reports that it is a learner. One that does not respond counts as a voter.
-pub(super) fn is_etcd_learner(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner)
 }
 
 fn reports_etcd_leader(view: &ClusterView<'_>, node: &NodeName) -> bool {

@@ -18,14 +18,14 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
-    let serving_nodes = || view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node));
-    let Some(list) = serving_nodes().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
+    let Some(list) = view.serving_etcd_nodes().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
         let reason = reason!("defib could not read the etcd member list");
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdMembers));
     };
     let member_id = |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).ok().map(|status| status.member_id);
     let voters = || list.members.iter().filter(|member| !member.is_learner);
-    let serving = voters().filter(|voter| serving_nodes().any(|node| member_id(node) == Some(voter.id))).count();
+    let serving =
+        voters().filter(|voter| view.serving_etcd_nodes().any(|node| member_id(node) == Some(voter.id))).count();
     if serving < voters().count() {
         let reason =
             reason!("only {serving} of {voters} voting members are serving reads", serving, voters = voters().count());

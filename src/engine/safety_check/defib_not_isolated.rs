@@ -28,8 +28,7 @@ fn is_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let unreachable = view.nodes().iter().filter(|node| is_unreachable(view, node)).count();
-    let etcd_serves = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
-    if etcd_serves && unreachable > view.voter_count().saturating_sub(view.quorum_size()) {
+    if view.is_any_etcd_member_serving() && unreachable > view.voter_count().saturating_sub(view.quorum_size()) {
         let reason = reason!(
             "etcd has quorum although {mute} of the nodes cannot be reached, so defib has probably lost network \
              connectivity",

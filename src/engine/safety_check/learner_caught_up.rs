@@ -26,7 +26,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         let reason = reason!("etcd on {node} is already a voting member", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
-    let mut statuses = ctx.view.nodes().iter().filter_map(|peer| ctx.view.node_probe_data::<EtcdStatus>(peer).ok());
+    let mut statuses = ctx.view.etcd_statuses();
     let Some(leader) = statuses.find(|status| is_leader(status) && status.member_id == learner.leader_id) else {
         let reason = reason!("the learner on {node} does not follow a known leader", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);

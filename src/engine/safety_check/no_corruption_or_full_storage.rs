@@ -5,7 +5,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::{disk_full, disk_space_low};
-use crate::observation::{EtcdStatus, ProbeKind, ProbeTarget};
+use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -37,8 +37,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(disk_full::RULE.name));
     }
-    let responding =
-        ctx.view.nodes().iter().filter(|node| ctx.view.node_probe_data::<EtcdStatus>(node).is_ok()).count();
+    let responding = ctx.view.etcd_statuses().count();
     if responding == 0 {
         let reason = reason!("no etcd member is responding");
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));

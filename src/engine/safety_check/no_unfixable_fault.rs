@@ -278,8 +278,7 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
             reason!("defib cannot tell whether {node} has enough CPU time ({why})", node = target_node, why = cause);
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::MachineMetrics));
     }
-    let healthy_members =
-        view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node) && !is_starved(node)).count();
+    let healthy_members = view.serving_etcd_nodes().filter(|node| !is_starved(node)).count();
     let starved_node = if is_starved(target_node) {
         Some(target_node)
     } else if healthy_members < view.quorum_size() {

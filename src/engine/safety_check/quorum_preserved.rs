@@ -21,9 +21,7 @@ use super::certificates_renewable::renews_expired;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::etcd::{no_failure_tolerance, quorum_lost, voter_state};
-use crate::observation::{
-    CertificateFile, EtcdMembers, EtcdStatus, NodeServices, ProbeKind, ProbeTarget, VirtualMachine,
-};
+use crate::observation::{CertificateFile, EtcdMembers, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -80,7 +78,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let view = &ctx.view;
     let configured = view.voter_count();
-    let serving = view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node)).count();
+    let serving = view.serving_etcd_nodes().count();
     if let Some(evidence) = prove_member_stopped(ctx, serving)? {
         return Ok(evidence);
     }
@@ -101,11 +99,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 /// Checks that all members report the same cluster ID.
 fn check_single_cluster(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
-    let statuses = view
-        .nodes()
-        .iter()
-        .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
-        .map(|status| status.cluster_id);
+    let statuses = view.etcd_statuses().map(|status| status.cluster_id);
     let lists = view
         .nodes()
         .iter()
@@ -226,8 +220,7 @@ fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>, serving: usize) -> 
 /// Counts all voters, including dead and unconfigured ones. Blocks if the member list is not settled.
 fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
     let view = &ctx.view;
-    let learner_node =
-        view.nodes().iter().find(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner));
+    let learner_node = view.nodes().iter().find(|node| view.is_etcd_learner(node));
     if let Some(learner) = learner_node {
         return CHECK.fail_with_blocker(
             reason!("{learner} is still joining etcd as a learner", learner),

@@ -179,10 +179,9 @@ fn may_be_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
         return false;
     }
     let view = &ctx.view;
-    let serving_nodes = view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node));
     // A cluster's only member has no follower that an election could disrupt.
-    let has_serving_peer = serving_nodes.clone().any(|node| node != ctx.target_node);
-    let mut statuses = serving_nodes.filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok());
+    let has_serving_peer = view.serving_etcd_nodes().any(|node| node != ctx.target_node);
+    let mut statuses = view.serving_etcd_nodes().filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok());
     has_serving_peer
         && statuses.any(|status| view.observations.etcd_membership.may_be_member_id(ctx.target_node, status.leader_id))
 }
@@ -225,8 +224,7 @@ fn probe_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let target_node = ctx.target_node;
     // A linearizable read fails on all members at once when quorum is lost. It counts against this member only if
     // another member is serving.
-    let another_serves =
-        view.nodes().iter().any(|node| node != target_node && view.etcd_serves_linearizable_reads(node));
+    let another_serves = view.serving_etcd_nodes().any(|node| node != target_node);
     for kind in [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::Apiserver] {
         if kind == ProbeKind::EtcdReadLinearizable && !another_serves {
             continue;

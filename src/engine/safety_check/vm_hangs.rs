@@ -153,7 +153,7 @@ fn check_peers_lost_contact(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
     if view.leader_receiving_nothing_from(ctx.target_node).is_some() {
         return Ok(());
     }
-    for peer in ctx.peers().filter(|node| view.etcd_serves_linearizable_reads(node)) {
+    for peer in view.serving_etcd_nodes().filter(|node| *node != ctx.target_node) {
         match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
             Ok(Some(failures)) if failures > 0.0 => {}
             Ok(Some(_)) => {

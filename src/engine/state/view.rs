@@ -3,6 +3,7 @@
 //!
 //! Interpreting the observations is left to the rules.
 
+mod etcd;
 mod topology;
 mod unverified_logs;
 mod vip;
@@ -187,12 +188,6 @@ impl<'a> ClusterView<'a> {
         self.settings.threshold_overrides.value_as_duration(threshold)
     }
 
-    /// Whether a linearizable read through this node's member succeeded: there is quorum, and this member is part of
-    /// it.
-    pub fn etcd_serves_linearizable_reads(&self, node: &NodeName) -> bool {
-        self.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).probe_data().is_some()
-    }
-
     /// Whether this node's API server is known to be ready.
     pub(crate) fn is_apiserver_ready(&self, node: &NodeName) -> bool {
         self.node_probe_data::<ApiserverStatus>(node).is_ok_and(|server| server.is_ready)
@@ -274,9 +269,7 @@ impl<'a> ClusterView<'a> {
             let received = self.etcd_metrics_window(peer).ok()?.bytes_received_as_leader(member)?;
             Some(received <= 0.0 && lists_member(peer))
         };
-        self.nodes().iter().find(|peer| {
-            *peer != node && self.etcd_serves_linearizable_reads(peer) && received_nothing(peer) == Some(true)
-        })
+        self.serving_etcd_nodes().find(|peer| *peer != node && received_nothing(peer) == Some(true))
     }
 
     /// Returns a node's kernel log if it is fresh, and the time since it was requested.
@@ -533,17 +526,14 @@ impl<'a> ClusterView<'a> {
         if listed > 0 {
             return listed;
         }
-        self.etcd_nodes()
-            .filter(|node| !self.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
-            .count()
+        self.etcd_voter_nodes().count()
     }
 
     /// The voters in the first available member list; empty if there is no list. A member's own status is newer than
     /// any list, so it decides who is a learner.
     fn listed_voters(&self) -> impl Iterator<Item = &'a EtcdMember> {
-        let statuses = self.nodes().iter().filter_map(|node| self.node_probe_data::<EtcdStatus>(node).ok());
         let learners: BTreeSet<u64> =
-            statuses.filter(|status| status.is_learner).map(|status| status.member_id).collect();
+            self.etcd_statuses().filter(|status| status.is_learner).map(|status| status.member_id).collect();
         let list = self.nodes().iter().find_map(|node| self.node_probe_data::<EtcdMembers>(node).ok());
         let members = list.into_iter().flat_map(|list| &list.members);
         members.filter(move |member| !member.is_learner && !learners.contains(&member.id))

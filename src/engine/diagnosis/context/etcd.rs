@@ -97,8 +97,7 @@ fn add_failed_start(
         view.nodes().iter().any(|peer| view.etcd_serves_linearizable_reads(peer) || view.is_apiserver_ready(peer));
     match etcd_service(view, node) {
         Some(service) if !view.uses_ssh() && service.state == ServiceState::Preparing => {
-            let has_running_peer = view.etcd_nodes().any(|peer| view.node_probe_data::<EtcdStatus>(peer).is_ok());
-            let can_join = has_quorum || has_running_peer;
+            let can_join = has_quorum || view.is_any_etcd_member_responding();
             context.suggest(if can_join { &steps::STUCK_JOIN } else { &steps::STUCK_WITHOUT_PEERS });
         }
         Some(service) if !view.uses_ssh() && !service.has_failed() => {}

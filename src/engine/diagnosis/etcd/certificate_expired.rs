@@ -3,7 +3,7 @@
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsServer};
+use crate::observation::{NodeName, ProbeKind, TlsServer};
 use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
             tls_endpoints::ETCD.format_nodes_with_expired_cert(view)
         ));
     }
-    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
+    if view.is_any_etcd_member_responding() {
         return RuleVerdict::ConditionAbsent;
     }
     // A member that is waiting for the others presents a certificate only on its peer port.

@@ -81,9 +81,5 @@ fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
 }
 
 fn highest_raft_index(view: &ClusterView<'_>) -> u64 {
-    view.etcd_nodes()
-        .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
-        .map(|status| status.raft_index)
-        .max()
-        .unwrap_or(0)
+    view.etcd_statuses().map(|status| status.raft_index).max().unwrap_or(0)
 }

@@ -9,7 +9,6 @@
 //!
 //! In the steps, `{other}` is another node's address.
 
-use super::is_etcd_learner;
 use super::member_stalling::is_stalled_again;
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
@@ -65,7 +64,7 @@ pub(super) fn assess_member_out_of_quorum(
     node: &NodeName,
     finding_was_open: bool,
 ) -> RuleVerdict {
-    if is_etcd_learner(view, node) {
+    if view.is_etcd_learner(node) {
         return RuleVerdict::ConditionAbsent;
     }
     let symptom = match voter_state(view, node) {
@@ -78,8 +77,7 @@ pub(super) fn assess_member_out_of_quorum(
         | EtcdVoterState::ProcessAbsent(_)
         | EtcdVoterState::Unresponsive => return RuleVerdict::ConditionAbsent,
     };
-    let serving: Vec<&str> =
-        view.etcd_nodes().filter(|peer| view.etcd_serves_linearizable_reads(peer)).map(NodeName::as_str).collect();
+    let serving: Vec<&str> = view.serving_etcd_nodes().map(NodeName::as_str).collect();
     match serving.as_slice() {
         [] if finding_was_open => {
             RuleVerdict::Unknown(reason!("no other etcd member is serving requests either").into())

@@ -7,8 +7,8 @@
 //! two voters can never spare one, so this rule reports nothing there. Modeled on etcd's mixin `etcdMembersDown`,
 //! which takes 20 minutes.
 
+use super::reports_etcd_leader;
 use super::voter_state::{EtcdVoterState, voter_state};
-use super::{is_etcd_learner, reports_etcd_leader};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
@@ -43,7 +43,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if voters < MIN_VOTERS {
         return RuleVerdict::ConditionAbsent;
     }
-    let any_serving = view.etcd_nodes().any(|node| view.etcd_serves_linearizable_reads(node));
+    let any_serving = view.is_any_etcd_member_serving();
     let is_partitioned = |node: &NodeName| any_serving && voter_state(view, node).is_out_of_quorum();
     let serves = |node: &NodeName| {
         view.etcd_serves_linearizable_reads(node) || reports_etcd_leader(view, node) && !is_partitioned(node)
@@ -57,8 +57,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
         EtcdVoterState::Unresponsive => !talos_unresponsive(node),
         state => state.is_out_of_quorum(),
     };
-    let (serving, not_serving): (Vec<_>, Vec<_>) =
-        view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)).partition(|node| serves(node));
+    let (serving, not_serving): (Vec<_>, Vec<_>) = view.etcd_voter_nodes().partition(|node| serves(node));
     let (missing, unknown): (Vec<_>, Vec<_>) = not_serving.into_iter().partition(|node| is_missing(node));
     let names = |nodes: &[&NodeName]| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
     if serving.len() > quorum {

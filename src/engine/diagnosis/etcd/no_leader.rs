@@ -6,7 +6,7 @@
 use super::voter_state;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind};
+use crate::observation::ProbeKind;
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -38,11 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
-    let voters = || {
-        view.etcd_nodes()
-            .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
-            .filter(|status| !status.is_learner)
-    };
+    let voters = || view.etcd_statuses().filter(|status| !status.is_learner);
     let responding = voters().count();
     let unknown_reason = || voter_state::unknown_quorum_reason(view);
     if responding == 0 {

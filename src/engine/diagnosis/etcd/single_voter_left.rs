@@ -34,8 +34,8 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let node_count = view.etcd_nodes().count();
     let kind = ProbeKind::EtcdMembers;
     // A removed member keeps its old list, and serves no reads.
-    let serving = view.etcd_nodes().filter(|node| view.etcd_serves_linearizable_reads(node));
-    let mut member_lists = serving.filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
+    let mut member_lists =
+        view.serving_etcd_nodes().filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
     let has_single_voter = |list: &EtcdMembers| list.members.iter().filter(|member| !member.is_learner).count() == 1;
     match (member_lists.next(), view.etcd_nodes().next()) {
         (Some((node, list)), _) if node_count > 1 && has_single_voter(list) && member_lists.next().is_none() => {

@@ -6,7 +6,7 @@
 //! about defib's access; the member may still serve other clients. But a machine that refuses every port runs nothing,
 //! as during boot, so its member counts as unresponsive.
 
-use super::{etcd_service, is_etcd_learner};
+use super::etcd_service;
 use crate::diagnosis::apiserver::{apiserver_failed_etcd_check, is_vip_ready};
 use crate::diagnosis::service_evidence::describe_service_fault;
 use crate::observation::{
@@ -197,8 +197,7 @@ fn peer_disconnected_from<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option
 /// because a firewall on both ports looks the same. Such a firewall is likely if the VIP works although no member
 /// serves defib, so the signal does not count then.
 fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let vip_works_anyway =
-        is_vip_ready(view) && !view.etcd_nodes().any(|peer| view.etcd_serves_linearizable_reads(peer));
+    let vip_works_anyway = is_vip_ready(view) && !view.is_any_etcd_member_serving();
     let lists_every_node = |peer: &NodeName| {
         view.etcd_serves_linearizable_reads(peer)
             && view.node_probe_data::<EtcdMembers>(peer).is_ok_and(|list| {
@@ -298,7 +297,7 @@ pub(crate) fn unknown_quorum_reason(view: &ClusterView<'_>) -> Option<UnknownVer
 /// Uses the status probes, which show this before the reads time out. A read that succeeded earlier does not count.
 pub(crate) fn leaderless_minority_size(view: &ClusterView<'_>) -> Option<usize> {
     let mut leaderless_count = 0;
-    for node in view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)) {
+    for node in view.etcd_voter_nodes() {
         let ProbeLookup::Fresh(status_probe) = view.lookup_node_probe(node, ProbeKind::EtcdStatus) else { return None };
         match view.node_probe_data::<EtcdStatus>(node) {
             Ok(status) if status.leader_id == 0 => leaderless_count += 1,
@@ -324,7 +323,7 @@ pub(crate) fn leaderless_minority_size(view: &ClusterView<'_>) -> Option<usize> 
 /// Tallies the voters. Returns `None` if one of them is serving.
 pub(crate) fn tally_voters(view: &ClusterView<'_>) -> Option<VoterTally> {
     let mut tally = VoterTally::default();
-    for node in view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)) {
+    for node in view.etcd_voter_nodes() {
         match voter_state(view, node) {
             EtcdVoterState::Serving => return None,
             state if state.is_out_of_quorum() => {

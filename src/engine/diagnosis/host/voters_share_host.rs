@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnosis::etcd::is_etcd_learner;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -37,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut unknown_reason = None;
-    for node in view.etcd_nodes().filter(|node| !is_etcd_learner(view, node)) {
+    for node in view.etcd_voter_nodes() {
         match view.node_probe_data::<VirtualMachine>(node) {
             Ok(vm) => by_host.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),
             Err(reason) => unknown_reason = unknown_reason.or(Some(reason.on_node(node))),

@@ -89,6 +89,5 @@ fn waits_for_etcd_quorum(view: &ClusterView<'_>, node: &NodeName) -> bool {
             .failure()
             .is_some_and(ProbeFailure::is_process_unresponsive),
     };
-    view.etcd_nodes_used_by(node).map(lacks_leader).min() == Some(true)
-        && !view.etcd_nodes().any(|member| view.etcd_serves_linearizable_reads(member))
+    view.etcd_nodes_used_by(node).map(lacks_leader).min() == Some(true) && !view.is_any_etcd_member_serving()
 }

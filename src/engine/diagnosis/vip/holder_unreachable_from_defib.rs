@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, NodeName, ProbeKind};
+use crate::observation::{NodeName, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
 use crate::time::debounce::DebounceTiming;
@@ -60,11 +60,7 @@ pub(super) fn unreachable_holder_and_connected_peer<'a>(
 ) -> Option<(&'a NodeName, &'a NodeName)> {
     let (holder, since) = unresponsive_vip_holder(view)?;
     let holder_member_id = view.observations.etcd_membership.member_id(holder)?;
-    let is_holder_leader = view
-        .nodes()
-        .iter()
-        .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
-        .all(|status| status.leader_id == holder_member_id);
+    let is_holder_leader = view.etcd_statuses().all(|status| status.leader_id == holder_member_id);
     let is_in_contact = |peer: &&NodeName| {
         let ProbeLookup::Fresh(read) = view.lookup_node_probe(peer, ProbeKind::EtcdReadLinearizable) else {
             return false;
