@@ -55,7 +55,7 @@ use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::record_body::{ProcessStartBody, TextBody};
-use defib_journal::{JournalError, RecordBody, UnnumberedRecord, WriteBatch};
+use defib_journal::{JournalError, NewRecord, RecordBody, WriteBatch};
 use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::status_hub::{QueuedCommand, StatusHub};
 use defib_presentation::web::WebServerSetup;
@@ -138,7 +138,7 @@ pub enum DaemonExit {
 pub async fn run(
     config: Config,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&UnnumberedRecord) + Send + 'static,
+    print: impl FnMut(&NewRecord) + Send + 'static,
 ) -> Result<DaemonExit, DaemonError> {
     let clock = Clock::start();
     let signals = listen_for_signals()?;
@@ -166,7 +166,7 @@ pub async fn run_for_recover_command(
     mut config: Config,
     cluster: &str,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&UnnumberedRecord) + Send + 'static,
+    print: impl FnMut(&NewRecord) + Send + 'static,
     signals: SignalReceiver,
 ) -> Result<(), DaemonError> {
     let clock = Clock::start();
@@ -183,7 +183,7 @@ pub async fn run_for_recover_command(
 async fn run_loop(
     config: Config,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&UnnumberedRecord) + Send + 'static,
+    print: impl FnMut(&NewRecord) + Send + 'static,
     mut startup: DaemonStartupState,
     fallbacks: ApiFallbackProxies,
     web_server: Option<WebServerSetup>,

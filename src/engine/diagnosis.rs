@@ -5,15 +5,15 @@
 
 pub(crate) mod apiserver;
 pub mod causal_map;
-pub mod context;
 pub(crate) mod defib_self;
 pub(crate) mod etcd;
 pub(crate) mod host;
 mod kubeadm_steps;
 pub(crate) mod machine;
-pub mod memory;
+pub mod oom_analysis;
 pub(crate) mod placeholders;
 mod platform_steps;
+pub mod root_cause_context;
 mod rule;
 mod service_evidence;
 #[cfg(test)]
@@ -24,9 +24,9 @@ mod workers;
 
 pub use causal_map::{Component, FailureMode};
 pub use placeholders::TemplateVars;
-pub(crate) use platform_steps::observed_facts;
+pub(crate) use platform_steps::observed_node_conditions;
 pub use platform_steps::{
-    ClusterEnvironment, DatastoreLocation, ObservedFact, RestoreStep, WorkingApiEvidence, title_on_platform,
+    ClusterEnvironment, DatastoreLocation, ObservedNodeCondition, RestoreStep, WorkingApiEvidence, title_on_platform,
 };
 pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag};
 pub use workers::worker_placeholder_values;
@@ -46,7 +46,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &defib_self::etcd_snapshot_stale::RULE,
     &defib_self::etcd_snapshot_failed::RULE,
     &defib_self::alerting_or_fallback_broken::RULE,
-    &defib_self::listed_playbook_not_automatic::RULE,
+    &defib_self::allowed_playbook_cannot_run::RULE,
     &host::unreachable::RULE,
     &host::hypervisor_quorum_lost::RULE,
     &host::overcommitted::RULE,

@@ -292,7 +292,7 @@ impl ProbeFailure {
 
     /// Whether a server responded, but the response does not show the state of the target: an untrusted certificate, a
     /// rejected request, another protocol. The cause may be defib itself or something in between.
-    pub fn is_inconclusive(&self) -> bool {
+    pub fn is_unusable_response(&self) -> bool {
         match self {
             ProbeFailure::Tls { .. }
             | ProbeFailure::ErrorStatus { .. }

@@ -20,7 +20,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{JournalError, RecordBody, StepIntentRow, UnnumberedRecord};
+use crate::{JournalError, NewRecord, RecordBody, StepIntentRow};
 
 /// The version of the export format that this build writes and reads.
 const FORMAT_VERSION: u64 = 1;
@@ -71,7 +71,7 @@ struct ExportedState {
     nodes: BTreeMap<String, String>,
     intents: Vec<StepIntentRow>,
     /// In the order in which they must be applied.
-    records: Vec<UnnumberedRecord>,
+    records: Vec<NewRecord>,
 }
 
 impl ClusterExport {
@@ -94,7 +94,7 @@ impl ClusterExport {
             return Err(ClusterTransferError::ChecksumMismatch);
         }
         let state = ExportedState::deserialize(&document.state)?;
-        let is_known = |record: &UnnumberedRecord| {
+        let is_known = |record: &NewRecord| {
             matches!(
                 record.body,
                 RecordBody::OperatorCommand(_) | RecordBody::RunEnd(_) | RecordBody::PostRepairRegression(_)

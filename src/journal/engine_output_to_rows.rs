@@ -17,7 +17,7 @@ use defib_system::clock::BootRelativeTime;
 use super::record_body::{
     self, ConditionChange, FindingRef, OperatorCommandKind, OperatorCommandRecordBody, RecordBody,
 };
-use super::row::{StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnnumberedRecord, WriteBatch};
+use super::row::{NewRecord, StepIntentOutcome, StepIntentRow, StepOutcomeRow, WriteBatch};
 
 /// Converts the engine's batch to rows that are written in one transaction. `uptime` is the machine's current uptime.
 pub fn to_write_batch(batch: &JournalBatch, uptime: Option<&BootRelativeTime>) -> WriteBatch {
@@ -64,18 +64,13 @@ fn intent_row(intent: &StepIntent, uptime: Option<&BootRelativeTime>) -> StepInt
 }
 
 /// Builds a record about the process itself, which belongs to no cluster.
-pub fn new_daemon_wide_record(body: RecordBody, at: UnixMs) -> UnnumberedRecord {
-    UnnumberedRecord { at_ms: at.0, cluster: String::new(), body }
+pub fn new_daemon_wide_record(body: RecordBody, at: UnixMs) -> NewRecord {
+    NewRecord { at_ms: at.0, cluster: String::new(), body }
 }
 
 /// Converts one record to a row. `uptime` is the machine's current uptime, from which a command's age is measured.
-pub fn to_row(
-    record: &JournalRecord,
-    cluster: &str,
-    at: UnixMs,
-    uptime: Option<&BootRelativeTime>,
-) -> UnnumberedRecord {
-    UnnumberedRecord { at_ms: at.0, cluster: cluster.to_owned(), body: record_body(record, cluster, uptime) }
+pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, uptime: Option<&BootRelativeTime>) -> NewRecord {
+    NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body: record_body(record, cluster, uptime) }
 }
 
 fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelativeTime>) -> RecordBody {

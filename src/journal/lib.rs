@@ -40,7 +40,7 @@ mod schema;
 mod startup_state;
 pub mod state_transfer_on_rename;
 mod store;
-pub mod vm_metrics;
+pub mod vm_details;
 mod writer;
 
 #[cfg(test)]
@@ -59,9 +59,7 @@ pub use notification::{
 };
 pub use reader::{JournalReader, RecordFilter, RowPage, UnreadableRows};
 pub use record_body::RecordBody;
-pub use row::{
-    RECORD_VERSION, RecordRow, StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnnumberedRecord, WriteBatch,
-};
+pub use row::{NewRecord, RECORD_VERSION, RecordRow, StepIntentOutcome, StepIntentRow, StepOutcomeRow, WriteBatch};
 pub use startup_state::JournalStartupState;
 pub use store::{Journal, OpenedJournal};
 

@@ -29,7 +29,7 @@ use defib_engine::time::UnixMs;
 use defib_system::clock::BootRelativeTime;
 
 use super::record_body::{self, ConditionChange, FindingRef, OperatorCommandKind, RecordBody};
-use super::row::{StepIntentOutcome, StepIntentRow, UnnumberedRecord};
+use super::row::{NewRecord, StepIntentOutcome, StepIntentRow};
 use super::startup_state::JournalStartupState;
 use super::store::OpenedJournal;
 use super::{engine_output_to_rows, state_transfer_on_rename};
@@ -197,7 +197,7 @@ pub fn apply_outcomes(saved: &mut SavedState, batch: &JournalBatch) {
 
 /// Applies one row, in journal order: which incidents are open, how runs ended, which findings they left open, and
 /// operator commands. `now` is the machine's current uptime.
-pub fn apply_record(saved: &mut SavedState, record: &UnnumberedRecord, now: Option<&BootRelativeTime>) {
+pub fn apply_record(saved: &mut SavedState, record: &NewRecord, now: Option<&BootRelativeTime>) {
     let cluster = &record.cluster;
     match &record.body {
         RecordBody::Incident(incident) => apply_incident(saved, cluster, incident),

@@ -109,7 +109,7 @@ pub struct StepOutcomeRow {
 
 /// A record without the number that the journal gives it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct UnnumberedRecord {
+pub struct NewRecord {
     /// When it happened, Unix milliseconds.
     pub at_ms: i64,
     /// The cluster that it is about; empty if it concerns all of them.
@@ -156,7 +156,7 @@ pub struct WriteBatch {
     pub step_intents: Vec<StepIntentRow>,
     /// Outcomes of open intents.
     pub outcomes: Vec<StepOutcomeRow>,
-    pub records: Vec<UnnumberedRecord>,
+    pub records: Vec<NewRecord>,
     /// The nodes monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
     pub timestamp_and_configured_nodes: Option<(i64, Vec<KnownNode>)>,
     /// Monitored and outage minutes to add to each day's totals.

@@ -21,7 +21,7 @@ use rusqlite::{Connection, Row};
 
 use super::reader::UnreadableRows;
 use super::record_body::{ApiRouteRecordBody, RecordBody};
-use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, StepIntentRow, UnnumberedRecord};
+use super::row::{self, INTENT_READ_COLUMNS, NewRecord, RECORD_READ_COLUMNS, StepIntentRow};
 use super::state_transfer_on_rename::{self, KnownNode};
 
 /// The row limit of each query. Does not apply to rows that restrict later actions.
@@ -58,7 +58,7 @@ pub struct JournalStartupState {
     pub known_machines: Vec<KnownNode>,
     /// Every regression, command and rename record, and the newest 10,000 other rows that show which incidents are open
     /// and which findings each run left open. Oldest first.
-    pub records_to_replay: Vec<UnnumberedRecord>,
+    pub records_to_replay: Vec<NewRecord>,
     /// Intents that are damaged or have an unrecognized outcome. They still count against their limits.
     pub damaged_step_intents: UnreadableRows,
     /// Damaged records. If a command or a regression is damaged, its readable part is in force.
@@ -166,7 +166,7 @@ fn query_runs(connection: &Connection, query: &str) -> rusqlite::Result<Vec<(Str
 /// Loads the newest rows about incidents, runs and findings, and every regression, command and rename record. Skips
 /// bodies that are not JSON. Regressions have no limit here, because a regression blocks all actions until an operator
 /// acknowledges it.
-fn load_records_to_replay(connection: &Connection) -> rusqlite::Result<Vec<UnnumberedRecord>> {
+fn load_records_to_replay(connection: &Connection) -> rusqlite::Result<Vec<NewRecord>> {
     let query = "SELECT cluster, at_ms, kind, body FROM (
             SELECT * FROM (SELECT seq, cluster, at_ms, kind, body FROM record
                            WHERE kind IN ('incident', 'run', 'finding') ORDER BY seq DESC LIMIT ?1)
@@ -185,7 +185,7 @@ fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Api
     let mut statement = connection.prepare(query)?;
     let mut routes = BTreeMap::new();
     for row in statement.query_map([], parse_record)? {
-        if let Some(UnnumberedRecord { cluster, body: RecordBody::ApiRoute(route), .. }) = row? {
+        if let Some(NewRecord { cluster, body: RecordBody::ApiRoute(route), .. }) = row? {
             routes.insert(cluster, route);
         }
     }
@@ -193,12 +193,12 @@ fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Api
 }
 
 /// Parses the columns cluster, time, kind and body. If damaged bytes are not valid text, the readable part counts.
-fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<UnnumberedRecord>> {
+fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<NewRecord>> {
     let cluster = row::column_text(row, 0)?;
     let at_ms = row.get(1)?;
     let kind = row::column_text(row, 2)?;
     let json = serde_json::from_str(&row::column_text(row, 3)?).ok();
-    Ok(json.map(|json| UnnumberedRecord { cluster, at_ms, body: RecordBody::from_kind_and_json(&kind, &json) }))
+    Ok(json.map(|json| NewRecord { cluster, at_ms, body: RecordBody::from_kind_and_json(&kind, &json) }))
 }
 
 /// Every intent in the journal, the oldest first, and the damaged ones. Which of them still count depends on the time,

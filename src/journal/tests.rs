@@ -66,8 +66,8 @@ fn step_outcome_batch(step: &str) -> WriteBatch {
 }
 
 /// Returns a record whose cluster and kind vary with `number`.
-fn test_record(number: usize, at_ms: i64) -> UnnumberedRecord {
-    UnnumberedRecord {
+fn test_record(number: usize, at_ms: i64) -> NewRecord {
+    NewRecord {
         at_ms,
         cluster: if number.is_multiple_of(2) { "lab" } else { "home" }.to_owned(),
         body: raw_body(
@@ -82,7 +82,7 @@ fn raw_body(kind: &str, body: Value) -> RecordBody {
     RecordBody::Unrecognized { kind: kind.to_owned(), body }
 }
 
-fn record_batch(rows: Vec<UnnumberedRecord>) -> WriteBatch {
+fn record_batch(rows: Vec<NewRecord>) -> WriteBatch {
     WriteBatch { records: rows, ..WriteBatch::default() }
 }
 

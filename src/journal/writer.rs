@@ -17,7 +17,7 @@ use super::error::JournalError;
 use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
 use super::open_file_identity_check::OpenFileIdentities;
 use super::prune::{self, RetentionLimits};
-use super::row::{INTENT_COLUMNS, RECORD_VERSION, StepIntentRow, StepOutcomeRow, UnnumberedRecord, WriteBatch};
+use super::row::{INTENT_COLUMNS, NewRecord, RECORD_VERSION, StepIntentRow, StepOutcomeRow, WriteBatch};
 use super::{RecordBody, daily_cluster_uptime, engine_output_to_rows, state_transfer_on_rename};
 
 /// The maximum number of batches per commit. Bounds the latency of the first batch.
@@ -263,7 +263,7 @@ fn insert_intents(transaction: &Transaction<'_>, intents: &[StepIntentRow]) -> r
 
 fn insert_records(
     transaction: &Transaction<'_>,
-    records: &[UnnumberedRecord],
+    records: &[NewRecord],
     to_error: &SqliteErrorMapper<'_>,
 ) -> Result<(), JournalError> {
     let mut checksums = ChecksumWriter::for_record_table(transaction).map_err(to_error)?;

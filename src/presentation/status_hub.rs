@@ -15,7 +15,7 @@ use std::time::Duration;
 use defib_engine::interface::command::{CommandReply, OperatorCommand, OperatorCommandPayload};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
-use defib_journal::{NotificationAck, NotificationBody, UnnumberedRecord};
+use defib_journal::{NewRecord, NotificationAck, NotificationBody};
 use defib_system::clock::Clock;
 use defib_system::secret::constant_time_eq;
 use thiserror::Error;
@@ -109,7 +109,7 @@ struct PublishedState {
     /// Each cluster's newest status, with its revision.
     statuses: BTreeMap<String, (u64, Arc<ClusterStatus>)>,
     /// The recent records, each with its revision.
-    records: VecDeque<(u64, Arc<UnnumberedRecord>)>,
+    records: VecDeque<(u64, Arc<NewRecord>)>,
     /// The outages for which notifications were sent, by cluster.
     notified_outages: BTreeMap<String, NotifiedOutage>,
 }
@@ -217,7 +217,7 @@ impl StatusHub {
     }
 
     /// Publishes a record that was written to the journal, or would be if there were one.
-    pub fn publish_record(&self, record: &UnnumberedRecord) {
+    pub fn publish_record(&self, record: &NewRecord) {
         self.update(|published, revision| {
             published.records.push_back((revision, Arc::new(record.clone())));
             if published.records.len() > MAX_RECORDS {
@@ -352,7 +352,7 @@ impl StatusHub {
     }
 
     /// The records after this revision, each with its own revision, the oldest first.
-    pub fn records_after_revision(&self, revision: u64) -> Vec<(u64, Arc<UnnumberedRecord>)> {
+    pub fn records_after_revision(&self, revision: u64) -> Vec<(u64, Arc<NewRecord>)> {
         let published = self.lock_published();
         published.records.iter().filter(|(record_revision, _)| *record_revision > revision).cloned().collect()
     }

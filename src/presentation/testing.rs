@@ -1,6 +1,6 @@
 //! Fixtures that the unit tests of several modules share.
 
-use defib_engine::diagnosis::{self, ObservedFact, WorkingApiEvidence};
+use defib_engine::diagnosis::{self, ObservedNodeCondition, WorkingApiEvidence};
 use defib_engine::finding::{FindingKey, FindingSubject};
 use defib_engine::incident::Incident;
 use defib_engine::interface::record::IncidentState;
@@ -42,11 +42,11 @@ pub(crate) fn open_incident(root_cause: FindingKey, findings: &[Finding]) -> Inc
 pub(crate) fn status_with_closed_apiserver_port(evidence: Option<WorkingApiEvidence>) -> ClusterStatus {
     let key = node_finding_key("apiserver-down", "cp1");
     let findings = vec![open_finding(key.clone(), "the port is closed")];
-    let observed_facts = Vec::from_iter(evidence.map(ObservedFact::ApiWorksDespiteDownPorts));
+    let observed_node_conditions = Vec::from_iter(evidence.map(ObservedNodeCondition::ApiWorksDespiteDownPorts));
     ClusterStatus {
         open_incidents: vec![open_incident(key, &findings)],
         findings,
-        node_metrics: [("cp1".to_owned(), NodeMetrics { observed_facts, ..NodeMetrics::default() })].into(),
+        node_metrics: [("cp1".to_owned(), NodeMetrics { observed_node_conditions, ..NodeMetrics::default() })].into(),
         ..ClusterStatus::default()
     }
 }

@@ -319,13 +319,13 @@ impl ClusterModel {
     /// Starts the fault.
     pub fn inject_fault(&mut self, fault: &Fault) {
         self.set_fault(fault, true);
-        self.apply_host_states();
+        self.propagate_host_states_to_vms();
     }
 
     /// Clears the fault, as an operator or a hypervisor would.
     pub fn clear_fault(&mut self, fault: &Fault) {
         self.set_fault(fault, false);
-        self.apply_host_states();
+        self.propagate_host_states_to_vms();
     }
 
     /// Swaps a node's address with that of the next node. Does nothing in a cluster with a single node.
@@ -342,7 +342,7 @@ impl ClusterModel {
     }
 
     fn set_fault(&mut self, fault: &Fault, active: bool) {
-        if self.set_network_fault(fault, active) {
+        if self.try_set_cluster_fault(fault, active) {
             return;
         }
         if let Some(effect) = hypervisor_effect(fault.kind, self.hypervisor.is_some()) {
@@ -357,13 +357,13 @@ impl ClusterModel {
 
     /// Starts or ends a fault of the network between defib and the nodes, or between the nodes. Returns false if the
     /// fault is of another kind.
-    fn set_network_fault(&mut self, fault: &Fault, active: bool) -> bool {
+    fn try_set_cluster_fault(&mut self, fault: &Fault, active: bool) -> bool {
         let other_nodes = self.nodes.keys().filter(|name| **name != fault.node).cloned();
         match fault.kind {
             FaultKind::IsolateDefib => self.is_defib_network_isolated = active,
             FaultKind::PartitionPeers => {
                 for peer in other_nodes {
-                    set_membership(&mut self.partitioned_node_pairs, (fault.node.clone(), peer), active);
+                    insert_or_remove(&mut self.partitioned_node_pairs, (fault.node.clone(), peer), active);
                 }
             }
             FaultKind::ApiserversRejectKubeletWrites => self.apiservers_reject_kubelet_writes = active,
@@ -371,14 +371,16 @@ impl ClusterModel {
             FaultKind::OtherNodesUnreachableFromDefib if active => self.unreachable_from_defib = other_nodes.collect(),
             FaultKind::OtherNodesUnreachableFromDefib => self.unreachable_from_defib.clear(),
             FaultKind::NodeUnreachableFromDefib => {
-                set_membership(&mut self.unreachable_from_defib, fault.node.clone(), active)
+                insert_or_remove(&mut self.unreachable_from_defib, fault.node.clone(), active)
             }
             FaultKind::BlackholeApiserver => {
-                set_membership(&mut self.blackholed_apiservers, fault.node.clone(), active)
+                insert_or_remove(&mut self.blackholed_apiservers, fault.node.clone(), active)
             }
-            FaultKind::HangDefibProbes => set_membership(&mut self.nodes_with_hung_probes, fault.node.clone(), active),
+            FaultKind::HangDefibProbes => {
+                insert_or_remove(&mut self.nodes_with_hung_probes, fault.node.clone(), active)
+            }
             FaultKind::CloseEtcdPeerPort => {
-                set_membership(&mut self.etcd.closed_peer_port_members, fault.node.clone(), active)
+                insert_or_remove(&mut self.etcd.closed_peer_port_members, fault.node.clone(), active)
             }
             _ => return false,
         }
@@ -387,7 +389,7 @@ impl ClusterModel {
 }
 
 /// Inserts `item` into the set, or removes it.
-fn set_membership<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
+fn insert_or_remove<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
     if is_member {
         set.insert(item);
     } else {

@@ -209,7 +209,7 @@ impl ClusterModel {
 
     /// Applies the state of the hosts to their machines. A machine is off while its host is off, and lacks the CPU time
     /// that its host denies it. When a machine no longer hangs, the cause of the hang is cleared.
-    pub(super) fn apply_host_states(&mut self) {
+    pub(super) fn propagate_host_states_to_vms(&mut self) {
         let Some(hypervisor) = &mut self.hypervisor else { return };
         for (name, node) in &mut self.nodes {
             let host = hypervisor.host(name);
@@ -326,7 +326,7 @@ impl ClusterModel {
             );
         }
         let result = apply_vm_operation(node, guest, operation, now);
-        self.apply_host_states();
+        self.propagate_host_states_to_vms();
         result
     }
 }
@@ -573,7 +573,7 @@ mod tests {
     fn higher_cpu_weight_ends_contention() {
         let mut model = new_model(1);
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::CpuSaturated), true);
-        model.apply_host_states();
+        model.propagate_host_states_to_vms();
         assert!(model.nodes["cp1"].faults.lacks_cpu() && !model.nodes["cp2"].faults.lacks_cpu());
         assert!(succeeds(&mut model, VmOperation::RaiseCpuWeight) && !model.nodes["cp1"].faults.lacks_cpu());
     }
@@ -583,7 +583,7 @@ mod tests {
         let mut model = new_model(2);
         model.set_vm_fault(&"cp2".to_owned(), VmFault::Stopped { by_operator: true }, true);
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), true);
-        model.apply_host_states();
+        model.propagate_host_states_to_vms();
         assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine_state == MachineState::Off));
         assert!(model.nodes["cp3"].is_userspace_running() && !succeeds(&mut model, VmOperation::Start));
         let (_, outcome) = model.probe_hypervisor(&"cp1".to_owned(), ProbeKind::HypervisorHost);

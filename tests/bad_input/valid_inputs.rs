@@ -9,7 +9,7 @@ use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
-use defib_journal::{Journal, RecordBody, UnnumberedRecord, WriteBatch};
+use defib_journal::{Journal, NewRecord, RecordBody, WriteBatch};
 use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
@@ -146,11 +146,8 @@ fn sample_journal() -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let journal = Journal::open_for_simulation(dir.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
     let body = serde_json::json!({"finding": "apiserver-down", "scope": "cp1", "change": "raised", "text": "closed"});
-    let record = UnnumberedRecord {
-        at_ms: 1,
-        cluster: "prod".to_owned(),
-        body: RecordBody::from_kind_and_json("finding", &body),
-    };
+    let record =
+        NewRecord { at_ms: 1, cluster: "prod".to_owned(), body: RecordBody::from_kind_and_json("finding", &body) };
     journal.append(WriteBatch { records: vec![record], ..WriteBatch::default() }, |result| result.unwrap());
     drop(journal);
     std::fs::read(dir.path().join("journal.sqlite")).unwrap()

@@ -20,8 +20,7 @@ use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
 use defib_journal::{
-    JournalReader, NotificationBody, NotificationDeliveredBody, NotificationEvent, RecordBody, UnnumberedRecord,
-    WriteBatch,
+    JournalReader, NewRecord, NotificationBody, NotificationDeliveredBody, NotificationEvent, RecordBody, WriteBatch,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -325,13 +324,13 @@ fn every_message_arrives_through_every_kill_in_order() {
             at_ms,
             ..NotificationBody::default()
         };
-        UnnumberedRecord { at_ms, cluster, body: RecordBody::Notification(notification) }
+        NewRecord { at_ms, cluster, body: RecordBody::Notification(notification) }
     };
     let delivered = RecordBody::NotificationDelivered(NotificationDeliveredBody {
         receiver: "webhook".to_owned(),
         idempotency_key: String::new(),
     });
-    let delivered = UnnumberedRecord { at_ms: started_at.0 - count, cluster: String::new(), body: delivered };
+    let delivered = NewRecord { at_ms: started_at.0 - count, cluster: String::new(), body: delivered };
     let records = [delivered].into_iter().chain((0..count).map(notification)).collect();
     append_to_journal(&env.journal_dir(), started_at, WriteBatch { records, ..WriteBatch::default() });
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use defib_engine::time::UnixMs;
 use defib_harness::exit_codes::{EXIT_ERROR, EXIT_USAGE};
-use defib_journal::{RecordBody, UnnumberedRecord, WriteBatch};
+use defib_journal::{NewRecord, RecordBody, WriteBatch};
 use serde_json::{Value, json};
 
 use super::{append_to_journal, collapse_whitespace, isolated_defib_command, run_defib_in, run_to_completion};
@@ -121,12 +121,12 @@ fn write_journal(dir: &Path, clusters: &[&str]) {
         ["prod", "lab"].iter().enumerate().map(|(number, name)| cluster_entry(number + 1, name)).collect();
     std::fs::write(dir.join("defib.yaml"), format!("journal: journal\nclusters:\n{cluster_entries}")).unwrap();
     let body = json!({"incident": "I-1", "state": "open", "root": "vip-lost", "root_scope": "cluster", "text": "new"});
-    let record = |(index, cluster): (usize, &&str)| UnnumberedRecord {
+    let record = |(index, cluster): (usize, &&str)| NewRecord {
         at_ms: 1_000 * i64::try_from(index).unwrap(),
         cluster: (*cluster).to_owned(),
         body: RecordBody::from_kind_and_json("incident", &body),
     };
-    let start = UnnumberedRecord {
+    let start = NewRecord {
         at_ms: 0,
         cluster: String::new(),
         body: RecordBody::from_kind_and_json("start", &json!({"mode": "act"})),

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use defib_engine::interface::record::{JournalRecord, RecordedCommand};
 use defib_engine::time::UnixMs;
-use defib_journal::{Journal, StepIntentRow, UnnumberedRecord, WriteBatch, engine_output_to_rows, restore};
+use defib_journal::{Journal, NewRecord, StepIntentRow, WriteBatch, engine_output_to_rows, restore};
 use defib_system::clock::BootRelativeTime;
 
 use super::START_UNIX_MS;
@@ -78,7 +78,7 @@ fn writer_process_main() {
             operator: "kim".to_owned(),
             command: RecordedCommand::Pause { reason, expires_at, applies_to_all_clusters: false },
         };
-        let pause: UnnumberedRecord =
+        let pause: NewRecord =
             engine_output_to_rows::to_row(&pause, "prod", UnixMs(START_UNIX_MS), Some(&current_boot()));
         let outcome = engine_output_to_rows::outcome_row(
             &defib_engine::interface::record::PlaybookStepId(format!("prod/{run_id}/1")),

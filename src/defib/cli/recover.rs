@@ -23,7 +23,7 @@ use args::{is_interactive, validate_args};
 use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_journal::{JournalError, RecordBody, UnnumberedRecord};
+use defib_journal::{JournalError, NewRecord, RecordBody};
 use defib_presentation::api;
 use defib_presentation::api::{
     ClusterStateJson, OnDemandPlanJson, OperatorCommandRequest, RELOAD_CONFIG_HINT, UnblockCategory,
@@ -211,7 +211,7 @@ async fn recover_in_process(
 }
 
 /// After an interrupt, prints what the shutdown waits for, and its result.
-fn print_shutdown_progress(record: &UnnumberedRecord) {
+fn print_shutdown_progress(record: &NewRecord) {
     if let RecordBody::ShuttingDown(shutdown) = &record.body {
         print_error(&format!("defib: {}", shutdown.text));
     }
@@ -319,7 +319,7 @@ impl<'a> RecoverSession<'a> {
     fn lacks_evidence(&self, state: &ClusterStateJson) -> bool {
         let has_node_access = self.cluster.ssh.is_some() || self.cluster.talos_credential.is_some();
         let has_node_evidence = !state.headline.log_quotes.is_empty() || !state.headline.differences.is_empty();
-        state.is_inconclusive() || state.root_cause.is_some() && has_node_access && !has_node_evidence
+        state.cannot_rule_out_failure() || state.root_cause.is_some() && has_node_access && !has_node_evidence
     }
 
     fn print_progress_if_changed(&self, last_message: &mut String, text: String) {

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use defib_config::Config;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_journal::{JournalError, UnnumberedRecord};
+use defib_journal::{JournalError, NewRecord};
 use defib_presentation::report::journal_record_line;
 use defib_system::descriptor_limit;
 use defib_system::wall_clock;
@@ -40,7 +40,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         [cluster] => Some(cluster.name.clone()),
         _ => None,
     };
-    let print_record = move |record: &UnnumberedRecord| {
+    let print_record = move |record: &NewRecord| {
         if let Some(line) = journal_record_line::render_record_line(&record.body) {
             // A reload may add other clusters.
             let show_cluster =

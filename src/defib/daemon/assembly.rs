@@ -9,7 +9,7 @@ use defib_engine::interface::event::EngineEvent;
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::record_body::ProcessStartBody;
 use defib_journal::recording::FlightRecorder;
-use defib_journal::{Journal, RecordBody, UnnumberedRecord};
+use defib_journal::{Journal, NewRecord, RecordBody};
 use defib_presentation::status_hub::{QueuedCommand, StatusHub, StatusHubSettings};
 use defib_presentation::web::WebServerSetup;
 use defib_system::clock::Clock;
@@ -35,7 +35,7 @@ pub(super) struct DaemonInputs<'a> {
     pub(super) saves_recordings: bool,
     pub(super) dashboard_listener: Option<WebServerSetup>,
     /// The queue of the thread that prints journal records for the operator.
-    pub(super) written_record_tx: SyncSender<UnnumberedRecord>,
+    pub(super) written_record_tx: SyncSender<NewRecord>,
     pub(super) start_record: ProcessStartBody,
 }
 

@@ -20,7 +20,7 @@ use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::record_body::TextBody;
 use defib_journal::recording::FlightRecorder;
-use defib_journal::{Journal, JournalError, RecordBody, UnnumberedRecord, WriteBatch, engine_output_to_rows};
+use defib_journal::{Journal, JournalError, NewRecord, RecordBody, WriteBatch, engine_output_to_rows};
 use defib_presentation::metrics::ClusterGauges;
 use defib_presentation::report::cluster_state_recorder::ClusterStateRecorder;
 use defib_presentation::report::{journal_record_line, layer_health_levels};
@@ -52,7 +52,7 @@ pub(super) struct DaemonEngineIo<Backend> {
     pub(super) journal_batches_sent: u64,
     ack_tx: mpsc::Sender<EngineEvent>,
     pub(super) cluster_backend: Backend,
-    written_record_tx: SyncSender<UnnumberedRecord>,
+    written_record_tx: SyncSender<NewRecord>,
     gauges: ClusterGauges,
     pub(super) status_hub: Arc<StatusHub>,
     pending_replies: PendingReplies,
@@ -86,7 +86,7 @@ impl<Backend> DaemonEngineIo<Backend> {
         ack_tx: mpsc::Sender<EngineEvent>,
         cluster_backend: Backend,
         status_hub: Arc<StatusHub>,
-        written_record_tx: SyncSender<UnnumberedRecord>,
+        written_record_tx: SyncSender<NewRecord>,
         flight_recorder: Option<FlightRecorder>,
         pauses_and_limits: PauseAndLimitStore,
     ) -> DaemonEngineIo<Backend> {
@@ -185,7 +185,7 @@ impl<Backend> DaemonEngineIo<Backend> {
         let mut batch = WriteBatch::default();
         for (cluster, body) in std::mem::take(&mut self.changed_layer_health) {
             let record = engine_output_to_rows::new_daemon_wide_record(body.clone(), now.wall);
-            batch.records.push(UnnumberedRecord { cluster: cluster.clone(), ..record });
+            batch.records.push(NewRecord { cluster: cluster.clone(), ..record });
             self.written_layer_health.insert(cluster, body);
         }
         self.layers_written_at = Some(now.monotonic);
@@ -213,7 +213,7 @@ impl<Backend> DaemonEngineIo<Backend> {
     }
 
     /// Publishes a record to the status hub and the printer. If the print queue is full, the line is skipped.
-    fn broadcast(&self, record: &UnnumberedRecord) {
+    fn broadcast(&self, record: &NewRecord) {
         self.status_hub.publish_record(record);
         let _ = self.written_record_tx.try_send(record.clone());
     }
@@ -393,9 +393,9 @@ fn handle_write_error(error: &JournalError, journal_replaced: &Notify) {
 
 /// Starts a thread that prints, so that a terminal that hangs blocks nothing else.
 pub(super) fn spawn_printer_thread(
-    mut print: impl FnMut(&UnnumberedRecord) + Send + 'static,
-) -> Result<SyncSender<UnnumberedRecord>, DaemonError> {
-    let (sender, lines) = sync_channel::<UnnumberedRecord>(PRINT_QUEUE_CAPACITY);
+    mut print: impl FnMut(&NewRecord) + Send + 'static,
+) -> Result<SyncSender<NewRecord>, DaemonError> {
+    let (sender, lines) = sync_channel::<NewRecord>(PRINT_QUEUE_CAPACITY);
     std::thread::Builder::new()
         .name("story".to_owned())
         .spawn(move || lines.into_iter().for_each(|record| print(&record)))

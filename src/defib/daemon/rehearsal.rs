@@ -31,7 +31,7 @@ use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_journal::record_body::ProcessStartBody;
-use defib_journal::{Journal, UnnumberedRecord, vm_metrics};
+use defib_journal::{Journal, NewRecord, vm_details};
 use defib_presentation::api::{ClusterHeadline, MonitoredClusterInfo};
 use defib_presentation::status_hub::{QueuedCommand, StatusHub, StatusHubSettings};
 use defib_presentation::web::WebServerSetup;
@@ -96,7 +96,7 @@ pub enum RehearsalEvent<'a> {
     /// The state of the simulated cluster changed.
     SimulatedClusterChanged(&'a ModelEvent),
     /// defib wrote this record.
-    RecordWritten(&'a UnnumberedRecord),
+    RecordWritten(&'a NewRecord),
     /// A repair needs an operator's approval. Sent before the proposal's journal record.
     RepairProposed(&'a ProposedRun),
     /// The scenario is over.
@@ -123,7 +123,7 @@ pub struct RehearsalResult {
     /// Transitions of API availability, timed from the first scenario event. The API is available before the first one.
     pub api_availability_changes: Vec<(Duration, bool)>,
     /// All records, up to a limit.
-    pub records: Vec<UnnumberedRecord>,
+    pub records: Vec<NewRecord>,
     /// The cluster's state at the end, as defib reports it. `None`: a signal ended the rehearsal.
     pub final_headline: Option<ClusterHeadline>,
     /// How to prevent a recurrence, with the command to run. `None` if no risk existed before the scenario began.
@@ -246,7 +246,7 @@ struct SimulationLoop<'a> {
     commands: mpsc::Receiver<QueuedCommand>,
     journal_acks: mpsc::Receiver<EngineEvent>,
     acks_received: u64,
-    written_record_rx: Receiver<UnnumberedRecord>,
+    written_record_rx: Receiver<NewRecord>,
     next_pause_file_check_at: MonotonicTime,
 }
 
@@ -365,7 +365,7 @@ impl SimulationLoop<'_> {
             let cluster_info = cluster.with_operating_mode(settings.mode);
             result.final_headline = Some(api::build_headline(cluster_info, Some(status)));
             // Use the metrics recorded during the outage, because the load may have ended since.
-            let node_metrics = vm_metrics::vm_metrics_by_node(result.records.iter().map(|record| &record.body));
+            let node_metrics = vm_details::vm_details_by_node(result.records.iter().map(|record| &record.body));
             let past_status = ClusterStatus { node_metrics, ..ClusterStatus::default() };
             result.prevention_advice = prevention_step(scenario, &cluster.nodes, |key| {
                 api::next_steps_for_finding(cluster_info, &past_status, key)

@@ -18,7 +18,7 @@ use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::{HeadlineTextParts, RecordBody, RecordRow, UnnumberedRecord, engine_output_to_rows};
+use defib_journal::{HeadlineTextParts, NewRecord, RecordBody, RecordRow, engine_output_to_rows};
 use defib_presentation::api;
 use defib_presentation::api::{
     ClusterStateContext, ClusterStateJson, FindingKeyJson, HealthLevel, MonitoredClusterInfo,
@@ -113,7 +113,7 @@ fn simulate(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) ->
     let mut scenario_events = scenario.events.iter().peekable();
     let mut next_iteration_at = None;
     let mut writable_for_s = 0;
-    let mut rows = Vec::<UnnumberedRecord>::new();
+    let mut rows = Vec::<NewRecord>::new();
     let mut samples = Vec::new();
     let mut now = clock_at(next_second);
     loop {
@@ -185,8 +185,8 @@ fn apply_scenario_event(world: &mut SimulatedWorld, scenario_event: &scenario::S
     }
 }
 
-fn to_numbered_rows(rows: Vec<UnnumberedRecord>) -> Vec<RecordRow> {
-    let to_row = |(seq, record): (i64, UnnumberedRecord)| {
+fn to_numbered_rows(rows: Vec<NewRecord>) -> Vec<RecordRow> {
+    let to_row = |(seq, record): (i64, NewRecord)| {
         let (kind, json) = record.body.to_columns().unwrap();
         RecordRow::from_columns(seq, record.at_ms, &record.cluster, &kind, json)
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
-use crate::diagnosis::context::{FindingContext, RootCauseCandidate};
+use crate::diagnosis::root_cause_context::{FindingContext, RootCauseCandidate};
 use crate::diagnosis::{Component, FailureMode};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::incident::{FindingGraph, FindingPresence};

@@ -7,7 +7,7 @@ use crate::diagnosis::etcd::{leader_flapping, slow_disk};
 use crate::diagnosis::host::template_values;
 use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
 use crate::diagnosis::placeholders::PlaceholderValues;
-use crate::diagnosis::{self, memory};
+use crate::diagnosis::{self, oom_analysis};
 use crate::finding::FindingKey;
 use crate::interface::status::{MetricThresholds, NodeMetrics};
 use crate::observation::{
@@ -45,7 +45,7 @@ pub(crate) fn next_step_placeholders(
 }
 
 fn node_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
-    let mut values = memory::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_lookback(view));
+    let mut values = oom_analysis::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_lookback(view));
     values.extend(template_values::host_placeholder_values(view, node));
     values
 }
@@ -94,6 +94,6 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
             .ok()
             .and_then(|host| host.defib_location_on_host.clone()),
         next_step_placeholder_values: node_placeholder_values(view, node),
-        observed_facts: diagnosis::observed_facts(view, node),
+        observed_node_conditions: diagnosis::observed_node_conditions(view, node),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::diagnosis::{self, Component, FailureMode, ObservedFact};
+use crate::diagnosis::{self, Component, FailureMode, ObservedNodeCondition};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::interface::status::{ClusterStatus, Finding};
 use crate::observation::NodeName;
@@ -60,7 +60,7 @@ impl FaultScope {
             predates_monitoring: began_at <= monitored_since.later_by(STARTUP_PERIOD),
         };
         for (node, metrics) in &status.node_metrics {
-            if metrics.observed_facts.contains(&ObservedFact::ApiserverPortDown) {
+            if metrics.observed_node_conditions.contains(&ObservedNodeCondition::ApiserverPortDown) {
                 scope.nodes_without_apiserver.insert(node.clone());
             }
             let mut keys = status.findings.iter().map(|finding| &finding.key).chain([root]);

@@ -1,6 +1,7 @@
 //! Diagnosis rules for defib itself: its network, host, certificates, configuration and subsystems.
 
 pub(super) mod alerting_or_fallback_broken;
+pub(super) mod allowed_playbook_cannot_run;
 pub(super) mod capi_access_failing;
 pub(crate) mod credential_expiring;
 pub(super) mod credential_overprivileged;
@@ -8,7 +9,6 @@ pub(super) mod credentials_refused;
 pub(super) mod etcd_snapshot_failed;
 pub(super) mod etcd_snapshot_stale;
 pub(super) mod hypervisor_unusable;
-pub(super) mod listed_playbook_not_automatic;
 pub(crate) mod network_isolated;
 pub(super) mod overloaded;
 pub(super) mod server_certificate_untrusted;

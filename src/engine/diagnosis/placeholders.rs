@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::ObservedFact;
+use super::ObservedNodeCondition;
 use crate::observation::DefibLocation;
 
 /// Values for the placeholders in rule texts. The journal stores some of their names, so these cannot change. An
@@ -41,7 +41,7 @@ pub struct TemplateVars<'a> {
     /// with the finding, so a later report shows the same steps.
     pub extra_placeholder_values: Option<&'a PlaceholderValues>,
     /// What defib currently observes on that node. Selects the steps.
-    pub observed_facts: &'a [ObservedFact],
+    pub observed_node_conditions: &'a [ObservedNodeCondition],
 }
 
 /// Placeholder texts by name.

@@ -9,15 +9,15 @@ mod generic;
 mod k0s;
 mod k3s;
 mod missing_access;
-mod observed_fact;
+mod observed_node_condition;
 mod rancher;
 mod rke2;
 #[cfg(test)]
 mod tests;
 mod topic;
 
-pub(crate) use self::observed_fact::observed_facts;
-pub use self::observed_fact::{ObservedFact, WorkingApiEvidence};
+pub(crate) use self::observed_node_condition::observed_node_conditions;
+pub use self::observed_node_condition::{ObservedNodeCondition, WorkingApiEvidence};
 use self::topic::StepTopic;
 use super::{DiagnosisRule, RuleTag, TemplateVars};
 use crate::finding::StackLayer;
@@ -205,13 +205,14 @@ impl DiagnosisRule {
             return vec![CHECK_SQL_DATASTORE];
         }
         let platform = if is_etcd_rule { environment.etcd_platform() } else { environment.platform };
-        let templates = if let Some(steps) = self.steps_for_facts(vars.observed_facts, platform == Platform::Talos) {
-            steps
-        } else if platform == Platform::Talos || self.kubeadm_steps_override.is_empty() {
-            self.troubleshooting_steps
-        } else {
-            self.kubeadm_steps_override
-        };
+        let templates =
+            if let Some(steps) = self.steps_for_facts(vars.observed_node_conditions, platform == Platform::Talos) {
+                steps
+            } else if platform == Platform::Talos || self.kubeadm_steps_override.is_empty() {
+                self.troubleshooting_steps
+            } else {
+                self.kubeadm_steps_override
+            };
         let mut steps = Vec::new();
         for step in templates.iter().filter(|step| vars.is_step_needed(step)) {
             if let Some(step) = environment.adapt_step(platform, step)

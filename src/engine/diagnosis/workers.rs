@@ -11,7 +11,7 @@ pub(crate) mod vm_exited_unexpectedly;
 
 use std::time::Duration;
 
-use super::memory::{self, MemoryAdvice};
+use super::oom_analysis::{self, MemoryAdvice};
 use super::placeholders::{self, PlaceholderValues};
 use crate::finding::RuleVerdict;
 use crate::observation::{WorkerNode, WorkerPool};
@@ -113,7 +113,10 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding_name: &str) -> Op
         (placeholders::WORKER_VM_ID, worker.vm.as_ref().map(|vm| vm.id.to_string())),
         (placeholders::NODE_HYPERVISOR_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
         (placeholders::MEMORY_SUMMARY, advice.map(|advice| advice.resize_recommendation_text())),
-        (placeholders::NEEDED_MEMORY_MIB, advice.map(|advice| (advice.recommended_bytes / memory::MIB).to_string())),
+        (
+            placeholders::NEEDED_MEMORY_MIB,
+            advice.map(|advice| (advice.recommended_bytes / oom_analysis::MIB).to_string()),
+        ),
     ];
     Some(placeholders::collect_placeholder_values(
         entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))),

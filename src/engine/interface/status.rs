@@ -35,7 +35,7 @@ pub struct ClusterStatus {
     /// The open findings.
     pub findings: Vec<Finding>,
     /// Related facts and steps for the findings that nothing explains.
-    pub finding_contexts: Vec<crate::diagnosis::context::FindingContext>,
+    pub finding_contexts: Vec<crate::diagnosis::root_cause_context::FindingContext>,
     /// The entries of `findings` that are listed only because they keep returning, and are absent at the moment.
     pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
     /// Set if the root cause is a fault that most nodes share.
@@ -152,7 +152,7 @@ pub struct NodeMetrics {
     /// [`crate::diagnosis::TemplateVars::extra_placeholder_values`].
     pub next_step_placeholder_values: BTreeMap<String, String>,
     /// The facts that decide which troubleshooting steps can work.
-    pub observed_facts: Vec<crate::diagnosis::ObservedFact>,
+    pub observed_node_conditions: Vec<crate::diagnosis::ObservedNodeCondition>,
 }
 
 /// The values at which the [`NodeMetrics`] of the same names open a finding, with the configuration's overrides.

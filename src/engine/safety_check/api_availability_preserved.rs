@@ -4,7 +4,7 @@
 //! VIP. If either is working, another ready API server must be able to take over. The VIP holder is identified by its
 //! certificate; an unknown holder may be this node.
 
-use super::certificates_renewable::renews_expired;
+use super::certificates_renewable::playbook_renews_expired;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::tls_endpoints;
@@ -36,7 +36,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         return Vec::new();
     }
     let mut probes = [ctx.probes_on_all_nodes(&[ProbeKind::Apiserver]), ctx.probes_on_vip()].concat();
-    if renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
+    if playbook_renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
         probes.extend(ctx.probes_on_target(&[ProbeKind::Certificates]));
     }
     probes
@@ -92,7 +92,7 @@ fn evaluate_renewal(ctx: &SafetyCheckContext<'_>) -> Option<Result<ReasonMessage
     let node = ctx.target_node;
     let is_ready = ctx.view.is_apiserver_ready(node);
     // The API server may be configured with another certificate, so the file alone proves nothing.
-    if renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) && fails_tls_handshake(ctx) {
+    if playbook_renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) && fails_tls_handshake(ctx) {
         return Some(Ok(reason!("the API server certificate on {node} has expired, so clients cannot connect", node)));
     }
     if !is_ready || !ctx.playbook.renews_certificates() || ctx.view.apiserver_nodes().count() > 1 {
@@ -189,8 +189,8 @@ fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blo
 /// Returns why a server's state is unknown. A server that rejects defib, or that defib does not trust, may still serve
 /// other clients.
 fn unknown_cause(lookup: ProbeLookup<'_>, probe: ProbeKind) -> Option<UnknownVerdictReason> {
-    let is_unreadable = lookup.failure().is_some_and(ProbeFailure::is_inconclusive);
-    match lookup.unknown_reason(probe) {
+    let is_unreadable = lookup.failure().is_some_and(ProbeFailure::is_unusable_response);
+    match lookup.no_usable_result_reason(probe) {
         None if is_unreadable => Some(lookup.missing_data_reason(probe)),
         cause => cause,
     }

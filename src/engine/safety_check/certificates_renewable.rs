@@ -88,7 +88,7 @@ fn check_leader_not_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
 }
 
 /// Whether the playbook renews kubeadm's certificates, and one that `is_selected` has expired on the target node.
-pub(super) fn renews_expired(ctx: &SafetyCheckContext<'_>, is_selected: fn(&CertificateFile) -> bool) -> bool {
+pub(super) fn playbook_renews_expired(ctx: &SafetyCheckContext<'_>, is_selected: fn(&CertificateFile) -> bool) -> bool {
     let has_expired = |file: &CertificateFile| is_selected(file) && file.not_after <= ctx.view.wall_clock_now;
     let files = ctx.view.node_probe_data::<Vec<CertificateFile>>(ctx.target_node);
     ctx.playbook.renews_certificates()

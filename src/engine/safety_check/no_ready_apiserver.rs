@@ -57,7 +57,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             );
             return CHECK.fail_with_blocker(reason, unblock_condition);
         }
-        if let Some(cause) = lookup.unknown_reason(PROBE)
+        if let Some(cause) = lookup.no_usable_result_reason(PROBE)
             && !matches!(lookup, ProbeLookup::NotConfigured)
         {
             return CHECK.fail_with_blocker(
@@ -66,7 +66,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             );
         }
         if let Some(failure) = lookup.failure()
-            && failure.is_inconclusive()
+            && failure.is_unusable_response()
         {
             let reason = reason!(
                 "the API server on {node} responds, but its readiness is unknown ({failure})",

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::diagnosis::memory::{self, ETCD_PROCESS_NAME, MIB};
+use crate::diagnosis::oom_analysis::{self, ETCD_PROCESS_NAME, MIB};
 use crate::observation::{APISERVER_POD_NAME, MachineMetrics, OomKill, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
 
@@ -43,10 +43,14 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let playbook = &ctx.playbook.name;
     let last_run_ago =
         ctx.run_history.last_run_age(view.cluster, node, playbook, ctx.now).filter(|ago| *ago < AFTER_RUN_WINDOW);
-    let kills = memory::oom_kills_since_memory_increase(view, node);
+    let kills = oom_analysis::oom_kills_since_memory_increase(view, node);
     let apiserver_or_etcd_kills = |within: Duration| -> Vec<(&OomKill, Duration)> {
         let Some(kills) = &kills else { return Vec::new() };
-        kills.iter().filter(|(kill, ago)| memory::is_apiserver_or_etcd_kill(kill) && *ago < within).copied().collect()
+        kills
+            .iter()
+            .filter(|(kill, ago)| oom_analysis::is_apiserver_or_etcd_kill(kill) && *ago < within)
+            .copied()
+            .collect()
     };
     let since_run = last_run_ago.map(apiserver_or_etcd_kills).unwrap_or_default();
     let recent = apiserver_or_etcd_kills(RECENT_WINDOW);
@@ -113,7 +117,7 @@ fn rss_suffix(kills: &[(&OomKill, Duration)]) -> String {
 fn memory_advice(ctx: &SafetyCheckContext<'_>, kills: &[(&OomKill, Duration)]) -> String {
     let node = ctx.target_node;
     match (kills.last(), ctx.view.node_probe_data::<MachineMetrics>(node)) {
-        (Some((last, _)), Ok(machine)) => memory::format_memory_advice(node, last, machine.memory_total_bytes),
+        (Some((last, _)), Ok(machine)) => oom_analysis::format_memory_advice(node, last, machine.memory_total_bytes),
         _ => format!("Give {node} more memory"),
     }
 }

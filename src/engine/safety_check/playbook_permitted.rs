@@ -1,6 +1,6 @@
 //! Mandatory safety check: the configuration or an operator allows this playbook now.
 
-use super::certificates_renewable::renews_expired;
+use super::certificates_renewable::playbook_renews_expired;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::action::Action;
 use crate::interface::settings::OperatingMode;
@@ -55,7 +55,7 @@ fn renews_without_credentials(ctx: &SafetyCheckContext<'_>) -> bool {
     let is_usable_or_expired = |credential: &CredentialInfo| {
         credential.unusable_reason.is_none() || credential.not_after.is_some_and(|at| at <= ctx.view.wall_clock_now)
     };
-    renews_expired(ctx, CertificateFile::is_needed_to_serve)
+    playbook_renews_expired(ctx, CertificateFile::is_needed_to_serve)
         && ctx.view.credentials().unwrap_or_default().iter().all(is_usable_or_expired)
 }
 

@@ -237,7 +237,7 @@ fn probe_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
         // A rejected certificate or request may be defib's fault. A response in another protocol does not come from the
         // node's process.
         if let Some(failure) = lookup.failure()
-            && !failure.is_inconclusive()
+            && !failure.is_unusable_response()
         {
             return Ok(reason!(
                 "the {probe} probe failed with \"{failure}\"",

@@ -99,7 +99,7 @@ impl ApiserverFailures {
 fn is_response(outcome: &ProbeOutcome) -> bool {
     match outcome {
         ProbeOutcome::Healthy(_) => true,
-        ProbeOutcome::Unhealthy(failure) => failure.is_inconclusive(),
+        ProbeOutcome::Unhealthy(failure) => failure.is_unusable_response(),
         ProbeOutcome::Unknown(cause) => {
             matches!(cause, UnknownStateCause::NoCredential | UnknownStateCause::Unauthorized(_))
         }

@@ -83,7 +83,7 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Returns why nothing is known about the target, or `None` if it responded or failed.
-    pub fn unknown_reason(self, probe: ProbeKind) -> Option<UnknownVerdictReason> {
+    pub fn no_usable_result_reason(self, probe: ProbeKind) -> Option<UnknownVerdictReason> {
         match self {
             ProbeLookup::NotConfigured => Some(UnknownVerdictReason::NotConfigured(probe)),
             _ if self.is_port_open_without_credential() => Some(UnknownVerdictReason::NotConfigured(probe)),
@@ -98,7 +98,7 @@ impl<'a> ProbeLookup<'a> {
 
     /// Returns why this probe has no data: nothing is known, or the target failed.
     pub fn missing_data_reason(self, probe: ProbeKind) -> UnknownVerdictReason {
-        if let Some(reason) = self.unknown_reason(probe) {
+        if let Some(reason) = self.no_usable_result_reason(probe) {
             return reason;
         }
         match self.failure() {

@@ -17,8 +17,7 @@ use crate::high_water_mark::{HighWaterMark, HighWaterMarkFile};
 use crate::record_body::{OperatorCommandKind, OperatorCommandRecordBody, RunEndBody, UnresolvedFindingsEntry};
 use crate::state_transfer_on_rename::KnownNode;
 use crate::{
-    JournalError, JournalReader, JournalStartupState, RecordBody, StepIntentOutcome, StepIntentRow, UnnumberedRecord,
-    restore,
+    JournalError, JournalReader, JournalStartupState, NewRecord, RecordBody, StepIntentOutcome, StepIntentRow, restore,
 };
 
 /// The stored outcome of a run whose exact outcome does not affect later repairs.
@@ -95,7 +94,7 @@ fn intent_row(reservation: &StepReservation) -> StepIntentRow {
 }
 
 /// Returns the row that restores the reservation's [`RepairStatus`]; `None` if its run has not ended.
-fn run_end_record(reservation: &StepReservation) -> Option<UnnumberedRecord> {
+fn run_end_record(reservation: &StepReservation) -> Option<NewRecord> {
     let (outcome_name, unresolved_findings) = match reservation.repair_status {
         RepairStatus::Unverified => return None,
         RepairStatus::FixedOrNotApplied => (IMPORTED_RUN_OUTCOME.to_owned(), None),
@@ -105,7 +104,7 @@ fn run_end_record(reservation: &StepReservation) -> Option<UnnumberedRecord> {
     };
     let text = format!("{} on {}; {IMPORTED_ROW_TEXT}", reservation.playbook, reservation.node);
     let body = RunEndBody { run_id: reservation.run_id.clone(), outcome_name, text, unresolved_findings };
-    Some(UnnumberedRecord {
+    Some(NewRecord {
         at_ms: reservation.reserved_at.0,
         cluster: reservation.cluster.clone(),
         body: RecordBody::RunEnd(body),
@@ -113,7 +112,7 @@ fn run_end_record(reservation: &StepReservation) -> Option<UnnumberedRecord> {
 }
 
 /// Returns the acknowledgements and the pause. A pause of all clusters becomes a pause of this cluster only.
-fn command_records(saved: &SavedState, cluster: &str) -> Vec<UnnumberedRecord> {
+fn command_records(saved: &SavedState, cluster: &str) -> Vec<NewRecord> {
     let command_row = |operator: &str, command, at| {
         to_row(&JournalRecord::OperatorCommand { operator: operator.to_owned(), command }, cluster, at, None)
     };
@@ -143,13 +142,13 @@ fn command_records(saved: &SavedState, cluster: &str) -> Vec<UnnumberedRecord> {
             ..OperatorCommandRecordBody::default()
         };
         let body = RecordBody::OperatorCommand(body);
-        records.push(UnnumberedRecord { at_ms: pause.written_at.0, cluster: cluster.to_owned(), body });
+        records.push(NewRecord { at_ms: pause.written_at.0, cluster: cluster.to_owned(), body });
     }
     records
 }
 
 /// Returns the findings that playbooks left open, and the regression. Their time does not affect any decision.
-fn disabled_repair_records(saved: &SavedState, cluster: &str, at: UnixMs) -> Vec<UnnumberedRecord> {
+fn disabled_repair_records(saved: &SavedState, cluster: &str, at: UnixMs) -> Vec<NewRecord> {
     let mut records = Vec::new();
     for unresolved in saved.findings_unresolved_by_runs.get(cluster).into_iter().flatten() {
         let body = RunEndBody {
@@ -158,7 +157,7 @@ fn disabled_repair_records(saved: &SavedState, cluster: &str, at: UnixMs) -> Vec
             text: format!("{} left findings open on {}", unresolved.playbook, unresolved.node),
             unresolved_findings: Some(unresolved_entry(unresolved)),
         };
-        records.push(UnnumberedRecord { at_ms: at.0, cluster: cluster.to_owned(), body: RecordBody::RunEnd(body) });
+        records.push(NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body: RecordBody::RunEnd(body) });
     }
     if let Some(regression) = saved.unacknowledged_regressions.get(cluster) {
         records.push(to_row(&JournalRecord::PostRepairRegression(regression.clone()), cluster, at, None));

@@ -16,8 +16,7 @@ use crate::state_transfer_on_rename::{
     ClusterRenameMapping, KnownNode, RenamesRecordBody, detect_renames, numeric_suffix,
 };
 use crate::{
-    JournalError, JournalReader, JournalStartupState, RecordBody, StepIntentRow, UnnumberedRecord, WriteBatch, restore,
-    writer,
+    JournalError, JournalReader, JournalStartupState, NewRecord, RecordBody, StepIntentRow, WriteBatch, restore, writer,
 };
 
 const STAGED_FILE_PREFIX: &str = "import-";
@@ -161,8 +160,8 @@ fn import_batch(export: &ClusterExport, mapping: ClusterRenameMapping, saved: &S
         successors: vec![mapping],
         ..RenamesRecordBody::default()
     };
-    let to_imported_record = |record: &UnnumberedRecord| UnnumberedRecord { cluster: name.clone(), ..record.clone() };
-    let mut records: Vec<UnnumberedRecord> = export.state.records.iter().map(to_imported_record).collect();
+    let to_imported_record = |record: &NewRecord| NewRecord { cluster: name.clone(), ..record.clone() };
+    let mut records: Vec<NewRecord> = export.state.records.iter().map(to_imported_record).collect();
     records.push(new_daemon_wide_record(RecordBody::ClusterOrNodeRenames(renames), now));
     WriteBatch { step_intents, records, ..WriteBatch::default() }
 }

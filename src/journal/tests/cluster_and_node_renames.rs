@@ -47,7 +47,7 @@ impl JournalFixture {
     }
 
     pub(super) fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
-        self.write(record_batch(vec![UnnumberedRecord {
+        self.write(record_batch(vec![NewRecord {
             at_ms: NOW.0,
             cluster: cluster.to_owned(),
             body: raw_body(kind, body),

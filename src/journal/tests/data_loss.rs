@@ -50,7 +50,7 @@ fn rejects_symlink_owned_by_another_user() {
 /// Opens a journal and writes one pause and one intent.
 fn open_with_pause_and_step_intent(dir: &Path) -> OpenedJournal {
     let opened = open_journal(dir);
-    let pause = UnnumberedRecord {
+    let pause = NewRecord {
         body: RecordBody::from_kind_and_json("command", &json!({"command": "pause"})),
         ..test_record(0, NOW.0)
     };

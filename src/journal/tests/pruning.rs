@@ -43,7 +43,7 @@ fn nearly_full_file_is_pruned_for_new_rows() {
     let dir = temp_journal_dir();
     let opened = open_with_limits(dir.path(), NOW, RetentionLimits { max_pages: 400, ..RetentionLimits::default() });
     for number in 0..2_000 {
-        let row = UnnumberedRecord {
+        let row = NewRecord {
             body: raw_body("finding", json!({ "number": number, "fill": "x".repeat(1_000) })),
             ..test_record(number, NOW.0)
         };

@@ -383,7 +383,7 @@ fn preserves_rows_from_newer_versions() {
     let finding = json!({"finding": "vip-lost", "scope": "cluster", "change": "raised", "text": "gone", "severity": 3});
     let notified = json!({"to": ["ops"]});
     let rows = [("finding", finding.clone()), ("notified", notified.clone())];
-    let rows = rows.map(|(kind, json)| UnnumberedRecord { body: raw_body(kind, json), ..test_record(0, NOW.0) });
+    let rows = rows.map(|(kind, json)| NewRecord { body: raw_body(kind, json), ..test_record(0, NOW.0) });
     write_batch(&opened.journal, record_batch(rows.into())).unwrap();
     let page = JournalReader::open(dir.path()).unwrap().recent_records(10, None, &[]).unwrap();
     let [unknown, known] = page.rows.as_slice() else { unreachable!("{page:?}") };

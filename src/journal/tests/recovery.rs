@@ -38,7 +38,7 @@ fn restored_run_has_ended_only_if_it_has_an_end_record() {
     write_batch(&opened.journal, step_outcome_batch("s2")).unwrap();
     let end_record = |cluster: &str, run: &str| {
         let body = json!({"run": run, "state": "failed", "text": "apiserver-down cp1 is not gone"});
-        UnnumberedRecord { cluster: cluster.to_owned(), body: raw_body(RUN_END_KIND, body), ..test_record(0, NOW.0) }
+        NewRecord { cluster: cluster.to_owned(), body: raw_body(RUN_END_KIND, body), ..test_record(0, NOW.0) }
     };
     write_batch(&opened.journal, record_batch(vec![end_record("lab", "run-1"), end_record("home", "run-2")])).unwrap();
     drop(opened);
@@ -57,7 +57,7 @@ fn unfinished_run_is_reported_to_next_process_only() {
     let opened = open_journal(journal_dir.path());
     let run_record = |cluster: &str, kind: &str, run: &str| {
         let body = json!({"run": run, "state": "recovered", "text": "gone"});
-        UnnumberedRecord { cluster: cluster.to_owned(), body: raw_body(kind, body), ..test_record(0, NOW.0) }
+        NewRecord { cluster: cluster.to_owned(), body: raw_body(kind, body), ..test_record(0, NOW.0) }
     };
     let process_start = || run_record("", PROCESS_START_KIND, "");
     let unfinished_runs = |opened: &OpenedJournal| {
@@ -144,7 +144,7 @@ fn restores_open_incidents_and_unresolved_runs() {
     write_batch(&opened.journal, record_batch(history.iter().map(row).collect())).unwrap();
     // Malformed rows and rows with an unknown finding are skipped.
     let malformed = json!({"incident": "I-3", "root": "gone", "findings": 7});
-    let malformed = UnnumberedRecord { body: raw_body("incident", malformed), ..row(&history[0]) };
+    let malformed = NewRecord { body: raw_body("incident", malformed), ..row(&history[0]) };
     write_batch(&opened.journal, record_batch(vec![malformed])).unwrap();
     drop(opened);
     let saved = restore::load_saved_state(&open_journal(journal_dir.path()), None);
@@ -178,7 +178,7 @@ fn restore_ignores_fields_of_the_wrong_type() {
     let journal_dir = temp_journal_dir();
     let opened = open_journal(journal_dir.path());
     let kinds = [RUN_END_KIND, "incident", RUN_SCHEDULED_KIND, "command", "finding", "route"];
-    let malformed = kinds.map(|kind| UnnumberedRecord {
+    let malformed = kinds.map(|kind| NewRecord {
         body: raw_body(
             kind,
             json!({"run": 7, "incident": 8.5, "command": 9, "finding": {}, "change": "cleared", "left": [1]}),
@@ -219,7 +219,7 @@ fn interrupted_steps_are_reported_until_next_start_record() {
     let journal_dir = temp_journal_dir();
     let opened = open_journal(journal_dir.path());
     let body = raw_body(RUN_STARTING_KIND, json!({"run": "run-1"}));
-    let run_starting = UnnumberedRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
+    let run_starting = NewRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
     let batch =
         WriteBatch { records: vec![run_starting], ..step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)]) };
     write_batch(&opened.journal, batch).unwrap();
@@ -233,7 +233,7 @@ fn interrupted_steps_are_reported_until_next_start_record() {
     assert_eq!(steps(&reopened), ["s1"], "the previous open wrote no start record");
     write_batch(
         &reopened.journal,
-        record_batch(vec![UnnumberedRecord { body: raw_body(PROCESS_START_KIND, json!({})), ..test_record(0, NOW.0) }]),
+        record_batch(vec![NewRecord { body: raw_body(PROCESS_START_KIND, json!({})), ..test_record(0, NOW.0) }]),
     )
     .unwrap();
     drop(reopened);

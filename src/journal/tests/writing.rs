@@ -77,7 +77,7 @@ fn full_queue_returns_error_without_blocking() {
 fn full_disk_rejects_whole_batches_and_keeps_earlier_ones() {
     let dir = temp_journal_dir();
     let opened = open_with_limits(dir.path(), NOW, RetentionLimits { max_pages: 40, ..RetentionLimits::default() });
-    let large = || UnnumberedRecord { body: raw_body("finding", json!("x".repeat(3_000))), ..test_record(0, NOW.0) };
+    let large = || NewRecord { body: raw_body("finding", json!("x".repeat(3_000))), ..test_record(0, NOW.0) };
     let mut written = 0;
     let error = loop {
         let step = format!("s{written}");
@@ -102,7 +102,7 @@ fn rejects_oversized_body_and_truncates_long_detail() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
     let body = raw_body("finding", json!("x".repeat(writer::MAX_BODY_BYTES)));
-    let result = write_batch(&opened.journal, record_batch(vec![UnnumberedRecord { body, ..test_record(0, NOW.0) }]));
+    let result = write_batch(&opened.journal, record_batch(vec![NewRecord { body, ..test_record(0, NOW.0) }]));
     assert!(matches!(result, Err(JournalError::RecordTooLarge { .. })));
     write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0)])).unwrap();
     let long = StepOutcomeRow {

@@ -17,7 +17,7 @@ pub use cause::CauseConfidence;
 pub(crate) use cause::{cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay};
 use cause::{cause_text, describe_cause, describe_risk};
 use component_evidence::{describe_differences, describe_log_quotes};
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedFact, WorkingApiEvidence};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedNodeCondition, WorkingApiEvidence};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::incident::Incident;
 use defib_engine::interface::status::{ClusterStatus, Finding};
@@ -299,8 +299,8 @@ pub(crate) fn working_api_evidence(status: &ClusterStatus) -> Option<WorkingApiE
     {
         return None;
     }
-    status.node_metrics.values().flat_map(|metrics| &metrics.observed_facts).find_map(|fact| match fact {
-        ObservedFact::ApiWorksDespiteDownPorts(evidence) => Some(*evidence),
+    status.node_metrics.values().flat_map(|metrics| &metrics.observed_node_conditions).find_map(|fact| match fact {
+        ObservedNodeCondition::ApiWorksDespiteDownPorts(evidence) => Some(*evidence),
         _ => None,
     })
 }

@@ -9,7 +9,7 @@ use defib_engine::safety::action_ledger::RateLimitUsage;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::record_body::PauseEntry;
-use defib_journal::{HeadlineTextParts, NotificationAck, RECORD_VERSION, RecordBody, UnnumberedRecord, record_body};
+use defib_journal::{HeadlineTextParts, NewRecord, NotificationAck, RECORD_VERSION, RecordBody, record_body};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -162,7 +162,7 @@ impl ClusterStateJson {
     }
 
     /// Returns whether no failure is known but one cannot be ruled out.
-    pub fn is_inconclusive(&self) -> bool {
+    pub fn cannot_rule_out_failure(&self) -> bool {
         let is_unanswered = |unknown: &UnevaluatedFindingJson| {
             unknown.is_outage_or_degraded() && super::status_cell::unconfigured_probe(unknown).is_none()
         };
@@ -176,7 +176,7 @@ impl ClusterStateJson {
         let known =
             if self.open_findings.iter().any(OpenFindingJson::is_outage_or_degraded) { "outage" } else { "healthy" };
         ClusterStateJson {
-            legacy_health_level: if self.is_inconclusive() { "unknown" } else { known }.to_owned(),
+            legacy_health_level: if self.cannot_rule_out_failure() { "unknown" } else { known }.to_owned(),
             ..self
         }
     }
@@ -519,7 +519,7 @@ fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJso
 }
 
 /// Converts a journal record for clients that follow the event stream.
-pub fn record_to_json(revision: u64, record: &UnnumberedRecord) -> EventRecordJson {
+pub fn record_to_json(revision: u64, record: &NewRecord) -> EventRecordJson {
     EventRecordJson {
         revision,
         at_ms: record.at_ms,

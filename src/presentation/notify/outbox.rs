@@ -12,7 +12,7 @@ use std::time::Duration;
 use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_journal::{
-    Journal, NotificationBody, NotificationDeliveredBody, RecordBody, RecordRow, UnnumberedRecord, WriteBatch,
+    Journal, NewRecord, NotificationBody, NotificationDeliveredBody, RecordBody, RecordRow, WriteBatch,
 };
 use defib_system::clock::Clock;
 use defib_system::subsystem_health;
@@ -123,7 +123,7 @@ impl NotificationOutbox {
             return;
         }
         grouping::sort_notifications_for_grouping(&mut notifications);
-        let to_record = |notification: &NotificationBody| UnnumberedRecord {
+        let to_record = |notification: &NotificationBody| NewRecord {
             at_ms: notification.at_ms,
             cluster: notification.cluster.clone(),
             body: RecordBody::Notification(notification.clone()),
@@ -159,7 +159,7 @@ fn group_for_receiver(
 }
 
 /// Appends records to the journal. Returns whether they reached the disk.
-pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<UnnumberedRecord>) -> bool {
+pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<NewRecord>) -> bool {
     let Some(journal) = journal.upgrade() else { return false };
     let (done_tx, done_rx) = oneshot::channel();
     journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| {
@@ -169,12 +169,12 @@ pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<Unnumbe
     matches!(timeout(JOURNAL_WRITE_TIMEOUT, done_rx).await, Ok(Ok(true)))
 }
 
-fn delivery_record(receiver: &str, key: &str, clock: Clock) -> UnnumberedRecord {
+fn delivery_record(receiver: &str, key: &str, clock: Clock) -> NewRecord {
     let body = RecordBody::NotificationDelivered(NotificationDeliveredBody {
         receiver: receiver.to_owned(),
         idempotency_key: key.to_owned(),
     });
-    UnnumberedRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
+    NewRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
 }
 
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.

@@ -15,7 +15,7 @@ use defib_engine::interface::status::ClusterStatus;
 use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::safety::pause::PauseKind;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::{RecordBody, UnnumberedRecord, record_body};
+use defib_journal::{NewRecord, RecordBody, record_body};
 
 use crate::api::{self, CLUSTER_SCOPE, ClusterStateContext, ClusterWithOperatingMode, FindingKeyJson};
 use crate::status_hub::StatusHubSettings;
@@ -73,7 +73,7 @@ impl ClusterStateRecorder {
     }
 
     /// The rows to write now.
-    pub fn take_due_records(&mut self, config: &StatusHubSettings, now: ClockReading) -> Vec<UnnumberedRecord> {
+    pub fn take_due_records(&mut self, config: &StatusHubSettings, now: ClockReading) -> Vec<NewRecord> {
         let mut rows = Vec::new();
         if self.batch_rate_limit_time.duration_since(now.monotonic) > BATCH_INTERVAL * BATCH_BURST {
             return rows;
@@ -92,7 +92,7 @@ impl ClusterStateRecorder {
             if written_state.as_ref() != Some(&row) {
                 *written_state = Some(row.clone());
                 *row_rate_limit_time = now.monotonic.max(*row_rate_limit_time) + ROW_INTERVAL;
-                rows.push(UnnumberedRecord {
+                rows.push(NewRecord {
                     at_ms: now.wall.0,
                     cluster: name.clone(),
                     body: RecordBody::ClusterState(Box::new(row)),

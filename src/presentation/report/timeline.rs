@@ -15,7 +15,7 @@ use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunStartingBody};
-use defib_journal::{RecordBody, RecordRow, UnnumberedRecord};
+use defib_journal::{NewRecord, RecordBody, RecordRow};
 
 use crate::api::{CLUSTER_SCOPE, is_top_level_symptom};
 use crate::journal_replay::{JournalHistory, RecordSeqAndTime, RecordSignificance};
@@ -188,7 +188,7 @@ impl TimelineBuilder {
     }
 
     /// Applies a record that has no sequence number yet.
-    pub fn apply_new_record(&mut self, record: &UnnumberedRecord) {
+    pub fn apply_new_record(&mut self, record: &NewRecord) {
         self.current_seq = None;
         self.apply(RecordSeqAndTime::unsaved(record.at_ms), &record.cluster, &record.body);
     }
@@ -475,8 +475,8 @@ mod tests {
     }
 
     /// The kind `hold` is a blocker, and its check `authority` is the operator's permission.
-    fn record(at: i64, kind: &str, body: Value) -> UnnumberedRecord {
-        UnnumberedRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_kind_and_json(kind, &body) }
+    fn record(at: i64, kind: &str, body: Value) -> NewRecord {
+        NewRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_kind_and_json(kind, &body) }
     }
 
     #[test]

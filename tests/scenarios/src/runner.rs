@@ -30,7 +30,7 @@ use defib_engine::observation::{
 };
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
-use defib_journal::{UnnumberedRecord, engine_output_to_rows, restore};
+use defib_journal::{NewRecord, engine_output_to_rows, restore};
 
 use self::setup::ClusterSetup;
 use super::world::{START_UNIX_MS, ScenarioWorld, parse_duration};
@@ -72,7 +72,7 @@ pub struct ScenarioRunner {
     /// Batches that an unresponsive store has not acknowledged.
     unacknowledged_batches: VecDeque<JournalBatch>,
     saved_state: SavedState,
-    journal_records: Vec<UnnumberedRecord>,
+    journal_records: Vec<NewRecord>,
     unfinished_step_intents: BTreeMap<PlaybookStepId, StepIntent>,
     /// When each reservation of the journal was made.
     reserved_at: Vec<MonotonicTime>,

@@ -100,7 +100,7 @@ impl SshChannel {
         if session.was_key_rejected {
             *self.key_rejection.lock().await = cache_for(REJECTED_KEY_BACKOFF);
         }
-        let is_network_error = matches!(&error, ProbeError::ServerFailed(failure) if !failure.is_inconclusive());
+        let is_network_error = matches!(&error, ProbeError::ServerFailed(failure) if !failure.is_unusable_response());
         let limit = if is_network_error { MAX_NETWORK_ERROR_BACKOFF } else { MAX_SETUP_ERROR_BACKOFF };
         state.backoff = (state.backoff * 4).clamp(Duration::from_secs(1), limit);
         state.last_error = cache_for(state.backoff);

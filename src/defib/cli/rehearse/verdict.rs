@@ -8,7 +8,7 @@ use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::UnixMs;
 use defib_journal::record_body::{ConditionChange, IncidentRecordBody, StepOutcomeBody};
-use defib_journal::{RecordBody, UnnumberedRecord};
+use defib_journal::{NewRecord, RecordBody};
 use defib_presentation::api::{ClusterHeadline, HealthLevel};
 use defib_presentation::plural::pluralize;
 use defib_presentation::report::{
@@ -202,7 +202,7 @@ impl RehearsalVerdict {
         verdict
     }
 
-    fn apply_record(&mut self, record: &UnnumberedRecord, since_first_fault_ms: u64) {
+    fn apply_record(&mut self, record: &NewRecord, since_first_fault_ms: u64) {
         match &record.body {
             RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
                 let name = &finding.finding;
@@ -445,7 +445,7 @@ impl RehearsalVerdict {
 }
 
 /// The findings that these records leave open.
-fn open_findings(records: &[UnnumberedRecord]) -> BTreeSet<String> {
+fn open_findings(records: &[NewRecord]) -> BTreeSet<String> {
     let mut open = BTreeSet::new();
     for record in records {
         let RecordBody::Finding(finding) = &record.body else { continue };
@@ -504,7 +504,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn record(after_s: u32, kind: &str, body: Value) -> UnnumberedRecord {
+    fn record(after_s: u32, kind: &str, body: Value) -> NewRecord {
         engine_output_to_rows::new_daemon_wide_record(
             RecordBody::from_kind_and_json(kind, &body),
             SIMULATION_START_TIME.later_by(crate::daemon::rehearsal::DELAY_BEFORE_FIRST_EVENT + SECOND * after_s),
@@ -514,7 +514,7 @@ mod tests {
     fn rehearsal_result(
         end_reason: RehearsalEndReason,
         api_availability_changes: &[(u32, bool)],
-        records: Vec<UnnumberedRecord>,
+        records: Vec<NewRecord>,
     ) -> RehearsalResult {
         let api_availability_changes =
             api_availability_changes.iter().map(|(at, is_available)| (SECOND * *at, *is_available)).collect();

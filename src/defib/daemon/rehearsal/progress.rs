@@ -7,7 +7,7 @@ use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::{ClusterStatus, ProposedRun};
 use defib_engine::reason::UnknownVerdictReason;
 use defib_engine::time::MonotonicTime;
-use defib_journal::UnnumberedRecord;
+use defib_journal::NewRecord;
 use defib_simulator::model_events::{ModelChangeDetector, ModelEvent};
 use defib_simulator::scenario::{Scenario, ScenarioEvent};
 use defib_simulator::{ClusterModel, MODEL_TIME_STEP};
@@ -49,7 +49,7 @@ pub(super) struct RehearsalProgress {
     available_since: Option<MonotonicTime>,
     /// How long the API must be available before the rehearsal ends.
     steady_period: Duration,
-    records: Vec<UnnumberedRecord>,
+    records: Vec<NewRecord>,
     pub(super) is_finished: bool,
 }
 
@@ -186,7 +186,7 @@ impl RehearsalProgress {
         applied
     }
 
-    pub(super) fn push_record(&mut self, record: UnnumberedRecord) {
+    pub(super) fn push_record(&mut self, record: NewRecord) {
         if self.records.len() < MAX_RECORDS {
             self.records.push(record);
         }

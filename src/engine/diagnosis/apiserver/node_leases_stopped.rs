@@ -133,8 +133,9 @@ pub(crate) fn leases_if_most_stopped<'a>(
         if view.nodes().iter().any(|node| view.is_apiserver_ready(node)) {
             return Ok(None);
         }
-        let unknown_reason =
-            |node: &NodeName| view.lookup_node_probe(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
+        let unknown_reason = |node: &NodeName| {
+            view.lookup_node_probe(node, ProbeKind::Apiserver).no_usable_result_reason(ProbeKind::Apiserver)
+        };
         return view.apiserver_nodes().find_map(unknown_reason).map_or(Ok(None), Err);
     }
     match report_with_most_lease_renewals(view)? {

@@ -70,7 +70,8 @@ enum ApiserverState {
 fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
     let failed_or_unknown = |kind| {
         let lookup = view.lookup_node_probe(node, kind);
-        let is_inconclusive = lookup.failure().map_or(lookup.probe_data().is_none(), ProbeFailure::is_inconclusive);
+        let is_inconclusive =
+            lookup.failure().map_or(lookup.probe_data().is_none(), ProbeFailure::is_unusable_response);
         if is_inconclusive {
             ApiserverState::Unknown(lookup.missing_data_reason(kind))
         } else {

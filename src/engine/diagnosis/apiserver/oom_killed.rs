@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use super::mirror_pods::current_mirror_pods;
-use crate::diagnosis::memory::{self, MIB};
+use crate::diagnosis::oom_analysis::{self, MIB};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, etcd};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
@@ -102,7 +102,7 @@ pub(crate) fn assess_oom_kills(
             None => return RuleVerdict::ConditionAbsent,
         }
     }
-    let Some(kills) = memory::oom_kills_since_memory_increase(view, node) else {
+    let Some(kills) = oom_analysis::oom_kills_since_memory_increase(view, node) else {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };
     let recent: Vec<_> = kills.iter().filter(|(kill, age)| kill.process_name == process && *age < window).collect();
@@ -116,7 +116,8 @@ pub(crate) fn assess_oom_kills(
         1 => ("once".to_owned(), ""),
         count => (format!("{count} times"), "most recently "),
     };
-    let details = memory::describe_memory_growth(view, node, *age) + &memory::describe_oom_victim_choice(last_kill);
+    let details =
+        oom_analysis::describe_memory_growth(view, node, *age) + &oom_analysis::describe_oom_victim_choice(last_kill);
     let text = format!(
         "the process was killed {times} in the last {} ({latest}{} ago{size}){details}",
         HumanDuration(window),

@@ -5,7 +5,7 @@
 //! member is unhealthy: defragmentation blocks its member.
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
-use crate::diagnosis::memory::MIB;
+use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};

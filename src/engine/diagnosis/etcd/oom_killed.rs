@@ -4,7 +4,7 @@
 //! a list of everything can take gigabytes within seconds.
 
 use crate::diagnosis::apiserver::oom_killed::{ADD_NODE_MEMORY_STEP, RESIZE_VM_STEP, assess_oom_kills};
-use crate::diagnosis::memory::ETCD_PROCESS_NAME;
+use crate::diagnosis::oom_analysis::ETCD_PROCESS_NAME;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::Severity;
 use crate::finding::threshold::{Threshold, ThresholdUnit};

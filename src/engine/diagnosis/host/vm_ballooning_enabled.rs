@@ -7,7 +7,7 @@
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::memory::MIB;
+use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, VirtualMachine};

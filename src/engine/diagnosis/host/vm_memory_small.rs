@@ -6,7 +6,7 @@
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::memory::MIB;
+use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::apiserver::oom_killed::{RAISE_MEMORY_REQUEST_STEP, RESIZE_VM_STEP};
-use crate::diagnosis::memory::{self, MIB};
+use crate::diagnosis::oom_analysis::{self, MIB};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
@@ -86,7 +86,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     }
     let available_mib = available / MIB;
     let total_mib = total / MIB;
-    let growth = memory::describe_memory_growth(view, node, Duration::ZERO);
+    let growth = oom_analysis::describe_memory_growth(view, node, Duration::ZERO);
     let swap =
         machine.swap.map(|swap| format!(", and {} MiB of swap is in use", swap.used_bytes / MIB)).unwrap_or_default();
     let bound =

@@ -47,9 +47,9 @@ pub(crate) fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open:
             }
             ProbeLookup::Fresh(observation) => match &observation.outcome {
                 ProbeOutcome::Unhealthy(failure) => failures.push(failure.to_string()),
-                _ => unknown = unknown.or(view.lookup_node_probe(node, kind).unknown_reason(kind)),
+                _ => unknown = unknown.or(view.lookup_node_probe(node, kind).no_usable_result_reason(kind)),
             },
-            lookup => unknown = unknown.or(lookup.unknown_reason(kind)),
+            lookup => unknown = unknown.or(lookup.no_usable_result_reason(kind)),
         }
     }
     match unknown {

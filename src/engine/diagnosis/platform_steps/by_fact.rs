@@ -1,6 +1,6 @@
 //! The steps that replace a rule's general steps once an observed fact has ruled those out.
 
-use super::ObservedFact;
+use super::ObservedNodeCondition;
 use crate::diagnosis::apiserver::oom_killed::{RAISE_MEMORY_REQUEST_STEP, RESIZE_VM_STEP};
 use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, READ_SERVICE_LOGS_STEP, READ_VIP_MANAGER_LOG_STEP};
 use crate::diagnosis::vip::{INTERPRET_VIP_LOG_STEP, READ_TALOS_VIP_LOG_STEP};
@@ -10,7 +10,7 @@ use crate::observation::{PodStartFailureKind, ServiceState};
 struct FactSteps {
     rules: &'static [&'static DiagnosisRule],
     /// Any one of these is enough.
-    facts: &'static [ObservedFact],
+    facts: &'static [ObservedNodeCondition],
     steps: &'static [&'static str],
     platforms: Platforms,
 }
@@ -40,7 +40,7 @@ const FIX_POD_ERROR: &str =
 static STEPS_BY_FACT: &[FactSteps] = &[
     FactSteps {
         rules: &[&machine::disk_failing::RULE],
-        facts: &[ObservedFact::FilesystemErrorOnly],
+        facts: &[ObservedNodeCondition::FilesystemErrorOnly],
         steps: &[
             "Run `defib snapshot`. If the filesystem is shut down or read-only and the other nodes are healthy, force \
              a reboot of {node}{how-to-reset}. A clean reboot may hang.",
@@ -51,7 +51,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedFact::Upgrading],
+        facts: &[ObservedNodeCondition::Upgrading],
         steps: &[
             "Do not upgrade other nodes. If {node} is not back 5 minutes after its upgrade, check its console for a \
              boot error, a missing driver or a changed interface name or address.",
@@ -61,7 +61,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedFact::Resetting],
+        facts: &[ObservedNodeCondition::Resetting],
         steps: &[
             "{node} was being reset, which erases its configuration and data. Unless you intended that, stop the tool \
              that triggered it.",
@@ -72,7 +72,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedFact::GoingDown],
+        facts: &[ObservedNodeCondition::GoingDown],
         steps: &[
             "{node} was rebooting or shutting down. Allow 5 minutes for the boot, and watch its console. Find the \
              change or tool that triggered this, and keep it from rebooting more nodes.",
@@ -83,7 +83,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedFact::VmRunning],
+        facts: &[ObservedNodeCondition::VmRunning],
         steps: &[
             "The VM is running, so check its console. If it shows a panic or a stuck boot, power-cycle \
              {node}{how-to-reset}.",
@@ -94,7 +94,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::slow_to_start::RULE, &machine::booting::RULE],
-        facts: &[ObservedFact::NodeAccessDown],
+        facts: &[ObservedNodeCondition::NodeAccessDown],
         steps: &[
             "Check the console of {node} to see what the boot is waiting for, such as a disk, its encryption key, DNS \
              or time sync.",
@@ -105,7 +105,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::slow_to_start::RULE, &machine::serving_but_boot_unfinished::RULE],
-        facts: &[ObservedFact::GoingDown],
+        facts: &[ObservedNodeCondition::GoingDown],
         steps: &[
             "Find the task that does not finish, such as a drain, an image pull or an unmount: `talosctl -n {address} \
              dmesg`.",
@@ -116,13 +116,16 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::kubelet_down::RULE],
-        facts: &[ObservedFact::Kubelet(ServiceState::Restarting)],
+        facts: &[ObservedNodeCondition::Kubelet(ServiceState::Restarting)],
         steps: &[READ_TALOS_KUBELET_LOG, FIX_SERVICE_ERROR],
         platforms: Platforms::WithKubeadmSteps(&[READ_SERVICE_LOGS_STEP, FIX_SERVICE_ERROR]),
     },
     FactSteps {
         rules: &[&machine::kubelet_down::RULE],
-        facts: &[ObservedFact::Kubelet(ServiceState::Waiting), ObservedFact::Kubelet(ServiceState::Starting)],
+        facts: &[
+            ObservedNodeCondition::Kubelet(ServiceState::Waiting),
+            ObservedNodeCondition::Kubelet(ServiceState::Starting),
+        ],
         steps: &[
             CHECK_TALOS_KUBELET_SERVICE,
             "If the kubelet ran before, check why it exited: `talosctl -n {address} logs kubelet`.",
@@ -136,7 +139,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::kubelet_down::RULE, &machine::slow_to_start::RULE, &machine::booting::RULE],
-        facts: &[ObservedFact::Kubelet(ServiceState::Preparing)],
+        facts: &[ObservedNodeCondition::Kubelet(ServiceState::Preparing)],
         steps: &[
             CHECK_TALOS_KUBELET_SERVICE,
             "If it is pulling its image, check the image tag, and that {node} can resolve and reach the registry.",
@@ -145,7 +148,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::container_runtime_unhealthy::RULE],
-        facts: &[ObservedFact::RuntimeFailsToStart],
+        facts: &[ObservedNodeCondition::RuntimeFailsToStart],
         steps: &[
             "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
              containerd`.",
@@ -161,7 +164,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&apiserver::oom_killed::RULE],
-        facts: &[ObservedFact::OomKillDespiteFreeMemory],
+        facts: &[ObservedNodeCondition::OomKillDespiteFreeMemory],
         steps: &[
             "{node} has free memory, so check what killed the process: `talosctl -n {address} dmesg`. If it was the \
              Talos OOM controller, relax its trigger in `OOMConfig` or upgrade Talos. If it was the pod's limit, \
@@ -172,13 +175,13 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&machine::memory_short::RULE],
-        facts: &[ObservedFact::ApiserverUsedMostMemory],
+        facts: &[ObservedNodeCondition::ApiserverUsedMostMemory],
         steps: &[RESIZE_VM_STEP, FIND_HEAVY_CLIENT, RAISE_MEMORY_REQUEST_STEP],
         platforms: Platforms::WithKubeadmSteps(&[RESIZE_VM_STEP, FIND_HEAVY_CLIENT]),
     },
     FactSteps {
         rules: &[&machine::kubelet_down::RULE],
-        facts: &[ObservedFact::Kubelet(ServiceState::Stopping)],
+        facts: &[ObservedNodeCondition::Kubelet(ServiceState::Stopping)],
         steps: &[
             "Look for a hung process or mount: `talosctl -n {address} dmesg`.",
             "If the kubelet does not stop and the other nodes are healthy, force a reboot of {node}{how-to-reset}.",
@@ -187,37 +190,37 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&apiserver::down::RULE],
-        facts: &[ObservedFact::ApiserverPodNotStarted(PodStartFailureKind::ImageUnavailable)],
+        facts: &[ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::ImageUnavailable)],
         steps: &[FIX_IMAGE_PULL, READ_TALOS_KUBELET_LOG],
         platforms: Platforms::WithKubeadmSteps(&[FIX_IMAGE_PULL, READ_SERVICE_LOGS_STEP]),
     },
     FactSteps {
         rules: &[&apiserver::down::RULE],
-        facts: &[ObservedFact::ApiserverPodNotStarted(PodStartFailureKind::PullingImage)],
+        facts: &[ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::PullingImage)],
         steps: &["If the pull takes more than 5 minutes, check the connection from {node} to the registry."],
         platforms: Platforms::All,
     },
     FactSteps {
         rules: &[&apiserver::down::RULE],
         facts: &[
-            ObservedFact::ApiserverPodNotStarted(PodStartFailureKind::SandboxCreationFailed),
-            ObservedFact::ApiserverPodNotStarted(PodStartFailureKind::ContainerCreationFailed),
-            ObservedFact::ApiserverPodNotStarted(PodStartFailureKind::ContainerStartFailed),
-            ObservedFact::ApiserverPodNotStarted(PodStartFailureKind::AdmissionRejected),
-            ObservedFact::ApiserverPodNotStarted(PodStartFailureKind::InvalidManifest),
+            ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::SandboxCreationFailed),
+            ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::ContainerCreationFailed),
+            ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::ContainerStartFailed),
+            ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::AdmissionRejected),
+            ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::InvalidManifest),
         ],
         steps: &[FIX_POD_ERROR, READ_TALOS_KUBELET_LOG],
         platforms: Platforms::WithKubeadmSteps(&[FIX_POD_ERROR, READ_SERVICE_LOGS_STEP]),
     },
     FactSteps {
         rules: &[&vip::lost::RULE, &vip::load_balancer_down::RULE],
-        facts: &[ObservedFact::VipMissingFromCertificate],
+        facts: &[ObservedNodeCondition::VipMissingFromCertificate],
         steps: &[BYPASS_VIP_STEP, "Add {vip} to the SANs of the API server certificates, and reissue them."],
         platforms: Platforms::All,
     },
     FactSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedFact::ForeignServerAtVip],
+        facts: &[ObservedNodeCondition::ForeignServerAtVip],
         steps: &[
             BYPASS_VIP_STEP,
             "Find the host that has {vip} by its MAC address. If it is your load balancer, check its proxy. If it is a \
@@ -227,7 +230,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedFact::VipAcceptsButHangs],
+        facts: &[ObservedNodeCondition::VipAcceptsButHangs],
         steps: &[
             BYPASS_VIP_STEP,
             "Connections to {vip} open but carry no data. If it is a proxy, check its backends and connection limit. \
@@ -237,7 +240,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedFact::VipHolderReady],
+        facts: &[ObservedNodeCondition::VipHolderReady],
         steps: &[
             BYPASS_VIP_STEP,
             "Check that the VIP is on the right interface, and that the router's ARP entry or BGP route for {vip} \
@@ -247,7 +250,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&vip::lost::RULE, &vip::flapping::RULE],
-        facts: &[ObservedFact::KubeVipFailing],
+        facts: &[ObservedNodeCondition::KubeVipFailing],
         steps: &[
             "Find a kube-vip container ID: `talosctl -n {addresses} containers -k`. Then check its logs: `talosctl -n \
              {address} logs -k ID`.",
@@ -258,7 +261,7 @@ static STEPS_BY_FACT: &[FactSteps] = &[
     },
     FactSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedFact::NoVipHolder],
+        facts: &[ObservedNodeCondition::NoVipHolder],
         steps: &[BYPASS_VIP_STEP, READ_TALOS_VIP_LOG_STEP, CHECK_VIP_SETTINGS],
         platforms: Platforms::WithKubeadmSteps(&[BYPASS_VIP_STEP, READ_VIP_MANAGER_LOG_STEP, CHECK_VIP_SETTINGS]),
     },
@@ -270,12 +273,16 @@ impl DiagnosisRule {
     }
 
     /// Returns one set of facts for each list of steps that the rule has, so that tests can check all steps.
-    pub fn facts_of_all_step_variants(&self) -> impl Iterator<Item = &'static [ObservedFact]> {
+    pub fn facts_of_all_step_variants(&self) -> impl Iterator<Item = &'static [ObservedNodeCondition]> {
         self.fact_steps().map(|entry| entry.facts).chain([&[][..]])
     }
 
     /// Returns `None` if the rule's general steps apply.
-    pub(super) fn steps_for_facts(&self, facts: &[ObservedFact], is_talos: bool) -> Option<&'static [&'static str]> {
+    pub(super) fn steps_for_facts(
+        &self,
+        facts: &[ObservedNodeCondition],
+        is_talos: bool,
+    ) -> Option<&'static [&'static str]> {
         let entry = self.fact_steps().find(|entry| entry.facts.iter().any(|fact| facts.contains(fact)))?;
         match entry.platforms {
             Platforms::TalosOnly if !is_talos => None,

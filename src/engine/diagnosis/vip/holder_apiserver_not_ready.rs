@@ -58,7 +58,9 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     }
     let Some(ProbeData::Vip(vip)) = lookup.probe_data() else {
         // `vip-lost` covers a VIP that does not respond.
-        return lookup.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
+        return lookup
+            .no_usable_result_reason(ProbeKind::Vip)
+            .map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
     };
     if vip.is_ready {
         return RuleVerdict::ConditionAbsent;

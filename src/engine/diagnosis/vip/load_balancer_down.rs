@@ -65,7 +65,11 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
             "the load balancer forwards to an API server that is not ready".to_owned()
         }
         (_, Some(failure)) if is_endpoint_unreachable => failure.to_string(),
-        _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown),
+        _ => {
+            return probe
+                .no_usable_result_reason(ProbeKind::Vip)
+                .map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
+        }
     };
     if view.apiserver_nodes().count() == 1 {
         return RuleVerdict::raised(format!("{fault}, although the API server is ready"));

@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     match lookup.failure() {
         // Some machine holds the VIP and responds: `vip-refuses` reports how.
         Some(ProbeFailure::ErrorStatus { .. }) => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip)),
-        Some(failure) if failure.is_inconclusive() => {
+        Some(failure) if failure.is_unusable_response() => {
             if any_apiserver_has_same_failure(view, failure) {
                 return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
             }

@@ -2,7 +2,7 @@
 
 use super::flapping::VIP_MOVE_WINDOW;
 use crate::action::RestartableContainer;
-use crate::diagnosis::ObservedFact;
+use crate::diagnosis::ObservedNodeCondition;
 use crate::interface::settings::VipProvider;
 use crate::observation::{NodeName, PodContainer, ProbeFailure, TimeoutStage, TlsFault};
 use crate::reason::join_with_and;
@@ -39,32 +39,36 @@ pub(crate) fn describe_kube_vip_fault(view: &ClusterView<'_>) -> Option<String> 
 }
 
 /// Returns where a failing VIP is, if that is known.
-pub(crate) fn failed_vip_fact(view: &ClusterView<'_>) -> Option<ObservedFact> {
+pub(crate) fn failed_vip_fact(view: &ClusterView<'_>) -> Option<ObservedNodeCondition> {
     let failure = view.lookup_vip_probe().failure()?;
     let lacks_vip = |node: &NodeName| view.reports_holding_vip(node) == Some(false);
     let are_all_ready = view.apiserver_nodes().all(|node| view.is_apiserver_ready(node));
     let is_refused_by_other_host = failure.is_port_closed() && are_all_ready;
     if matches!(failure, ProbeFailure::Tls { fault: TlsFault::NameMismatch, .. }) {
-        Some(ObservedFact::VipMissingFromCertificate)
+        Some(ObservedNodeCondition::VipMissingFromCertificate)
     } else if view.has_load_balancer() {
         None
-    } else if failure.is_inconclusive() || is_refused_by_other_host {
-        Some(ObservedFact::ForeignServerAtVip)
+    } else if failure.is_unusable_response() || is_refused_by_other_host {
+        Some(ObservedNodeCondition::ForeignServerAtVip)
     } else if are_all_ready && *failure == ProbeFailure::Timeout(TimeoutStage::Handshake) {
-        Some(ObservedFact::VipAcceptsButHangs)
+        Some(ObservedNodeCondition::VipAcceptsButHangs)
     } else if view.vip_holder_from_nodes().is_some_and(|node| view.is_apiserver_ready(node)) {
-        Some(ObservedFact::VipHolderReady)
+        Some(ObservedNodeCondition::VipHolderReady)
     } else {
-        view.apiserver_nodes().all(lacks_vip).then_some(ObservedFact::NoVipHolder)
+        view.apiserver_nodes().all(lacks_vip).then_some(ObservedNodeCondition::NoVipHolder)
     }
 }
 
 /// Describes what bears on a VIP that does not respond.
 pub(super) fn describe_failed_vip(view: &ClusterView<'_>) -> Option<String> {
     let location = match failed_vip_fact(view) {
-        Some(ObservedFact::ForeignServerAtVip) => Some("a host has the address, but nothing listens there".to_owned()),
-        Some(ObservedFact::VipHolderReady) => view.vip_holder_from_nodes().map(|node| format!("{node} holds the VIP")),
-        Some(ObservedFact::NoVipHolder) => Some("no control plane node holds the VIP".to_owned()),
+        Some(ObservedNodeCondition::ForeignServerAtVip) => {
+            Some("a host has the address, but nothing listens there".to_owned())
+        }
+        Some(ObservedNodeCondition::VipHolderReady) => {
+            view.vip_holder_from_nodes().map(|node| format!("{node} holds the VIP"))
+        }
+        Some(ObservedNodeCondition::NoVipHolder) => Some("no control plane node holds the VIP".to_owned()),
         _ => None,
     };
     describe_kube_vip_fault(view).into_iter().chain(location).reduce(|first, second| format!("{first}, and {second}"))

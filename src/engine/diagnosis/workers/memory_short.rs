@@ -5,7 +5,7 @@
 //! memory, and `{mib}` is the recommended size.
 
 use super::{assess_workers, format_worker_list};
-use crate::diagnosis::memory::{self, MIB};
+use crate::diagnosis::oom_analysis::{self, MIB};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{OomKill, OomReport, OomScope, ProbeKind, WorkerNode, WorkerPool, WorkerTalosReport};
@@ -80,7 +80,7 @@ fn describe_worker(worker: &WorkerNode) -> String {
         Some(kill) => format!(
             "{name} ({total} MiB) ran out of memory {} ago, and the {} process was OOM-killed",
             HumanDuration(kill.age),
-            memory::process_display_name(&kill.process_name)
+            oom_analysis::process_display_name(&kill.process_name)
         ),
         None => {
             format!("{name} has {} MiB of its {total} MiB of memory available", machine.memory_available_bytes / MIB)

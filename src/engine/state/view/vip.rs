@@ -135,7 +135,7 @@ impl<'a> ClusterView<'a> {
                 "the server at the VIP has a certificate from this cluster's CA, but the VIP is not in its SANs"
                     .to_owned(),
             ),
-            Some(failure) if failure.is_inconclusive() => {
+            Some(failure) if failure.is_unusable_response() => {
                 let all_known =
                     self.apiserver_nodes().all(|node| self.node_probe_data::<ApiserverStatus>(node).is_ok());
                 let verdict = if all_known {

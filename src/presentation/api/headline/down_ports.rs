@@ -2,7 +2,7 @@
 //!
 //! Works on the templates of all rules, because a command's binary and address placeholder show which port it needs.
 
-use defib_engine::diagnosis::ObservedFact;
+use defib_engine::diagnosis::ObservedNodeCondition;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::NodeName;
 
@@ -34,25 +34,29 @@ pub(super) struct PortAvailability<'a> {
 impl PortAvailability<'_> {
     /// Whether the node's Talos API or SSH port is down.
     pub(super) fn is_node_access_down(self, node: &NodeName) -> bool {
-        self.has(Some(node), ObservedFact::NodeAccessDown)
+        self.has(Some(node), ObservedNodeCondition::NodeAccessDown)
     }
 
     /// Counts the node's ports for node access, etcd and the API server that are down.
     pub(super) fn down_port_count(self, node: &NodeName) -> usize {
-        let facts = [ObservedFact::NodeAccessDown, ObservedFact::EtcdPortDown, ObservedFact::ApiserverPortDown];
+        let facts = [
+            ObservedNodeCondition::NodeAccessDown,
+            ObservedNodeCondition::EtcdPortDown,
+            ObservedNodeCondition::ApiserverPortDown,
+        ];
         facts.into_iter().filter(|fact| self.has(Some(node), *fact)).count()
     }
 
-    fn has(self, node: Option<&NodeName>, fact: ObservedFact) -> bool {
+    fn has(self, node: Option<&NodeName>, fact: ObservedNodeCondition) -> bool {
         let metrics = node.and_then(|node| self.status.node_metrics.get(node));
-        metrics.is_some_and(|metrics| metrics.observed_facts.contains(&fact))
+        metrics.is_some_and(|metrics| metrics.observed_node_conditions.contains(&fact))
     }
 
     /// Whether the port is down on every node that has it.
-    fn is_down_everywhere(self, fact: ObservedFact) -> bool {
+    fn is_down_everywhere(self, fact: ObservedNodeCondition) -> bool {
         let nodes = self.status.node_metrics.keys().filter(|node| match fact {
-            ObservedFact::ApiserverPortDown => self.status.topology.runs_apiserver(node),
-            ObservedFact::EtcdPortDown => self.status.topology.runs_etcd(node),
+            ObservedNodeCondition::ApiserverPortDown => self.status.topology.runs_apiserver(node),
+            ObservedNodeCondition::EtcdPortDown => self.status.topology.runs_etcd(node),
             _ => true,
         });
         nodes.map(|node| self.has(Some(node), fact)).min() == Some(true)
@@ -85,12 +89,12 @@ impl PortAvailability<'_> {
 
     fn reroute(self, template: &str) -> String {
         let mut step = template.to_owned();
-        if self.has(self.node, ObservedFact::NodeAccessDown) {
+        if self.has(self.node, ObservedNodeCondition::NodeAccessDown) {
             step = step.replace(TALOS_REBOOT_COMMAND, REBOOT_WITHOUT_TALOS);
         }
         // The operator's kubeconfig may point to the VIP or to the failed node.
-        let may_miss_apiserver =
-            self.is_down_everywhere(ObservedFact::VipPortDown) || self.has(self.node, ObservedFact::ApiserverPortDown);
+        let may_miss_apiserver = self.is_down_everywhere(ObservedNodeCondition::VipPortDown)
+            || self.has(self.node, ObservedNodeCondition::ApiserverPortDown);
         if may_miss_apiserver
             && !self.status.api_route.ready_apiserver_nodes.is_empty()
             && !has_command(&step, "kubectl", "-s")
@@ -119,19 +123,21 @@ impl PortAvailability<'_> {
     fn alternative_to(self, sentence: &str) -> Option<&'static str> {
         let uses = |program, arguments| has_command(sentence, program, arguments);
         let holder = self.status.vip_holder.as_ref();
-        if uses("talosctl", "-n {address} ") && self.has(self.node, ObservedFact::NodeAccessDown) {
+        if uses("talosctl", "-n {address} ") && self.has(self.node, ObservedNodeCondition::NodeAccessDown) {
             Some("The Talos API on {node} is not responding, so check the node's console for errors")
-        } else if uses("talosctl", "-n {holder} ") && self.has(holder, ObservedFact::NodeAccessDown) {
+        } else if uses("talosctl", "-n {holder} ") && self.has(holder, ObservedNodeCondition::NodeAccessDown) {
             Some("The Talos API on {holder} is not responding, so check that node's console for errors")
         } else if (uses("talosctl", "-n ") || uses("talosctl", "-e "))
-            && self.is_down_everywhere(ObservedFact::NodeAccessDown)
+            && self.is_down_everywhere(ObservedNodeCondition::NodeAccessDown)
         {
             Some("No Talos API is responding, so check the node consoles, and the firewall between defib and the nodes")
-        } else if uses("kubectl", "-s https://{address}:") && self.has(self.node, ObservedFact::ApiserverPortDown) {
+        } else if uses("kubectl", "-s https://{address}:")
+            && self.has(self.node, ObservedNodeCondition::ApiserverPortDown)
+        {
             Some("The API server on {node} is not responding, so check its logs on the node")
         } else if uses("kubectl", "")
             && !self.status.is_own_network_down
-            && self.is_down_everywhere(ObservedFact::ApiserverPortDown)
+            && self.is_down_everywhere(ObservedNodeCondition::ApiserverPortDown)
         {
             Some("No API server is responding, so check the logs and settings on the node itself")
         } else {
@@ -145,15 +151,15 @@ impl PortAvailability<'_> {
             .iter()
             .any(|command| step.contains(command));
         let needs_shell = SHELL_COMMANDS.iter().any(|command| step.contains(command)) && !step.contains("-host}");
-        if needs_etcd && self.is_down_everywhere(ObservedFact::EtcdPortDown) {
+        if needs_etcd && self.is_down_everywhere(ObservedNodeCondition::EtcdPortDown) {
             Some("No etcd member is responding, so get one running first.")
         } else if needs_etcd
             && !has_command(step, "defib", "")
             && !step.contains("{other}")
-            && self.has(self.node, ObservedFact::EtcdPortDown)
+            && self.has(self.node, ObservedNodeCondition::EtcdPortDown)
         {
             Some("etcd on {node} is not responding, so use another member or get this one running first.")
-        } else if needs_shell && self.has(self.node, ObservedFact::NodeAccessDown) {
+        } else if needs_shell && self.has(self.node, ObservedNodeCondition::NodeAccessDown) {
             Some("defib cannot reach {node} over SSH, so use the node's console.")
         } else {
             None
@@ -169,12 +175,12 @@ mod tests {
 
     /// Returns each step of each rule for cp1, before and after the adaptation. `down_nodes` have all ports down.
     fn adapt_all_steps(down_nodes: &[&str]) -> Vec<(&'static str, String)> {
-        use ObservedFact::{ApiserverPortDown, EtcdPortDown, NodeAccessDown};
+        use ObservedNodeCondition::{ApiserverPortDown, EtcdPortDown, NodeAccessDown};
         let mut status = ClusterStatus::default();
         for node in ["cp1", "cp2"] {
             let mut metrics = NodeMetrics::default();
             if down_nodes.contains(&node) {
-                metrics.observed_facts = vec![NodeAccessDown, ApiserverPortDown, EtcdPortDown];
+                metrics.observed_node_conditions = vec![NodeAccessDown, ApiserverPortDown, EtcdPortDown];
             } else {
                 status.api_route.ready_apiserver_nodes.push(node.to_owned());
             }
@@ -184,9 +190,10 @@ mod tests {
         let mut templates = std::collections::BTreeSet::new();
         for environment in ClusterEnvironment::all() {
             for rule in ALL_RULES {
-                for observed_facts in rule.facts_of_all_step_variants() {
-                    templates
-                        .extend(rule.next_steps(environment, &TemplateVars { observed_facts, ..Default::default() }));
+                for observed_node_conditions in rule.facts_of_all_step_variants() {
+                    templates.extend(
+                        rule.next_steps(environment, &TemplateVars { observed_node_conditions, ..Default::default() }),
+                    );
                 }
             }
         }

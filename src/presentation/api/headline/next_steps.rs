@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::context::is_step_for_unread_log;
-use defib_engine::diagnosis::{self, Component, FailureMode, ObservedFact, OutageImpact, TemplateVars};
+use defib_engine::diagnosis::root_cause_context::is_step_for_unread_log;
+use defib_engine::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, OutageImpact, TemplateVars};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
 
@@ -199,7 +199,10 @@ fn leaves_cause_open(key: &FindingKey) -> bool {
 }
 
 fn was_going_down(status: &ClusterStatus, node: &str) -> bool {
-    status.node_metrics.get(node).is_some_and(|metrics| metrics.observed_facts.contains(&ObservedFact::GoingDown))
+    status
+        .node_metrics
+        .get(node)
+        .is_some_and(|metrics| metrics.observed_node_conditions.contains(&ObservedNodeCondition::GoingDown))
 }
 
 fn is_always_root_cause(key: &FindingKey) -> bool {
@@ -324,7 +327,7 @@ pub(in crate::api) fn outstanding_next_steps(
         has_cpu_priority: metrics.is_some_and(|metrics| metrics.has_cpu_priority),
         busiest_guest_id: metrics.and_then(|metrics| metrics.busiest_guest_id),
         defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location_on_host.as_ref()),
-        observed_facts: value_source.map_or(&[], |metrics| &metrics.observed_facts),
+        observed_node_conditions: value_source.map_or(&[], |metrics| &metrics.observed_node_conditions),
         ..configured
     };
     let Some(rule) = diagnosis::find_rule(key.rule_name) else { return Vec::new() };

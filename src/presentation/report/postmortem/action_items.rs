@@ -4,7 +4,7 @@ use defib_engine::diagnosis;
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::ClusterStatus;
-use defib_journal::{restore, vm_metrics};
+use defib_journal::{restore, vm_details};
 
 use super::{PostmortemBuilder, cited_statement, node_name};
 use crate::api::{self, HealthLevel, ReportStatement, group_by_key};
@@ -14,7 +14,7 @@ use crate::report::status_screen::finding_title;
 impl<'a> PostmortemBuilder<'a> {
     /// Lists what is still wrong, how to prevent a recurrence, and what defib is waiting for.
     pub(super) fn action_items(&self) -> Vec<ReportStatement> {
-        let node_metrics = vm_metrics::vm_metrics_by_node(self.input.rows.iter().map(|row| &row.body));
+        let node_metrics = vm_details::vm_details_by_node(self.input.rows.iter().map(|row| &row.body));
         let recorded = self.history.status_without_findings(self.input.context, self.incident_began_at_ms);
         let status = ClusterStatus { node_metrics, ..recorded };
         let mut lines: Vec<ReportStatement> = Vec::new();

@@ -13,7 +13,7 @@ use defib_journal::record_body::BlockerRecordBody;
 
 use super::cited_statement;
 use super::time_format::format_duration;
-use super::would_have_run::is_permission_blocker;
+use super::would_have_run::is_disallowed_by_config;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
 use crate::report::journal_record_line::{describe_run_outcome, describe_step, summarize_checks};
@@ -291,7 +291,7 @@ fn timed_blockers<'a>(
         let is_relevant = blocker.check != TRIGGER_FINDING_CHECK_NAME
             && !is_not_applicable(blocker)
             && !read_only_playbooks.contains(&blocker.playbook);
-        if is_relevant && !is_permission_blocker(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
+        if is_relevant && !is_disallowed_by_config(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
             timed.push(TimedBlocker { duration_ms, seq: row.seq, blocker });
         }
     }

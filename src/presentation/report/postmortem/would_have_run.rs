@@ -20,7 +20,7 @@ const LEGACY_MODE_BLOCKER_PREFIXES: [&str; 2] = ["the mode is `observe`", "the m
 const LEGACY_UNBLOCK_CONDITIONS: [&str; 1] = ["until it is allowed"];
 
 /// Whether mode `act` and a permission in the configuration would clear this blocker.
-pub(super) fn is_permission_blocker(blocker: &BlockerRecordBody) -> bool {
+pub(super) fn is_disallowed_by_config(blocker: &BlockerRecordBody) -> bool {
     let is_legacy = LEGACY_MODE_BLOCKER_PREFIXES.iter().any(|text| blocker.text.starts_with(text))
         || LEGACY_UNBLOCK_CONDITIONS.contains(&&*blocker.unblock_condition);
     blocker.is_missing_config_permission || blocker.check == OPERATOR_PERMISSION_CHECK_NAME && is_legacy
@@ -37,7 +37,7 @@ struct BlockedInterval<'a> {
 /// Returns the first time at which only a missing permission blocked, and that blocker.
 fn first_opportunity<'a>(intervals: &'a [BlockedInterval<'a>]) -> Option<(i64, &'a BlockedInterval<'a>)> {
     let (permission_intervals, safety_intervals): (Vec<_>, Vec<_>) =
-        intervals.iter().partition(|interval| is_permission_blocker(interval.blocker));
+        intervals.iter().partition(|interval| is_disallowed_by_config(interval.blocker));
     let opportunities = permission_intervals.into_iter().flat_map(|interval| {
         let starts = safety_intervals.iter().map(|safety_interval| safety_interval.until_ms).chain([interval.from_ms]);
         let fits = move |at_ms: &i64| interval.from_ms <= *at_ms && at_ms + MIN_PASSING_MS <= interval.until_ms;

@@ -3,7 +3,7 @@
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::observation::{ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::platform::Platform;
-use defib_journal::{RecordRow, UnnumberedRecord};
+use defib_journal::{NewRecord, RecordRow};
 use defib_presentation::api;
 use defib_presentation::api::{ClusterStateContext, MonitoredClusterInfo};
 use defib_presentation::journal_replay::JournalHistory;
@@ -33,7 +33,7 @@ impl ScenarioRunner {
     /// Returns the lines of the status screen, each with the prefix `| `.
     pub(crate) fn status_screen_lines(&self) -> Vec<String> {
         let state = self.cluster_state();
-        let as_stored = |(seq, row): (i64, &UnnumberedRecord)| RecordRow {
+        let as_stored = |(seq, row): (i64, &NewRecord)| RecordRow {
             seq,
             at_ms: row.at_ms,
             cluster: row.cluster.clone(),

@@ -65,7 +65,7 @@ fn reports_top_memory_users_and_next_victims() {
 
 #[test]
 fn real_apiserver_kill_produces_memory_advice() {
-    let advice = defib_engine::diagnosis::memory::format_memory_advice(
+    let advice = defib_engine::diagnosis::oom_analysis::format_memory_advice(
         "cp1",
         &parse_kills(&[LAB_APISERVER_OOM_REPORT])[0],
         768 * MIB,

@@ -9,7 +9,7 @@ use super::record_body::{ConditionChange, RecordBody};
 
 /// Returns, by node: its VM ID, the guest on the same host that uses the most CPU, whether defib raised the VM's CPU
 /// priority, and the values for the placeholders in the suggested commands.
-pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTreeMap<NodeName, NodeMetrics> {
+pub fn vm_details_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTreeMap<NodeName, NodeMetrics> {
     let mut metrics: BTreeMap<NodeName, NodeMetrics> = BTreeMap::new();
     let mut node_by_run_id: BTreeMap<&str, &NodeName> = BTreeMap::new();
     for row in rows {

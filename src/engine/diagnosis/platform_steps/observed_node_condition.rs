@@ -21,7 +21,7 @@ const SERVICE_AFTER_LAST_RESPONSE: Duration = Duration::from_secs(4);
 /// A fact about one node. Every node also has the facts about the VIP and the whole API. A port is *down* if its
 /// latest probe was refused, was reset or timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ObservedFact {
+pub enum ObservedNodeCondition {
     /// The port of the Talos API or SSH.
     NodeAccessDown,
     ApiserverPortDown,
@@ -65,10 +65,10 @@ pub enum WorkingApiEvidence {
 }
 
 fn is_port_down(lookup: ProbeLookup<'_>) -> bool {
-    lookup.failure().is_some_and(|failure| !failure.is_inconclusive())
+    lookup.failure().is_some_and(|failure| !failure.is_unusable_response())
 }
 
-pub(crate) fn observed_facts(view: &ClusterView<'_>, node: &NodeName) -> Vec<ObservedFact> {
+pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) -> Vec<ObservedNodeCondition> {
     let is_down = |kind| is_port_down(view.lookup_node_probe(node, kind));
     let is_unreachable =
         is_down(ProbeKind::Apiserver) && matches!(unreachable::assess(view, node, false), RuleVerdict::Raised(_));
@@ -76,29 +76,29 @@ pub(crate) fn observed_facts(view: &ClusterView<'_>, node: &NodeName) -> Vec<Obs
     let vm = view.node_probe_data::<VirtualMachine>(node);
     let services = view.node_probe_data::<NodeServices>(node).ok();
     let conditions = [
-        (ObservedFact::NodeAccessDown, is_down(ProbeKind::NodeServices) || is_unreachable),
-        (ObservedFact::ApiserverPortDown, is_down(ProbeKind::Apiserver)),
-        (ObservedFact::EtcdPortDown, is_down(ProbeKind::EtcdStatus)),
-        (ObservedFact::VipPortDown, is_port_down(view.lookup_vip_probe())),
-        (ObservedFact::Upgrading, stage == Some(&LifecycleStage::Upgrading)),
-        (ObservedFact::Resetting, stage == Some(&LifecycleStage::Resetting)),
-        (ObservedFact::GoingDown, stage.is_some_and(LifecycleStage::is_going_down)),
-        (ObservedFact::VmRunning, vm.is_ok_and(|vm| vm.state == VmState::Running)),
-        (ObservedFact::FilesystemErrorOnly, disk_failing::has_only_filesystem_errors(view, node)),
-        (ObservedFact::ApiserverUsedMostMemory, apiserver_used_most_memory(view, node)),
-        (ObservedFact::OomKillDespiteFreeMemory, was_killed_despite_free_memory(view, node)),
-        (ObservedFact::RuntimeFailsToStart, services.is_some_and(is_runtime_restarting)),
-        (ObservedFact::KubeVipFailing, manager::describe_kube_vip_fault(view).is_some()),
+        (ObservedNodeCondition::NodeAccessDown, is_down(ProbeKind::NodeServices) || is_unreachable),
+        (ObservedNodeCondition::ApiserverPortDown, is_down(ProbeKind::Apiserver)),
+        (ObservedNodeCondition::EtcdPortDown, is_down(ProbeKind::EtcdStatus)),
+        (ObservedNodeCondition::VipPortDown, is_port_down(view.lookup_vip_probe())),
+        (ObservedNodeCondition::Upgrading, stage == Some(&LifecycleStage::Upgrading)),
+        (ObservedNodeCondition::Resetting, stage == Some(&LifecycleStage::Resetting)),
+        (ObservedNodeCondition::GoingDown, stage.is_some_and(LifecycleStage::is_going_down)),
+        (ObservedNodeCondition::VmRunning, vm.is_ok_and(|vm| vm.state == VmState::Running)),
+        (ObservedNodeCondition::FilesystemErrorOnly, disk_failing::has_only_filesystem_errors(view, node)),
+        (ObservedNodeCondition::ApiserverUsedMostMemory, apiserver_used_most_memory(view, node)),
+        (ObservedNodeCondition::OomKillDespiteFreeMemory, was_killed_despite_free_memory(view, node)),
+        (ObservedNodeCondition::RuntimeFailsToStart, services.is_some_and(is_runtime_restarting)),
+        (ObservedNodeCondition::KubeVipFailing, manager::describe_kube_vip_fault(view).is_some()),
     ];
     let mut facts: Vec<_> = conditions.into_iter().filter(|(_, holds)| *holds).map(|(fact, _)| fact).collect();
     if let Some(kubelet) = services.and_then(NodeServices::kubelet) {
-        facts.push(ObservedFact::Kubelet(kubelet.state));
+        facts.push(ObservedNodeCondition::Kubelet(kubelet.state));
     }
     if let Some((failure, _)) = view.apiserver_pod_start_failure(node) {
-        facts.push(ObservedFact::ApiserverPodNotStarted(failure.kind));
+        facts.push(ObservedNodeCondition::ApiserverPodNotStarted(failure.kind));
     }
     facts.extend(manager::failed_vip_fact(view));
-    facts.extend(find_working_api_evidence(view).map(ObservedFact::ApiWorksDespiteDownPorts));
+    facts.extend(find_working_api_evidence(view).map(ObservedNodeCondition::ApiWorksDespiteDownPorts));
     facts
 }
 

@@ -6,7 +6,7 @@ use crate::diagnosis::apiserver::{
     apiserver_failed_etcd_check, crash_looping, down, hung, node_leases_stopped, not_ready, oom_killed,
     rejects_requests,
 };
-use crate::diagnosis::memory::{MIB, is_apiserver_or_etcd_kill, is_minor_consumer};
+use crate::diagnosis::oom_analysis::{MIB, is_apiserver_or_etcd_kill, is_minor_consumer};
 use crate::interface::settings::Datastore;
 use crate::observation::{NodeName, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{FindingContext, RootCauseCandidate, steps};
 use crate::diagnosis::etcd::{self, etcd_service, member_unresponsive_since_start, peer_urls_outdated, voter_state};
-use crate::diagnosis::memory::MIB;
+use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Component, apiserver};
 use crate::finding::StackLayer;
 use crate::observation::{EtcdStatus, NodeName, ServiceState};
