@@ -33,7 +33,7 @@ use crate::hypervisor::VmOperationRequest;
 use crate::node_driver::{NodeOperation, NodeOperationRequest};
 
 /// An etcd member's client, with the name of its node.
-type NamedMember = (String, Arc<EtcdMemberClient>);
+type NodeNameAndEtcdClient = (String, Arc<EtcdMemberClient>);
 
 /// Executes steps, each in its own task.
 #[derive(Clone)]
@@ -150,7 +150,7 @@ impl StepExecutor {
 /// The directory, next to the journal, for the files that steps save.
 pub const EVIDENCE_DIR: &str = "evidence";
 
-fn find_member<'a>(members: &'a [NamedMember], node: &str) -> Result<&'a EtcdMemberClient, StepError> {
+fn find_member<'a>(members: &'a [NodeNameAndEtcdClient], node: &str) -> Result<&'a EtcdMemberClient, StepError> {
     match members.iter().find(|(name, _)| name == node) {
         Some((_, member)) => Ok(member),
         None => {

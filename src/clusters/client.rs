@@ -6,7 +6,7 @@
 
 pub mod cluster_api;
 pub mod config_file_credential;
-mod connection_age;
+mod connection_expiry;
 pub mod control_plane_endpoint;
 pub mod disconnect_detection;
 pub mod etcd;

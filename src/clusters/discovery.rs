@@ -23,7 +23,7 @@ pub use config_entry::{ENDPOINT_PSEUDO_NODE_NAME, render_cluster_entry};
 use defib_engine::platform::Platform;
 use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
-pub use endpoint::{DiscoveredEndpoint, EndpointKind, ManagedProvider, ProxyKind, detect_indirect_access};
+pub use endpoint::{DiscoveredEndpoint, EndpointKind, ManagedProvider, ProxyKind, daemon_incompatibility_reason};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 

@@ -15,7 +15,7 @@ mod control_plane_objects;
 pub mod protocol_probes;
 pub mod scheduler;
 mod ssh_watch_cache;
-mod watch_cache;
+mod talos_watch_cache;
 mod workers;
 
 #[cfg(test)]
@@ -49,7 +49,7 @@ use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts, min_conclusive_wait
 use self::apiserver_startup::ApiServerStartupTracker;
 use self::control_plane_objects::ControlPlaneObjectsProbe;
 use self::ssh_watch_cache::SshWatchCache;
-use self::watch_cache::TalosWatchCache;
+use self::talos_watch_cache::TalosWatchCache;
 use self::workers::WorkersProbe;
 pub use self::workers::worker_addresses;
 use crate::client::cluster_api::ClusterApiClient;

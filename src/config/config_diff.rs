@@ -65,7 +65,7 @@ impl ClusterConfig {
     }
 
     /// Returns whether both clusters are probed the same way. The allowed actions may differ.
-    pub fn has_same_probes(&self, other: &ClusterConfig) -> bool {
+    pub fn has_same_probe_settings(&self, other: &ClusterConfig) -> bool {
         let probe_settings = |cluster: &ClusterConfig| ClusterConfig {
             distribution: None,
             datastore: cluster.topology().datastore,
@@ -218,12 +218,12 @@ mod tests {
         let old = cluster_with("");
         let allowed = cluster_with("    arm: [restart-kubelet]\n");
         let vip = cluster_with("    vip: 192.0.2.100\n");
-        assert!(old.has_same_probes(&allowed) && old.has_same_addresses(&allowed));
-        assert!(!old.has_same_probes(&vip) && !old.has_same_addresses(&vip));
+        assert!(old.has_same_probe_settings(&allowed) && old.has_same_addresses(&allowed));
+        assert!(!old.has_same_probe_settings(&vip) && !old.has_same_addresses(&vip));
         let etcd = cluster_with("    etcd: { ca: a, certificate: b, key: c }\n");
-        assert!(!old.has_same_probes(&etcd) && old.has_same_addresses(&etcd));
+        assert!(!old.has_same_probe_settings(&etcd) && old.has_same_addresses(&etcd));
         let mut with_vm = old.clone();
         with_vm.nodes[0].vm_id = Some(101);
-        assert!(!old.has_same_probes(&with_vm) && old.has_same_addresses(&with_vm));
+        assert!(!old.has_same_probe_settings(&with_vm) && old.has_same_addresses(&with_vm));
     }
 }

@@ -215,11 +215,11 @@ fn parse_sources(
     // A reference may point to a playbook that failed to parse, so unknown names are errors only if all files parsed.
     let all_parsed = problems.is_empty();
     // A custom playbook supersedes a conflicting built-in one, and recorded playbooks were already in effect together.
-    let may_conflict = |source: &PlaybookWithSource| {
+    let is_conflict_allowed = |source: &PlaybookWithSource| {
         is_builtin(&source.playbook)
             || origin == PlaybookOrigin::Recording && !custom_files.contains_key(&source.playbook.name)
     };
-    problems.extend(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, may_conflict));
+    problems.extend(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, is_conflict_allowed));
     sources.sort_by_key(|source| priority_key(&source.playbook));
     if problems.is_empty() { Ok(sources) } else { Err(YamlErrors(problems)) }
 }

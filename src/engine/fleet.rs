@@ -286,7 +286,7 @@ impl FleetEngine {
         let is_fresh = |time: MonotonicTime| now.monotonic.duration_since(time) <= max_age;
         let recent_checks = || {
             let checks = self.latest_network_checks.values().flatten();
-            checks.filter(|check| is_fresh(check.finished_at) && !check.outcome.is_due_to_overload())
+            checks.filter(|check| is_fresh(check.finished_at) && !check.outcome.is_due_to_defib_overload())
         };
         let check_responded = recent_checks().any(|check| check.outcome.has_responded());
         let removed_clusters = || self.removed_clusters.values().map(|cluster| (None, cluster));

@@ -39,7 +39,7 @@ pub use hypervisor::{
 };
 pub use leader_election_leases::LeaderElectionLeases;
 pub use log_faults::{DiskError, KernelLogFault, KernelLogFaultKind, PodStartFailure, PodStartFailureKind};
-pub use machine_identity::{MachineIdentity, same_host};
+pub use machine_identity::{MachineIdentity, is_same_hostname};
 pub use node::{LifecycleStage, ManualChange, NodeAccessLevel, NodeService, NodeServices, ServiceRole, ServiceState};
 pub use node_leases::NodeLeases;
 pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
@@ -182,7 +182,7 @@ impl ProbeOutcome {
     }
 
     /// Whether the outcome is unknown because defib itself was late.
-    pub fn is_due_to_overload(&self) -> bool {
+    pub fn is_due_to_defib_overload(&self) -> bool {
         matches!(self, ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded))
     }
 }

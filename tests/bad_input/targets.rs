@@ -137,7 +137,7 @@ fn fuzz_node_script_response(bytes: &[u8]) {
     shown.extend(containers.into_iter().flat_map(|container| [container.name, container.pod, container.id]));
     shown.extend(responses::parse_certificate_files(&text).into_iter().map(|file| file.path));
     shown.extend(responses::parse_identity(&text, None).map(|identity| identity.host_name));
-    shown.extend(responses::parse_boot_stage(&text, &["etcd"]).map(|stage| stage.to_string()));
+    shown.extend(responses::parse_lifecycle_stage(&text, &["etcd"]).map(|stage| stage.to_string()));
     shown.extend(responses::parse_kubelet_log(&text).unwrap_or_default().pod_start_failure.map(|error| error.message));
     assert_printable_and_short(shown);
     for line in text.lines() {

@@ -13,12 +13,12 @@ use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
 use super::step_outcome::StepError;
-use super::{NamedMember, find_member};
+use super::{NodeNameAndEtcdClient, find_member};
 use crate::client::etcd::EtcdMemberClient;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(members: &[NamedMember], from: &str, to: &str, timeout: Duration) -> StepOutcome {
+pub(super) async fn run(members: &[NodeNameAndEtcdClient], from: &str, to: &str, timeout: Duration) -> StepOutcome {
     let deadline = StallAwareInstant::now() + timeout;
     let transfer = async || -> Result<StepOutcome, StepOutcome> {
         let leader = find_member(members, from)?;

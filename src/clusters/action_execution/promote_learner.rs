@@ -7,11 +7,11 @@ use defib_engine::interface::record::StepOutcome;
 use defib_system::timeout_clock::StallAwareInstant;
 
 use super::step_outcome::{StepError, run_multi_part_step};
-use super::{NamedMember, find_member};
+use super::{NodeNameAndEtcdClient, find_member};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(members: &[NamedMember], node: &str, timeout: Duration) -> StepOutcome {
+pub(super) async fn run(members: &[NodeNameAndEtcdClient], node: &str, timeout: Duration) -> StepOutcome {
     let deadline = StallAwareInstant::now() + timeout;
     run_multi_part_step(timeout, async |completed| {
         completed.push(promote(members, node, deadline).await?);
@@ -20,7 +20,11 @@ pub(super) async fn run(members: &[NamedMember], node: &str, timeout: Duration) 
     .await
 }
 
-async fn promote(members: &[NamedMember], node: &str, deadline: StallAwareInstant) -> Result<String, StepError> {
+async fn promote(
+    members: &[NodeNameAndEtcdClient],
+    node: &str,
+    deadline: StallAwareInstant,
+) -> Result<String, StepError> {
     let learner = find_member(members, node)?;
     let status = learner.status(STATUS_TIMEOUT).await;
     let status = status.map_err(|error| StepError::Failed(format!("etcd on {node} is not responding ({error})")))?;

@@ -17,17 +17,17 @@ use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
 use defib_system::timeout_clock::StallAwareInstant;
 
-use super::NamedMember;
+use super::NodeNameAndEtcdClient;
 use super::step_outcome::{self, StepError};
 use crate::etcd_snapshot;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest database must shrink to this percentage of its earlier size.
-const REMAINING_PERCENT_MAX: u64 = 80;
+const MAX_SIZE_AFTER_DEFRAG_PERCENT: u64 = 80;
 const MIB: u64 = 1024 * 1024;
 
 pub(super) async fn run(
-    members: &[NamedMember],
+    members: &[NodeNameAndEtcdClient],
     step: &StepExecutionPermit,
     evidence_dir: &Path,
     timeout: Duration,
@@ -40,7 +40,7 @@ pub(super) async fn run(
 }
 
 async fn reclaim(
-    members: &[NamedMember],
+    members: &[NodeNameAndEtcdClient],
     step: &StepExecutionPermit,
     evidence_dir: &Path,
     deadline: StallAwareInstant,
@@ -72,7 +72,7 @@ async fn reclaim(
     let size_before = largest_db_size(&before);
     let size_after = largest_db_size(&after);
     let sizes = format!("database size is now {} MiB (was {} MiB)", size_after / MIB, size_before / MIB);
-    if size_after.saturating_mul(100) > size_before.saturating_mul(REMAINING_PERCENT_MAX) {
+    if size_after.saturating_mul(100) > size_before.saturating_mul(MAX_SIZE_AFTER_DEFRAG_PERCENT) {
         let reason = format!(
             "{sizes}; the remaining space is in use, so the NOSPACE alarm stays active. Delete data or raise the quota"
         );
@@ -88,7 +88,7 @@ async fn reclaim(
 }
 
 /// Returns the status of every member. Fails if a member is unhealthy or belongs to a different cluster.
-async fn fetch_statuses(members: &[NamedMember]) -> Result<Vec<EtcdStatus>, String> {
+async fn fetch_statuses(members: &[NodeNameAndEtcdClient]) -> Result<Vec<EtcdStatus>, String> {
     let mut statuses = Vec::new();
     for (name, member) in members {
         let status = member
@@ -121,7 +121,7 @@ fn require_healthy(name: &str, status: EtcdStatus) -> Result<EtcdStatus, String>
 }
 
 /// Orders the followers first, because no write succeeds while the leader is being defragmented.
-fn leader_last<'a>(members: &'a [NamedMember], statuses: &[EtcdStatus]) -> Vec<&'a NamedMember> {
+fn leader_last<'a>(members: &'a [NodeNameAndEtcdClient], statuses: &[EtcdStatus]) -> Vec<&'a NodeNameAndEtcdClient> {
     let mut order: Vec<_> = members.iter().zip(statuses).collect();
     order.sort_by_key(|(_, status)| status.member_id == status.leader_id);
     order.into_iter().map(|(member, _)| member).collect()

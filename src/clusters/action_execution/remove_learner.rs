@@ -8,11 +8,11 @@ use defib_engine::observation::EtcdMember;
 use defib_system::timeout_clock::StallAwareInstant;
 
 use super::step_outcome::{StepError, run_multi_part_step};
-use super::{NamedMember, find_member};
+use super::{NodeNameAndEtcdClient, find_member};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(members: &[NamedMember], node: &str, id: u64, timeout: Duration) -> StepOutcome {
+pub(super) async fn run(members: &[NodeNameAndEtcdClient], node: &str, id: u64, timeout: Duration) -> StepOutcome {
     let deadline = StallAwareInstant::now() + timeout;
     run_multi_part_step(timeout, async |completed| {
         completed.push(remove(members, node, id, deadline).await?);
@@ -22,7 +22,7 @@ pub(super) async fn run(members: &[NamedMember], node: &str, id: u64, timeout: D
 }
 
 async fn remove(
-    members: &[NamedMember],
+    members: &[NodeNameAndEtcdClient],
     node: &str,
     id: u64,
     deadline: StallAwareInstant,

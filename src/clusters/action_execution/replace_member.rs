@@ -20,7 +20,7 @@ use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
 use defib_system::timeout_clock::StallAwareInstant;
 
-use super::NamedMember;
+use super::NodeNameAndEtcdClient;
 use super::step_outcome::{self, StepError};
 use crate::client::etcd::{EtcdMemberClient, EtcdStoreHash};
 use crate::client::talos::TalosClient;
@@ -49,7 +49,7 @@ type PeerReport<'a> = (&'a str, &'a EtcdStatus, &'a [ListedMember]);
 /// The etcd membership as the target node's peers report it.
 struct PeerMembership {
     /// The other members, the best one for a snapshot first.
-    peers: Vec<NamedMember>,
+    peers: Vec<NodeNameAndEtcdClient>,
     /// The ID of the target node's member, if the peers still list it.
     target_id: Option<u64>,
     /// Members that the CORRUPT alarm names but that are no longer listed: an earlier attempt may have stopped after
@@ -58,7 +58,7 @@ struct PeerMembership {
 }
 
 pub(super) async fn run(
-    members: &[NamedMember],
+    members: &[NodeNameAndEtcdClient],
     talos: &TalosClient,
     step: &StepExecutionPermit,
     evidence_dir: &Path,
@@ -72,7 +72,7 @@ pub(super) async fn run(
 }
 
 async fn replace(
-    members: &[NamedMember],
+    members: &[NodeNameAndEtcdClient],
     talos: &TalosClient,
     step: &StepExecutionPermit,
     evidence_dir: &Path,
@@ -132,8 +132,8 @@ fn actor_suffix(actor_id: &str) -> String {
 }
 
 /// Queries all peers of the target node. Fails if a peer does not respond or the reports are inconsistent.
-async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerMembership, String> {
-    let mut responses: Vec<(NamedMember, EtcdStatus, Vec<ListedMember>)> = Vec::new();
+async fn query_peers(members: &[NodeNameAndEtcdClient], target_node: &str) -> Result<PeerMembership, String> {
+    let mut responses: Vec<(NodeNameAndEtcdClient, EtcdStatus, Vec<ListedMember>)> = Vec::new();
     for (name, member) in members.iter().filter(|(node, _)| node != target_node) {
         let unresponsive = |error| format!("etcd on {name} is not responding ({error})");
         let status = member.status(STATUS_TIMEOUT).await.map_err(unresponsive)?;
@@ -210,7 +210,7 @@ fn identify_target_member(reports: &[PeerReport<'_>], reported_id: Option<u64>) 
 
 /// Checks that the target node's store differs from those of all peers, which must be equal at the same revision.
 async fn verify_store_diverged(
-    peers: &[NamedMember],
+    peers: &[NodeNameAndEtcdClient],
     target_node: &str,
     target: &EtcdMemberClient,
 ) -> Result<(), String> {
@@ -232,7 +232,7 @@ async fn verify_store_diverged(
 }
 
 async fn fetch_hashes(
-    peers: &[NamedMember],
+    peers: &[NodeNameAndEtcdClient],
     target: &EtcdMemberClient,
 ) -> Result<(Vec<EtcdStoreHash>, EtcdStoreHash), String> {
     let (_, first) = peers.first().ok_or("the etcd member has no peers")?;
@@ -260,7 +260,7 @@ fn store_differs(peer_hashes: &[EtcdStoreHash], target_hash: EtcdStoreHash) -> R
 }
 
 /// Waits until the peers have a leader among them, because the removed member may have been the leader.
-async fn wait_for_leader(peers: &[NamedMember], deadline: StallAwareInstant) -> Result<(), String> {
+async fn wait_for_leader(peers: &[NodeNameAndEtcdClient], deadline: StallAwareInstant) -> Result<(), String> {
     loop {
         let mut leaders = Vec::new();
         let mut member_ids = Vec::new();

@@ -6,7 +6,7 @@ const LISTENING: &str = "defib_lifeline_listening";
 const OPEN_CONNECTIONS: &str = "defib_lifeline_connections";
 const CONNECTIONS_ENDED: &str = "defib_lifeline_connections_ended_total";
 const BYTES_FORWARDED: &str = "defib_lifeline_bytes_total";
-const CONNECTIONS_REFUSED: &str = "defib_lifeline_not_taken_total";
+const UPSTREAM_DIAL_FAILURES: &str = "defib_lifeline_not_taken_total";
 
 /// Registers the help texts of these metrics with the recorder.
 pub fn describe_metrics() {
@@ -19,7 +19,7 @@ pub fn describe_metrics() {
     );
     describe_counter!(BYTES_FORWARDED, "Total bytes forwarded by the API fallback to and from the API servers.");
     describe_counter!(
-        CONNECTIONS_REFUSED,
+        UPSTREAM_DIAL_FAILURES,
         "Total connections from the API fallback that an API server did not accept."
     );
 }
@@ -93,7 +93,7 @@ impl FallbackMetrics {
     }
 
     /// Counts a connection that `node` did not accept.
-    pub(super) fn record_refused_connection(&self, node: &str) {
-        counter!(CONNECTIONS_REFUSED, "cluster" => self.cluster.clone(), "node" => node.to_owned()).increment(1);
+    pub(super) fn record_upstream_dial_failure(&self, node: &str) {
+        counter!(UPSTREAM_DIAL_FAILURES, "cluster" => self.cluster.clone(), "node" => node.to_owned()).increment(1);
     }
 }

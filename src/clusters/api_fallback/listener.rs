@@ -186,7 +186,7 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
         return reset_on_drop(&client);
     }
     let candidates = fallback.candidates(&routes.borrow_and_update());
-    let on_failure = |index: usize| fallback.metrics.record_refused_connection(&fallback.servers[index].node);
+    let on_failure = |index: usize| fallback.metrics.record_upstream_dial_failure(&fallback.servers[index].node);
     let Some((index, mut server)) = dial::connect_to_first_accepting(&candidates, on_failure).await else {
         fallback
             .warnings

@@ -40,7 +40,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::{Code, Status};
 
 pub use self::channel::GrpcChannel;
-use super::connection_age::ConnectionExpiry;
+use super::connection_expiry::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::{handshake_queue, redial_lead_time};
 

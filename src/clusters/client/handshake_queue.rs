@@ -25,12 +25,13 @@ const MIN_REPORTED_WAIT: Duration = Duration::from_millis(50);
 static HANDSHAKE_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_HANDSHAKES_MAX);
 
 /// No handshake permit became free, so no request was sent to the server.
-pub(crate) const NO_PERMIT_ERROR: ProbeError = ProbeError::ServerStateUnknown(UnknownStateCause::DefibOverloaded);
+pub(crate) const HANDSHAKE_QUEUE_TIMEOUT_ERROR: ProbeError =
+    ProbeError::ServerStateUnknown(UnknownStateCause::DefibOverloaded);
 
 /// Waits for a permit, calls `on_start`, and performs the handshake.
 ///
 /// # Errors
-/// [`ProbeError`]. It is [`NO_PERMIT_ERROR`] if no permit was free by `deadline`.
+/// [`ProbeError`]. It is [`HANDSHAKE_QUEUE_TIMEOUT_ERROR`] if no permit was free by `deadline`.
 pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     deadline: StallAwareInstant,
     mut handshake: Connect<S>,
@@ -38,7 +39,7 @@ pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite 
 ) -> Result<TlsStream<S>, ProbeError> {
     let queued_at = Instant::now();
     // The semaphore is never closed.
-    let permit = timeout_at(deadline, HANDSHAKE_PERMITS.acquire()).await.map_err(|_| NO_PERMIT_ERROR)?;
+    let permit = timeout_at(deadline, HANDSHAKE_PERMITS.acquire()).await.map_err(|_| HANDSHAKE_QUEUE_TIMEOUT_ERROR)?;
     if queued_at.elapsed() >= MIN_REPORTED_WAIT {
         own_delay::record_stall(queued_at.elapsed());
     }

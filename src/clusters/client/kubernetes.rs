@@ -47,7 +47,7 @@ use tokio_rustls::TlsConnector;
 
 use self::routed_connection::ConnectionRouting;
 pub(super) use self::routed_connection::connect_via_kubeconfig;
-use super::connection_age::ConnectionExpiry;
+use super::connection_expiry::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::{handshake_queue, redial_lead_time};
 

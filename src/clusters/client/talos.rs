@@ -84,7 +84,7 @@ const SHORT_ID_CHARS: usize = 12;
 
 /// Minimum wait for calls that Talos completes only while the caller stays connected. A kubelet has 10 s to exit and
 /// its volumes another 10 s; the rest is a margin for an overloaded machine.
-pub const BLOCKING_CALL_TIMEOUT: Duration = MIN_RESTART_RESPONSE_TIMEOUT;
+pub const MIN_BLOCKING_CALL_TIMEOUT: Duration = MIN_RESTART_RESPONSE_TIMEOUT;
 
 /// Client for the Talos API of one machine.
 #[derive(Debug)]
@@ -282,7 +282,7 @@ impl TalosClient {
     /// expires. Talos responds when the start has begun, not when the service is healthy.
     ///
     /// Talos stops the service and starts it again only if the caller is still waiting. So this waits at least
-    /// [`BLOCKING_CALL_TIMEOUT`], regardless of `timeout`, and the call continues if this future is dropped.
+    /// [`MIN_BLOCKING_CALL_TIMEOUT`], regardless of `timeout`, and the call continues if this future is dropped.
     ///
     /// # Errors
     /// [`TalosActionError`] says whether the service may have been restarted.
@@ -298,7 +298,7 @@ impl TalosClient {
                 Ok(machine.service_restart(request).await?.into_inner().messages)
             })
             .await?;
-        acceptance_text(messages, |message| message.metadata.as_ref(), |message| &message.resp)
+        action_reply_text(messages, |message| message.metadata.as_ref(), |message| &message.resp)
     }
 
     /// Starts a service. A running service is not changed. The request is sent at most once, as in
@@ -318,7 +318,7 @@ impl TalosClient {
                 Ok(machine.service_start(request).await?.into_inner().messages)
             })
             .await?;
-        acceptance_text(messages, |message| message.metadata.as_ref(), |message| &message.resp)
+        action_reply_text(messages, |message| message.metadata.as_ref(), |message| &message.resp)
     }
 
     /// Stops one container of a pod, with Talos's grace period of 10 s. The kubelet starts a replacement. Sends the
@@ -341,7 +341,7 @@ impl TalosClient {
                 Ok(machine.restart(request).await?.into_inner().messages)
             })
             .await?;
-        acceptance_text(messages, |message| message.metadata.as_ref(), |_| "").map(drop)
+        action_reply_text(messages, |message| message.metadata.as_ref(), |_| "").map(drop)
     }
 
     /// Reboots the machine. The request is sent at most once, as in [`TalosClient::restart_service`]. Talos answers
@@ -365,7 +365,7 @@ impl TalosClient {
                 Ok(machine.reboot(request).await?.into_inner().messages)
             })
             .await?;
-        acceptance_text(messages, |message| message.metadata.as_ref(), |message| &message.actor_id)
+        action_reply_text(messages, |message| message.metadata.as_ref(), |message| &message.actor_id)
     }
 
     /// Returns where the machine stores etcd's data. Call this before erasing the machine.
@@ -398,7 +398,7 @@ impl TalosClient {
                 Ok(machine.reset(request).await?.into_inner().messages)
             })
             .await?;
-        acceptance_text(messages, |message| message.metadata.as_ref(), |message| &message.actor_id)
+        action_reply_text(messages, |message| message.metadata.as_ref(), |message| &message.actor_id)
     }
 
     /// Returns the roles in defib's client certificate, or none if it cannot be read.
@@ -438,7 +438,7 @@ impl TalosClient {
         timeout: Duration,
         call: impl FnOnce(MachineServiceClient<TalosTransport>) -> F,
     ) -> Result<T, TalosActionError> {
-        let timeout = timeout.max(BLOCKING_CALL_TIMEOUT);
+        let timeout = timeout.max(MIN_BLOCKING_CALL_TIMEOUT);
         self.send_action(send_before, timeout, |machine| spawn_detached(timeout, call(machine))).await
     }
 
@@ -524,7 +524,7 @@ fn single_reply_message<T>(
 }
 
 /// Returns the text with which Talos accepted an action. The text may be empty.
-fn acceptance_text<T>(
+fn action_reply_text<T>(
     messages: Vec<T>,
     metadata: impl Fn(&T) -> Option<&wire::Metadata>,
     text: impl Fn(&T) -> &str,

@@ -90,7 +90,7 @@ pub(super) fn detect_proxy_or_provider(client: &KubectlClient) -> Option<Endpoin
 }
 
 /// Returns why the daemon, which verifies the API servers and uses no proxy, cannot connect as this kubeconfig does.
-pub fn detect_indirect_access(client: &KubectlClient) -> Option<EndpointOnlyReason> {
+pub fn daemon_incompatibility_reason(client: &KubectlClient) -> Option<EndpointOnlyReason> {
     let proxy = client.proxy().map(|_| EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy));
     detect_proxy_or_provider(client).or(proxy).or(detect_unverified_tls(client))
 }

@@ -5,9 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use defib_formats::sanitize::sanitize_server_text;
 
-use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections, values_of};
+use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections, values_for_key};
 use crate::node_driver::ssh::installation::AdminLogin;
-use crate::node_driver::ssh::responses::value_of;
+use crate::node_driver::ssh::responses::value_for_key;
 
 const SCRIPT: &str = include_str!("../../../deploy/node/certificate-reissue.sh");
 
@@ -74,15 +74,15 @@ impl<'a> CertificateNode<'a> {
             Ok(CertificateState {
                 kind: kind.ok_or(NodeScriptError::InvalidOutput("certificate"))?,
                 ca_fingerprint: required_value(section, "ca")?,
-                missing_names: values_of(section, "missing_name").map(sanitize_server_text).collect(),
-                is_expired: value_of(section, "expired").is_some(),
-                can_sign: value_of(section, "can_sign").is_some(),
+                missing_names: values_for_key(section, "missing_name").map(sanitize_server_text).collect(),
+                is_expired: value_for_key(section, "expired").is_some(),
+                can_sign: value_for_key(section, "can_sign").is_some(),
             })
         };
         Ok(NodeCertificates {
             kubernetes_name: required_value(&output, "node_name")?,
             clock_offset: UNIX_EPOCH.elapsed().unwrap_or_default().abs_diff(node_time),
-            needs_renewal: value_of(&output, "needs_renewal").is_some(),
+            needs_renewal: value_for_key(&output, "needs_renewal").is_some(),
             certificates: sections(&output, "\ncertificate=").map(parse).collect::<Result<_>>()?,
         })
     }
@@ -95,7 +95,7 @@ impl<'a> CertificateNode<'a> {
     }
 
     /// Whether the server presents the certificate that is on disk.
-    pub fn is_served(&self, certificate: NodeCertificate) -> Result<bool> {
-        Ok(value_of(&self.0.call(&["check_served", certificate.name()])?, "served").is_some())
+    pub fn serves_on_disk_certificate(&self, certificate: NodeCertificate) -> Result<bool> {
+        Ok(value_for_key(&self.0.call(&["check_served", certificate.name()])?, "served").is_some())
     }
 }

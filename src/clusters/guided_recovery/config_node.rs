@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use defib_formats::sanitize::sanitize_server_text;
 
-use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections, values_of};
+use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections, values_for_key};
 use crate::node_driver::ssh::installation::AdminLogin;
-use crate::node_driver::ssh::responses::{number_of, value_of};
+use crate::node_driver::ssh::responses::{number_for_key, value_for_key};
 
 const SCRIPT: &str = concat!(
     include_str!("../../../deploy/node/config-revert.sh"),
@@ -16,14 +16,14 @@ const SCRIPT: &str = concat!(
 
 /// A tool that would apply its own configuration again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigOwner {
+pub enum ConfigManagementTool {
     ClusterApi,
     Rancher,
 }
 
 #[derive(Debug)]
 pub struct NodeConfigState {
-    pub owner: Option<ConfigOwner>,
+    pub owner: Option<ConfigManagementTool>,
     /// Each component precedes those that depend on it.
     pub failing_components: Vec<FailingComponent>,
 }
@@ -65,20 +65,20 @@ impl FailingComponent {
             checksum: required_value(section, "checksum")?,
             backup_age: (saved_at > 0).then(|| Duration::from_secs(now.saturating_sub(saved_at))),
             is_program_newer_than_backup: required_value::<u64>(section, "upgraded_at")? > saved_at,
-            failed_after: number_of(section, "failed_after").map(Duration::from_secs),
-            was_reverted_before: value_of(section, "reverted_before").is_some(),
-            edited_or_added_files: values_of(section, "file").map(sanitize_server_text).collect(),
-            deleted_files: values_of(section, "deleted_file").map(sanitize_server_text).collect(),
-            diff_lines: values_of(section, "diff").map(str::to_owned).collect(),
-            current_lines: values_of(section, "current").map(str::to_owned).collect(),
-            good_lines: values_of(section, "good").map(str::to_owned).collect(),
+            failed_after: number_for_key(section, "failed_after").map(Duration::from_secs),
+            was_reverted_before: value_for_key(section, "reverted_before").is_some(),
+            edited_or_added_files: values_for_key(section, "file").map(sanitize_server_text).collect(),
+            deleted_files: values_for_key(section, "deleted_file").map(sanitize_server_text).collect(),
+            diff_lines: values_for_key(section, "diff").map(str::to_owned).collect(),
+            current_lines: values_for_key(section, "current").map(str::to_owned).collect(),
+            good_lines: values_for_key(section, "good").map(str::to_owned).collect(),
         })
     }
 }
 
 /// A component after a revert.
 #[derive(Clone, Copy, Debug)]
-pub enum RevertedState {
+pub enum ComponentStateAfterRevert {
     ChangedAgain,
     NotReady,
     /// The time is in seconds since the epoch.
@@ -99,8 +99,9 @@ impl<'a> ConfigNode<'a> {
     pub fn inspect(&self) -> Result<NodeConfigState, NodeScriptError> {
         let output = self.0.call(&["inspect"])?;
         let now = required_value(&output, "now")?;
-        let owner = value_of(&output, "owner")
-            .map(|owner| if owner == "rancher" { ConfigOwner::Rancher } else { ConfigOwner::ClusterApi });
+        let owner = value_for_key(&output, "owner").map(|owner| {
+            if owner == "rancher" { ConfigManagementTool::Rancher } else { ConfigManagementTool::ClusterApi }
+        });
         let components = sections(&output, "\ncomponent=").map(|(name, text)| FailingComponent::parse(name, text, now));
         Ok(NodeConfigState { owner, failing_components: components.collect::<Result<_, _>>()? })
     }
@@ -109,12 +110,12 @@ impl<'a> ConfigNode<'a> {
         self.0.call(&["revert", &component.name, &component.checksum]).map(drop)
     }
 
-    pub fn state_of(&self, component: &FailingComponent) -> Result<RevertedState, NodeScriptError> {
+    pub fn state_of(&self, component: &FailingComponent) -> Result<ComponentStateAfterRevert, NodeScriptError> {
         let output = self.0.call(&["describe_process", &component.name])?;
-        Ok(match (value_of(&output, "changed"), number_of(&output, "started_at")) {
-            (Some(_), _) => RevertedState::ChangedAgain,
-            (None, Some(started_at)) => RevertedState::Ready { started_at },
-            (None, None) => RevertedState::NotReady,
+        Ok(match (value_for_key(&output, "changed"), number_for_key(&output, "started_at")) {
+            (Some(_), _) => ComponentStateAfterRevert::ChangedAgain,
+            (None, Some(started_at)) => ComponentStateAfterRevert::Ready { started_at },
+            (None, None) => ComponentStateAfterRevert::NotReady,
         })
     }
 }

@@ -12,7 +12,7 @@ use super::etcd_node_state::{DatabaseState, EtcdNodeState, KeyValueHash, MemberR
 use super::script_runner::{NodeScriptError, ScriptRunner};
 use crate::etcd_snapshot::{MAX_SNAPSHOT_BYTES, PartialFileGuard, persist};
 use crate::node_driver::ssh::installation::AdminLogin;
-use crate::node_driver::ssh::responses::value_of;
+use crate::node_driver::ssh::responses::value_for_key;
 
 const SCRIPT: &str = include_str!("../../../deploy/node/etcd-recovery.sh");
 
@@ -22,14 +22,14 @@ type Result<T> = std::result::Result<T, NodeScriptError>;
 #[derive(Clone, Copy, Debug)]
 pub enum DatabaseCopy {
     /// Written by [`EtcdNode::inspect`] or [`EtcdNodeChange::SaveSnapshot`].
-    OfMember,
+    FromLocalMember,
     Uploaded,
 }
 
 impl DatabaseCopy {
     fn file_name(self) -> &'static str {
         match self {
-            DatabaseCopy::OfMember => "member.db",
+            DatabaseCopy::FromLocalMember => "member.db",
             DatabaseCopy::Uploaded => "uploaded.db",
         }
     }
@@ -118,21 +118,21 @@ impl<'a> EtcdNode<'a> {
         self.verify_checksum(DatabaseCopy::Uploaded, file)
     }
 
-    /// Saves [`DatabaseCopy::OfMember`]. The file appears only after it is verified and synced.
+    /// Saves [`DatabaseCopy::FromLocalMember`]. The file appears only after it is verified and synced.
     pub fn download(&self, file: &Path) -> Result<()> {
         let partial = file.with_file_name("download.partial");
         let _ = std::fs::remove_file(&partial);
         let mut output = private_files::create_new_private_file(&partial)?;
         let _cleanup = PartialFileGuard(partial.clone());
-        let arguments = ["read_file", DatabaseCopy::OfMember.file_name()];
+        let arguments = ["read_file", DatabaseCopy::FromLocalMember.file_name()];
         self.0.call_with_streams(&arguments, &mut io::empty(), &mut output, MAX_SNAPSHOT_BYTES)?;
-        self.verify_checksum(DatabaseCopy::OfMember, &partial)?;
+        self.verify_checksum(DatabaseCopy::FromLocalMember, &partial)?;
         Ok(persist(&output, &partial, file)?)
     }
 
     fn verify_checksum(&self, copy: DatabaseCopy, file: &Path) -> Result<()> {
         let output = self.0.call(&["checksum", copy.file_name()])?;
-        if value_of(&output, "sha256") != Some(&sha256_of(file)?) {
+        if value_for_key(&output, "sha256") != Some(&sha256_of(file)?) {
             return Err(NodeScriptError::ChecksumMismatch);
         }
         Ok(())

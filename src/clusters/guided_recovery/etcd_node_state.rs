@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::script_runner::{NodeScriptError, required_value, values_of};
-use crate::node_driver::ssh::responses::{number_of, value_of};
+use super::script_runner::{NodeScriptError, required_value, values_for_key};
+use crate::node_driver::ssh::responses::{number_for_key, value_for_key};
 
 /// The reasons for which etcd exits only if its own data is damaged or lost. A full disk or a permission error can
 /// mention the same files, so these texts are narrower than those that select a log quote.
@@ -102,21 +102,21 @@ pub struct KeyValueHash {
 impl EtcdNodeState {
     pub(super) fn parse(output: &str) -> Result<EtcdNodeState, NodeScriptError> {
         let report = MemberReport::parse(output)?;
-        let database = match value_of(output, "database") {
+        let database = match value_for_key(output, "database") {
             None if report.has_quorum => DatabaseState::InUse,
             _ => DatabaseState::parse(output)?,
         };
-        let fatal_lines = values_of(output, "fatal");
+        let fatal_lines = values_for_key(output, "fatal");
         let mut errors = fatal_lines.flat_map(|line| DAMAGED_DATA_ERRORS.into_iter().find(|text| line.contains(text)));
         Ok(EtcdNodeState {
             member_name: required_value(output, "name")?,
             peer_url: required_value(output, "peer_url")?,
             data_dir: required_value(output, "data_dir")?,
-            is_running: value_of(output, "running").is_some(),
-            is_data_moved_aside: value_of(output, "moved_aside").is_some(),
+            is_running: value_for_key(output, "running").is_some(),
+            is_data_moved_aside: value_for_key(output, "moved_aside").is_some(),
             report,
             database,
-            idle_time: number_of(output, "idle_seconds").map(Duration::from_secs),
+            idle_time: number_for_key(output, "idle_seconds").map(Duration::from_secs),
             damaged_data_error: errors.next(),
         })
     }
@@ -132,11 +132,11 @@ impl EtcdNodeState {
 
 impl MemberReport {
     pub(super) fn parse(output: &str) -> Result<MemberReport, NodeScriptError> {
-        let response = |key| value_of(output, key).filter(|json| !["", "null", "[]"].contains(json));
+        let response = |key| value_for_key(output, key).filter(|json| !["", "null", "[]"].contains(json));
         Ok(MemberReport {
             status: response("status").map(|json| parse_json(json, "/0/Status")).transpose()?,
             members: response("members").map_or(Ok(Vec::new()), |json| parse_json(json, ""))?,
-            has_quorum: value_of(output, "quorum").is_some(),
+            has_quorum: value_for_key(output, "quorum").is_some(),
         })
     }
 
@@ -157,7 +157,7 @@ impl ListedMember {
 
 impl DatabaseState {
     pub(super) fn parse(output: &str) -> Result<DatabaseState, NodeScriptError> {
-        let json = match value_of(output, "database").ok_or(NodeScriptError::InvalidOutput("database status"))? {
+        let json = match value_for_key(output, "database").ok_or(NodeScriptError::InvalidOutput("database status"))? {
             "missing" => return Ok(DatabaseState::Missing),
             "damaged" => return Ok(DatabaseState::Damaged),
             json => json,

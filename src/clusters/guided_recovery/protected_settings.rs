@@ -42,7 +42,7 @@ struct Setting {
 }
 
 /// Returns the name of a protected setting that differs between the two configurations.
-pub fn find_change(component: &str, good_lines: &[String], current_lines: &[String]) -> Option<String> {
+pub fn find_protected_change(component: &str, good_lines: &[String], current_lines: &[String]) -> Option<String> {
     let good = protected_settings(good_lines);
     let mut current = protected_settings(current_lines);
     // A new volume, such as one for an audit policy, can hold cluster data only in etcd's pod.
@@ -122,9 +122,9 @@ fn minor_version(image: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    fn find_change(component: &str, good: &str, current: &str) -> Option<String> {
+    fn find_protected_change(component: &str, good: &str, current: &str) -> Option<String> {
         let lines = |text: &str| Vec::from_iter(text.lines().map(str::to_owned));
-        super::find_change(component, &lines(good), &lines(current))
+        super::find_protected_change(component, &lines(good), &lines(current))
     }
 
     #[test]
@@ -150,7 +150,7 @@ mod tests {
             ("token: 'a #1'", "token: 'a #2'", "token"),
             ("image: etcd@sha256:aa", "image: etcd@sha256:bb", "minor version"),
         ] {
-            for found in [find_change("k3s", first, second), find_change("k3s", second, first)] {
+            for found in [find_protected_change("k3s", first, second), find_protected_change("k3s", second, first)] {
                 assert!(found.as_ref().is_some_and(|found| found.contains(name)), "{second}: {found:?}");
             }
         }
@@ -167,14 +167,14 @@ mod tests {
             ("ARGS=\"--node-ip=192.0.2.1\"", "ARGS=\"--typo --node-ip=192.0.2.1 --v=2\""),
             ("image: a/kube-apiserver:v1.34.3", "image: b/kube-apiserver:1.34.99"),
         ] {
-            assert_eq!(find_change("kube-apiserver", good, current), None, "{current}");
+            assert_eq!(find_protected_change("kube-apiserver", good, current), None, "{current}");
         }
     }
 
     #[test]
     fn new_volume_is_protected_only_for_etcd() {
         let volume = "- hostPath:\n    path: /a";
-        assert_eq!(find_change("kube-apiserver", "", volume), None);
-        assert_eq!(find_change("etcd", "", volume).as_deref(), Some("hostPath"));
+        assert_eq!(find_protected_change("kube-apiserver", "", volume), None);
+        assert_eq!(find_protected_change("etcd", "", volume).as_deref(), Some("hostPath"));
     }
 }

@@ -9,10 +9,10 @@ use defib_formats::sanitize::sanitize_server_text;
 
 use super::etcd_node_state::parse_json;
 use crate::node_driver::ssh::installation::AdminLogin;
-use crate::node_driver::ssh::responses::value_of;
+use crate::node_driver::ssh::responses::value_for_key;
 
 const COMMON_SCRIPT: &str = include_str!("../../../deploy/node/common.sh");
-const RUN_ARGUMENTS: &str = "\"$@\"";
+const PASSTHROUGH_SCRIPT: &str = "\"$@\"";
 const MAX_TEXT_BYTES: u64 = 4 << 20;
 /// Long enough to transfer a database of several gigabytes.
 const TIMEOUT_SECONDS: u32 = 1800;
@@ -85,7 +85,7 @@ impl ScriptRunner<'_> {
 
 /// Logs in, and does nothing else.
 pub fn test_login(login: &AdminLogin, address: IpAddr) -> Result<(), NodeScriptError> {
-    ScriptRunner { login, address, script: RUN_ARGUMENTS }.call(&["true"]).map(drop)
+    ScriptRunner { login, address, script: PASSTHROUGH_SCRIPT }.call(&["true"]).map(drop)
 }
 
 /// Returns when a lease was last renewed. Fails unless the kubeadm node at `address` has a ready API server.
@@ -95,18 +95,18 @@ pub fn lease_renewal_time(
     namespace: &str,
     name: &str,
 ) -> Result<String, NodeScriptError> {
-    let output = ScriptRunner { login, address, script: RUN_ARGUMENTS }.call(&["print_lease", namespace, name])?;
+    let output = ScriptRunner { login, address, script: PASSTHROUGH_SCRIPT }.call(&["print_lease", namespace, name])?;
     parse_json(&output, "/spec/renewTime")
 }
 
 /// Parses the first `KEY=VALUE` line.
 pub(super) fn required_value<T: FromStr>(output: &str, key: &'static str) -> Result<T, NodeScriptError> {
-    let value = value_of(output, key).and_then(|text| sanitize_server_text(text).parse().ok());
+    let value = value_for_key(output, key).and_then(|text| sanitize_server_text(text).parse().ok());
     value.ok_or(NodeScriptError::InvalidOutput(key))
 }
 
-pub(super) fn values_of<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
-    output.lines().filter_map(move |line| value_of(line, key))
+pub(super) fn values_for_key<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
+    output.lines().filter_map(move |line| value_for_key(line, key))
 }
 
 /// Returns the rest of the line after each `heading`, with the lines up to the next one.

@@ -25,14 +25,14 @@ use std::time::{Duration, Instant};
 use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
 use defib_engine::action::RestartableService;
 use defib_engine::interface::record::StepOutcome;
-use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, same_host};
+use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, is_same_hostname};
 use defib_engine::platform::Platform;
 use defib_system::timeout_clock::{self, StallAwareInstant};
 use defib_transport::ProbeError;
 
-use self::channel::SshChannel;
+use self::channel::PersistentSshSession;
 pub use self::login::SshRole;
-use self::session::{ScriptSession, last_line};
+use self::session::{ScriptSession, sanitized_last_line};
 use super::{NodeDriver, NodeOperation, NodeOperationRequest};
 use crate::hypervisor::DriverFuture;
 
@@ -49,23 +49,23 @@ pub struct SshDriver {
     other_nodes: Vec<String>,
     platform: Platform,
     vip: Option<IpAddr>,
-    fast_query_channel: SshChannel,
+    fast_query_channel: PersistentSshSession,
     /// For the container runtime and for logs, so that neither delays the other requests if it hangs.
-    slow_query_channel: SshChannel,
+    slow_query_channel: PersistentSshSession,
 }
 
 impl SshDriver {
     /// Opens no files or connections. Returns `None` if the cluster has no `ssh` configuration.
     pub fn new(cluster: &ClusterConfig, node: &NodeConfig) -> Option<SshDriver> {
-        let fast_query_channel = SshChannel::default();
+        let fast_query_channel = PersistentSshSession::default();
         let names = cluster.nodes.iter().map(|node| node.name.clone());
         Some(SshDriver {
             config: cluster.ssh.clone()?,
             node: node.clone(),
-            other_nodes: names.filter(|name| !same_host(name, &node.name)).collect(),
+            other_nodes: names.filter(|name| !is_same_hostname(name, &node.name)).collect(),
             platform: cluster.platform(),
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
-            slow_query_channel: fast_query_channel.with_same_key(),
+            slow_query_channel: fast_query_channel.new_with_same_key(),
             fast_query_channel,
         })
     }
@@ -76,7 +76,7 @@ impl SshDriver {
     /// Why the login failed.
     pub async fn test_login(&self, role: SshRole, timeout: Duration) -> Result<(), ProbeError> {
         let deadline = StallAwareInstant::now() + timeout;
-        SshChannel::default().request("version", deadline, || self.start_session(role)).await.map(drop)
+        PersistentSshSession::default().request("version", deadline, || self.start_session(role)).await.map(drop)
     }
 
     fn start_session(&self, role: SshRole) -> Result<ScriptSession, ProbeError> {
@@ -89,7 +89,7 @@ impl SshDriver {
     fn expected_hostnames(&self) -> Result<Vec<String>, ProbeError> {
         let pinned = known_hosts::pinned_hostname(&self.config, self.node.address);
         let pinned = pinned.map_err(ProbeError::from_local_error)?;
-        let pinned = pinned.filter(|hostname| !self.other_nodes.iter().any(|node| same_host(node, hostname)));
+        let pinned = pinned.filter(|hostname| !self.other_nodes.iter().any(|node| is_same_hostname(node, hostname)));
         Ok([self.node.name.clone()].into_iter().chain(pinned).collect())
     }
 
@@ -136,11 +136,11 @@ impl SshDriver {
                 StepOutcome::Done(describe_renewal(&response.output))
             }
             Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(format!("the node accepted \"{verb}\"")),
-            Ok(Ok(response)) if response.is_refused() => StepOutcome::Refused(last_line(&response.output)),
+            Ok(Ok(response)) if response.is_refused() => StepOutcome::Refused(sanitized_last_line(&response.output)),
             // A renewal that fails may be half done, so the engine must verify the node.
-            Ok(Ok(response)) if is_renewal => StepOutcome::Unknown(last_line(&response.output)),
+            Ok(Ok(response)) if is_renewal => StepOutcome::Unknown(sanitized_last_line(&response.output)),
             Ok(Ok(response)) if !TIMED_OUT_STATUSES.contains(&response.status) => {
-                StepOutcome::Failed(last_line(&response.output))
+                StepOutcome::Failed(sanitized_last_line(&response.output))
             }
             Ok(Err(error)) => StepOutcome::Unknown(format!("no definite response: {error}")),
             Ok(Ok(_)) | Err(_) => StepOutcome::Unknown("no definite response: request timed out".to_owned()),
@@ -150,7 +150,7 @@ impl SshDriver {
 
 /// Returns how to restore the backup that the script's response names. Only a number from the node enters the command.
 fn describe_renewal(output: &str) -> String {
-    let response = last_line(output);
+    let response = sanitized_last_line(output);
     let timestamp = response.rsplit_once("/defib-certificates-").and_then(|(_, name)| name.strip_suffix(".tar"));
     let Some(Ok(timestamp)) = timestamp.map(str::parse::<u64>) else { return response };
     format!(

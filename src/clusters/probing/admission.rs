@@ -41,11 +41,11 @@ impl Default for ProbeAdmission {
 }
 
 impl ProbeAdmission {
-    /// Waits until a probe may start. A waiting routine probe becomes urgent when `promotion` is notified.
+    /// Waits until a probe may start. A waiting routine probe becomes urgent when `priority_boost` is notified.
     pub(super) async fn wait_for_turn(
         &self,
         priority: ProbePriority,
-        promotion: &Notify,
+        priority_boost: &Notify,
         is_engine_behind: impl Fn() -> bool,
     ) {
         let queued_at = Instant::now();
@@ -62,7 +62,7 @@ impl ProbeAdmission {
             ProbePriority::Routine => tokio::select! {
                 biased;
                 permit = routine_permit => permit,
-                () = promotion.notified() => self.urgent.acquire().await,
+                () = priority_boost.notified() => self.urgent.acquire().await,
             },
         };
         tokio::task::yield_now().await;
@@ -87,20 +87,20 @@ mod tests {
         let admission = Arc::new(ProbeAdmission::default());
         let started = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
-        let mut spawn = |name: &'static str, priority, promotion: Arc<Notify>| {
+        let mut spawn = |name: &'static str, priority, priority_boost: Arc<Notify>| {
             let admission = Arc::clone(&admission);
             let started = Arc::clone(&started);
             tasks.spawn(async move {
-                admission.wait_for_turn(priority, &promotion, || false).await;
+                admission.wait_for_turn(priority, &priority_boost, || false).await;
                 started.lock().unwrap().push(name);
             });
         };
         for _ in 0..100 * PROBES_PER_TURN {
             spawn("routine", ProbePriority::Routine, Arc::default());
         }
-        let promotion = Arc::new(Notify::new());
-        promotion.notify_one();
-        spawn("promoted", ProbePriority::Routine, promotion);
+        let priority_boost = Arc::new(Notify::new());
+        priority_boost.notify_one();
+        spawn("promoted", ProbePriority::Routine, priority_boost);
         spawn("urgent", ProbePriority::Urgent, Arc::default());
         tasks.join_all().await;
         let started = started.lock().unwrap();

@@ -133,7 +133,8 @@ async fn child_probes_under_memory_limit() {
 async fn probe_until_no_timeout(observer: &ClusterObserver, target: &ProbeTarget, kind: ProbeKind) -> ProbeOutcome {
     for _ in 0..MAX_ATTEMPTS {
         let outcome = observer.probe_bypassing_result_cache(target, kind).await.outcome;
-        if !matches!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_))) && !outcome.is_due_to_overload() {
+        if !matches!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_))) && !outcome.is_due_to_defib_overload()
+        {
             return outcome;
         }
     }

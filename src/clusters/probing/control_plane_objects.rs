@@ -6,7 +6,7 @@
 
 mod api_types;
 mod lease_ages;
-mod object_source;
+mod object_poller;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +22,7 @@ use defib_engine::observation::{
 use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use tokio::sync::{Mutex, watch};
 
-use self::object_source::{ConfiguredNode, ObjectPoller};
+use self::object_poller::{ConfiguredNode, ObjectPoller};
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::object_reads::ObjectReader;
 use crate::fleet_clients::ClusterClients;
@@ -82,7 +82,7 @@ impl ControlPlaneObjectsProbe {
     pub(super) async fn probe_objects(&self, timeout: Duration) -> ProbeOutcome {
         let started = StallAwareInstant::now();
         let (poller, first_index) = &mut *self.state.lock().await;
-        if poller.is_denied(Instant::now()) {
+        if poller.is_in_denial_backoff(Instant::now()) {
             return ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
         }
         let readiness = self.wait_for_readiness(started, timeout).await;

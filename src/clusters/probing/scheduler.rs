@@ -12,7 +12,7 @@
 //! starting as soon as the container is gone. Requested probes always run. Timing is in `probe_schedule`, and the
 //! protocols are in `protocol_probes`.
 //!
-//! Probes start at multiples of [`START_GRID`], so that a thread wakes once for many of them, and then wait for their
+//! Probes start at multiples of [`START_TIME_GRANULARITY`], so that a thread wakes once for many of them, and then wait for their
 //! turn in `admission`.
 //!
 //! A `ClusterObserver` holds the clients that send the probes. The *stall detection timer* notices when defib itself
@@ -38,10 +38,10 @@ use tokio::time::Instant;
 
 use super::ClusterObserver;
 use super::admission::{ProbeAdmission, ProbePriority};
-use super::watch_cache::{FAULT_WINDOW, shows_fault};
+use super::talos_watch_cache::{FAULT_HOLD_TIME, shows_control_plane_fault};
 
 /// A scheduled probe starts at the last multiple of this time before it is due.
-const START_GRID: Duration = Duration::from_millis(20);
+const START_TIME_GRANULARITY: Duration = Duration::from_millis(20);
 
 /// Runs probes until `probe_requests` or `events` is closed.
 pub async fn run_probe_scheduler(
@@ -77,7 +77,7 @@ pub async fn run_probe_scheduler_on_shared_thread(
         observer: Arc::clone(&observer),
         events: events.clone(),
         admission,
-        promotion: Arc::clone(&scheduler.promotion),
+        priority_boost: Arc::clone(&scheduler.priority_boost),
     });
     let mut events_closed = std::pin::pin!(events.closed());
     loop {
@@ -131,14 +131,16 @@ pub async fn run_probe_scheduler_on_shared_thread(
 /// Sleeps until the next probe starts, or forever if none is scheduled.
 async fn sleep_until_due(clock: Clock, due_at: Option<MonotonicTime>) {
     match due_at {
-        Some(due_at) => tokio::time::sleep_until(Instant::from_std(clock.to_instant(grid_start(due_at)))).await,
+        Some(due_at) => {
+            tokio::time::sleep_until(Instant::from_std(clock.to_instant(round_down_start_time(due_at)))).await
+        }
         None => std::future::pending().await,
     }
 }
 
-/// Rounds a time down to a multiple of [`START_GRID`].
-fn grid_start(time: MonotonicTime) -> MonotonicTime {
-    MonotonicTime(time.0 - time.0 % u64::from(START_GRID.subsec_millis()))
+/// Rounds a time down to a multiple of [`START_TIME_GRANULARITY`].
+fn round_down_start_time(time: MonotonicTime) -> MonotonicTime {
+    MonotonicTime(time.0 - time.0 % u64::from(START_TIME_GRANULARITY.subsec_millis()))
 }
 
 /// What the probe tasks of one scheduler share.
@@ -146,7 +148,7 @@ struct ProbeRunner {
     observer: Arc<ClusterObserver>,
     events: mpsc::Sender<EngineEvent>,
     admission: Arc<ProbeAdmission>,
-    promotion: Arc<Notify>,
+    priority_boost: Arc<Notify>,
 }
 
 impl ProbeRunner {
@@ -160,7 +162,7 @@ impl ProbeRunner {
         priority: ProbePriority,
     ) -> FinishedProbe {
         let is_engine_behind = || self.events.capacity() < self.events.max_capacity() / 2;
-        self.admission.wait_for_turn(priority, &self.promotion, is_engine_behind).await;
+        self.admission.wait_for_turn(priority, &self.priority_boost, is_engine_behind).await;
         let observation = if is_scheduled {
             self.observer.probe_scheduled(&target, kind).await
         } else {
@@ -172,7 +174,9 @@ impl ProbeRunner {
             index,
             apiserver_running: is_apiserver_running(&observation),
             used_cache: observation.access_route == ProbeAccessRoute::Cached,
-            suggests_fault: is_vip_down || shows_fault(kind, outcome) || outcome.is_due_to_overload(),
+            suggests_fault: is_vip_down
+                || shows_control_plane_fault(kind, outcome)
+                || outcome.is_due_to_defib_overload(),
         };
         // If the receiver is gone, the loop ends, too.
         let _ = self.events.send(EngineEvent::ProbeCompleted(observation)).await;
@@ -200,7 +204,7 @@ struct ProbeScheduler {
     /// Until then, every probe is urgent.
     fault_suspected_until: MonotonicTime,
     /// Makes the probes that wait for their turn urgent.
-    promotion: Arc<Notify>,
+    priority_boost: Arc<Notify>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -232,13 +236,13 @@ impl ProbeScheduler {
             ),
             probes,
             fault_suspected_until: MonotonicTime::default(),
-            promotion: Arc::default(),
+            priority_boost: Arc::default(),
         }
     }
 
-    /// Marks the probes that are due before the next multiple of [`START_GRID`] as in flight, and returns them.
+    /// Marks the probes that are due before the next multiple of [`START_TIME_GRANULARITY`] as in flight, and returns them.
     fn start_due(&mut self, now: MonotonicTime) -> Vec<usize> {
-        let until = grid_start(now) + (START_GRID - Duration::from_millis(1));
+        let until = round_down_start_time(now) + (START_TIME_GRANULARITY - Duration::from_millis(1));
         let mut started = Vec::new();
         while let Some(index) = self.schedule.take_due_probe_index(until) {
             if self.try_start_due(index) {
@@ -271,7 +275,7 @@ impl ProbeScheduler {
         let state = &mut self.states[index];
         state.rerun_requested = state.in_flight;
         if state.in_flight {
-            self.promotion.notify_waiters();
+            self.priority_boost.notify_waiters();
             return None;
         }
         state.in_flight = true;
@@ -291,8 +295,8 @@ impl ProbeScheduler {
     /// Records a finished probe. Returns its index if it was requested again meanwhile.
     fn on_finished(&mut self, finished: FinishedProbe, now: MonotonicTime) -> Option<usize> {
         if finished.suggests_fault {
-            self.fault_suspected_until = now + FAULT_WINDOW;
-            self.promotion.notify_waiters();
+            self.fault_suspected_until = now + FAULT_HOLD_TIME;
+            self.priority_boost.notify_waiters();
         }
         if let Some(apiserver_running) = finished.apiserver_running {
             let log_probe = (self.probes[finished.index].0.clone(), ProbeKind::KubeletLog);
@@ -352,7 +356,7 @@ mod tests {
             states: vec![state(false), state(true)],
             schedule,
             fault_suspected_until: MonotonicTime(0),
-            promotion: Arc::default(),
+            priority_boost: Arc::default(),
         }
     }
 
@@ -373,7 +377,7 @@ mod tests {
         let mut starts = Vec::new();
         while starts.len() < 200 {
             // A timer fires a little late.
-            let now = grid_start(scheduler.schedule.next_due_at().unwrap()) + Duration::from_millis(2);
+            let now = round_down_start_time(scheduler.schedule.next_due_at().unwrap()) + Duration::from_millis(2);
             if scheduler.start_due(now).contains(&0) {
                 scheduler.on_finished(finished_probe(0, None), now);
                 starts.push(now);
@@ -381,7 +385,10 @@ mod tests {
         }
         let interval = ProbeKind::NodeContainers.interval();
         let gaps: Vec<Duration> = starts.windows(2).map(|pair| pair[1].duration_since(pair[0])).collect();
-        assert!(gaps.iter().all(|gap| (interval * 9 / 10 - START_GRID..=interval).contains(gap)), "{gaps:?}");
+        assert!(
+            gaps.iter().all(|gap| (interval * 9 / 10 - START_TIME_GRANULARITY..=interval).contains(gap)),
+            "{gaps:?}"
+        );
     }
 
     #[test]

@@ -16,7 +16,9 @@ use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::watch_cache::{CHANGE_VISIBILITY_DELAY, FAULT_WINDOW, locked, shows_fault};
+use super::talos_watch_cache::{
+    CHANGE_VISIBILITY_DELAY, FAULT_HOLD_TIME, lock_ignoring_poison, shows_control_plane_fault,
+};
 use crate::node_driver::ssh::SshDriver;
 use crate::node_driver::ssh::watch::SshWatchEvent;
 
@@ -62,19 +64,19 @@ impl SshWatchCache {
 
     pub(super) fn cached_observation(&self, kind: ProbeKind) -> Option<Observation> {
         let finished_at = self.clock.monotonic_now();
-        let observation = locked(&self.results).valid_result(kind, finished_at)?.clone();
+        let observation = lock_ignoring_poison(&self.results).valid_result(kind, finished_at)?.clone();
         Some(Observation { access_route: ProbeAccessRoute::Cached, finished_at, ..observation })
     }
 
     /// Records any observation of the node, including those of its API server and etcd.
     pub(super) fn record_observation(&self, observation: &Observation) {
-        locked(&self.results).record_observation(observation);
+        lock_ignoring_poison(&self.results).record_observation(observation);
     }
 
     /// Starts the watch, once a probe has shown that the login works.
     pub(super) fn start_watch_if_missing(&self, target: &ProbeTarget) {
-        let mut watch_task = locked(&self.watch_task);
-        if !watch_task.is_empty() || locked(&self.results).latest.is_empty() {
+        let mut watch_task = lock_ignoring_poison(&self.watch_task);
+        if !watch_task.is_empty() || lock_ignoring_poison(&self.results).latest.is_empty() {
             return;
         }
         let driver = Arc::clone(&self.driver);
@@ -83,7 +85,7 @@ impl SshWatchCache {
         let clock = self.clock;
         let target = target.clone();
         let on_event = move |event| {
-            for kind in locked(&results).record_event(event, clock.monotonic_now()) {
+            for kind in lock_ignoring_poison(&results).record_event(event, clock.monotonic_now()) {
                 // If the queue is full, the next scheduled probe sees the change.
                 let _ = changes.try_send((target.clone(), *kind));
             }
@@ -102,8 +104,8 @@ impl WatchedResults {
 
     fn record_observation(&mut self, observation: &Observation) {
         let Observation { kind, outcome, finished_at, .. } = observation;
-        if shows_fault(*kind, outcome) {
-            self.faulty_until = *finished_at + FAULT_WINDOW;
+        if shows_control_plane_fault(*kind, outcome) {
+            self.faulty_until = *finished_at + FAULT_HOLD_TIME;
         }
         if CACHED_KINDS.contains(kind) && is_steady_state(outcome) {
             self.latest.insert(*kind, observation.clone());

@@ -151,7 +151,10 @@ impl WorkersProbe {
     }
 
     /// Returns the control plane node with this client that has been healthy longest. Ties rotate after each failure.
-    fn healthy_control_plane(&self, has_client: fn(&ControlPlaneClients) -> bool) -> Option<&ControlPlaneClients> {
+    fn longest_healthy_control_plane(
+        &self,
+        has_client: fn(&ControlPlaneClients) -> bool,
+    ) -> Option<&ControlPlaneClients> {
         let state = self.lock_state();
         let last_failure = |index: usize| {
             state
@@ -174,10 +177,10 @@ impl WorkersProbe {
         let started = timeout_clock::StallAwareInstant::now();
         let members = self.control_planes.iter().filter_map(|node| node.etcd_member.as_ref());
         // The member that was watched longest has seen the most lease renewals.
-        let leases = members.filter_map(|member| member.node_lease_renewals(ProbeKind::EtcdNodeLeases.max_age()));
+        let leases = members.filter_map(|member| member.cached_node_lease_ages(ProbeKind::EtcdNodeLeases.max_age()));
         self.lock_state().registry.record_lease_ages(leases.max_by_key(Vec::len), now);
-        let via_apiserver = self.healthy_control_plane(|node| node.apiserver.is_some());
-        let via_etcd = self.healthy_control_plane(|node| node.etcd_member.is_some());
+        let via_apiserver = self.longest_healthy_control_plane(|node| node.apiserver.is_some());
+        let via_etcd = self.longest_healthy_control_plane(|node| node.etcd_member.is_some());
         if let Some(via_node) = via_apiserver {
             self.list_nodes(via_node, now, started + timeout / 2).await;
         }

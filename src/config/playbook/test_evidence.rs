@@ -27,7 +27,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "restart-kubelet",
         PlaybookTestEvidence::LabTested {
             test_name: "drill::apiserver_crash_loop_back_off",
-            success_rate: "in every `make test-lab` run; passed 10 consecutive runs",
+            test_run_summary: "in every `make test-lab` run; passed 10 consecutive runs",
             is_tested_on_kubeadm: true,
         },
     ),
@@ -35,7 +35,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "restart-apiserver",
         PlaybookTestEvidence::LabTested {
             test_name: "playbooks::restarts_hung_apiserver",
-            success_rate: "in every `make test-lab` run",
+            test_run_summary: "in every `make test-lab` run",
             is_tested_on_kubeadm: true,
         },
     ),
@@ -43,7 +43,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "release-vip",
         PlaybookTestEvidence::LabTested {
             test_name: "talos::repairs_real_nodes",
-            success_rate: "in every `make test-lab` run, on real Talos",
+            test_run_summary: "in every `make test-lab` run, on real Talos",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -51,7 +51,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "reclaim-space",
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_quota::reclaims_space",
-            success_rate: "in every `make test-lab` run",
+            test_run_summary: "in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -59,7 +59,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "replace-corrupt-member",
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_member_replacement::replaces_corrupt_member",
-            success_rate: "in every `make test-lab` run",
+            test_run_summary: "in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -67,7 +67,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "prioritise-control-plane",
         PlaybookTestEvidence::LabTested {
             test_name: "drill::cpu_starved_by_host",
-            success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+            test_run_summary: TEST_RUN_SUMMARY_MOCK_PROXMOX,
             is_tested_on_kubeadm: false,
         },
     ),
@@ -75,7 +75,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "resume-vm",
         PlaybookTestEvidence::LabTested {
             test_name: "proxmox::resumes_paused_vm",
-            success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+            test_run_summary: TEST_RUN_SUMMARY_MOCK_PROXMOX,
             is_tested_on_kubeadm: false,
         },
     ),
@@ -83,7 +83,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "revive-vm",
         PlaybookTestEvidence::LabTested {
             test_name: "proxmox::restarts_crashed_vm",
-            success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+            test_run_summary: TEST_RUN_SUMMARY_MOCK_PROXMOX,
             is_tested_on_kubeadm: false,
         },
     ),
@@ -91,7 +91,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "reset-frozen-vm",
         PlaybookTestEvidence::LabTested {
             test_name: "drill::cpu_starvation_and_frozen_machine",
-            success_rate: "in every `make nightly` run, with a mock Proxmox VE API; passed 10 consecutive runs",
+            test_run_summary: "in every `make nightly` run, with a mock Proxmox VE API; passed 10 consecutive runs",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -120,7 +120,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
 const fn tested_with_mock_talos(test_name: &'static str) -> PlaybookTestEvidence {
     PlaybookTestEvidence::LabTested {
         test_name,
-        success_rate: "in every `make nightly` run, with a mock Talos API",
+        test_run_summary: "in every `make nightly` run, with a mock Talos API",
         is_tested_on_kubeadm: false,
     }
 }
@@ -128,13 +128,13 @@ const fn tested_with_mock_talos(test_name: &'static str) -> PlaybookTestEvidence
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {
     PlaybookTestEvidence::LabTested {
         test_name,
-        success_rate: "in every `make nightly` run, on a real kubeadm cluster",
+        test_run_summary: "in every `make nightly` run, on a real kubeadm cluster",
         is_tested_on_kubeadm: true,
     }
 }
 
 /// In these tests the nodes' real components run in process groups, not in VMs.
-const SUCCESS_RATE_ON_MOCK_PROXMOX: &str = "in every `make test-lab` run, with a mock Proxmox VE API";
+const TEST_RUN_SUMMARY_MOCK_PROXMOX: &str = "in every `make test-lab` run, with a mock Proxmox VE API";
 
 /// Returns the lab test evidence if `text` matches the built-in playbook, ignoring comments.
 pub(super) fn find_playbook_test_evidence(playbook: &Playbook, text: &str) -> PlaybookTestEvidence {

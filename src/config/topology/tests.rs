@@ -111,10 +111,10 @@ fn contradictions_are_reported_on_their_line() {
 fn reload_keeps_observations_unless_the_servers_change() {
     let old = parse(STACKED, &[]).unwrap();
     let named = parse(STACKED, &["distribution: rke2"]).unwrap();
-    assert!(old.has_same_addresses(&named) && old.has_same_probes(&named));
+    assert!(old.has_same_addresses(&named) && old.has_same_probe_settings(&named));
     for keys in ["datastore: sql", "distribution: k0s"] {
         let new = parse(STACKED, &[keys]).unwrap();
-        assert!(!old.has_same_addresses(&new) && !old.has_same_probes(&new), "{keys}");
+        assert!(!old.has_same_addresses(&new) && !old.has_same_probe_settings(&new), "{keys}");
     }
     let external = parse(EXTERNAL, &[]).unwrap();
     let mut stacked = external.clone();

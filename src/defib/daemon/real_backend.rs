@@ -114,8 +114,9 @@ impl RealClusterBackend {
 
 impl ProbeSupervisor {
     fn stop_changed(&mut self, config: &Config) {
-        let is_unchanged =
-            |old: &ClusterConfig| config.clusters.iter().any(|new| new.name == old.name && new.has_same_probes(old));
+        let is_unchanged = |old: &ClusterConfig| {
+            config.clusters.iter().any(|new| new.name == old.name && new.has_same_probe_settings(old))
+        };
         for (name, _) in self.clusters.extract_if(.., |_, (old, _)| !is_unchanged(old)) {
             for driver in self.hypervisors.values() {
                 driver.forget_cluster_vms(&name);

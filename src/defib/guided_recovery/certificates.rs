@@ -90,7 +90,7 @@ impl<'a> ReissuePlan<'a> {
             let script = CertificateNode::new(&access.login, node.address);
             for state in certificates.iter().filter(|state| state.kind != NodeCertificate::KubeletClient) {
                 access.wait_for(|| {
-                    if script.is_served(state.kind).map_err(RecoveryError::on(&node.name))? {
+                    if script.serves_on_disk_certificate(state.kind).map_err(RecoveryError::on(&node.name))? {
                         return Ok(());
                     }
                     let certificate = state.kind.name();

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use defib_clusters::guided_recovery::config_node::{ConfigNode, ConfigOwner, FailingComponent, RevertedState};
+use defib_clusters::guided_recovery::config_node::{
+    ComponentStateAfterRevert, ConfigManagementTool, ConfigNode, FailingComponent,
+};
 use defib_clusters::guided_recovery::protected_settings;
 use defib_config::NodeConfig;
 use defib_engine::reason::join_with_and;
@@ -27,7 +29,7 @@ pub(crate) enum Refusal {
     #[error("the configuration of {} has not changed", join_with_and(.0))]
     Unchanged(Vec<String>),
     #[error("{} manages this node; revert the change there", owner_name(*.0))]
-    ManagedElsewhere(ConfigOwner),
+    ManagedElsewhere(ConfigManagementTool),
     #[error("{0} was already failing before its configuration changed")]
     FailedBeforeChange(String),
     #[error("{} first failed {} after the change, so the change may not be the cause", .0, HumanDuration(*.1))]
@@ -45,17 +47,17 @@ pub(crate) enum Refusal {
     PlanOutdated,
 }
 
-fn owner_name(owner: ConfigOwner) -> &'static str {
+fn owner_name(owner: ConfigManagementTool) -> &'static str {
     match owner {
-        ConfigOwner::ClusterApi => "Cluster API",
-        ConfigOwner::Rancher => "Rancher",
+        ConfigManagementTool::ClusterApi => "Cluster API",
+        ConfigManagementTool::Rancher => "Rancher",
     }
 }
 
 pub(crate) struct ConfigRevert<'a> {
     access: &'a ClusterAccess<'a>,
     node: &'a NodeConfig,
-    owner: Option<ConfigOwner>,
+    owner: Option<ConfigManagementTool>,
     pub(crate) component: FailingComponent,
     pub(crate) other_failing_components: Vec<String>,
 }
@@ -64,7 +66,7 @@ impl<'a> ConfigRevert<'a> {
     /// Selects the first component that fails and has changed. The components that depend on it may recover with it.
     pub(crate) fn find(access: &'a ClusterAccess<'a>, node: &'a NodeConfig) -> Result<ConfigRevert<'a>> {
         let state = ConfigNode::new(&access.login, node.address).inspect().map_err(RecoveryError::on(&node.name))?;
-        let owner = state.owner.or(access.cluster.cluster_api.as_ref().map(|_| ConfigOwner::ClusterApi));
+        let owner = state.owner.or(access.cluster.cluster_api.as_ref().map(|_| ConfigManagementTool::ClusterApi));
         let mut failing = state.failing_components;
         let changed = failing.iter().position(|entry| !entry.diff_lines.is_empty()).map(|index| failing.remove(index));
         let names = Vec::from_iter(failing.iter().map(|entry| entry.name.clone()));
@@ -81,7 +83,9 @@ impl<'a> ConfigRevert<'a> {
     pub(crate) fn check(&self) -> std::result::Result<(), Refusal> {
         let component = &self.component;
         let name = component.name.clone();
-        if let Some(setting) = protected_settings::find_change(&name, &component.good_lines, &component.current_lines) {
+        if let Some(setting) =
+            protected_settings::find_protected_change(&name, &component.good_lines, &component.current_lines)
+        {
             return Err(Refusal::ProtectedSetting(setting));
         }
         if let Some(owner) = self.owner {
@@ -127,9 +131,9 @@ impl<'a> ConfigRevert<'a> {
     fn start_time_if_ready(&self) -> Result<u64> {
         let name = self.component.name.clone();
         match self.script().state_of(&self.component).map_err(RecoveryError::on(&self.node.name))? {
-            RevertedState::Ready { started_at } => Ok(started_at),
-            RevertedState::NotReady => Err(VerificationFailure::NotReady(name).into()),
-            RevertedState::ChangedAgain => Err(VerificationFailure::ChangedAgain(name).into()),
+            ComponentStateAfterRevert::Ready { started_at } => Ok(started_at),
+            ComponentStateAfterRevert::NotReady => Err(VerificationFailure::NotReady(name).into()),
+            ComponentStateAfterRevert::ChangedAgain => Err(VerificationFailure::ChangedAgain(name).into()),
         }
     }
 

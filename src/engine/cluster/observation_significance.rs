@@ -42,7 +42,7 @@ pub(crate) fn classify_change(previous: Option<&Observation>, current: &Observat
         {
             ObservationChange::VolatileValues
         }
-        (previous, current) if previous.is_due_to_overload() || current.is_due_to_overload() => {
+        (previous, current) if previous.is_due_to_defib_overload() || current.is_due_to_defib_overload() => {
             ObservationChange::NotComparable
         }
         _ => ObservationChange::Significant,

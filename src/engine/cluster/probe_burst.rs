@@ -126,9 +126,9 @@ impl BurstScheduler {
                     burst.next_round = 0;
                 }
                 burst.scope = BurstScope::Wide;
-            } else if previous
-                .is_some_and(|previous| has_target_answered(&previous.outcome) || previous.outcome.is_due_to_overload())
-            {
+            } else if previous.is_some_and(|previous| {
+                has_target_answered(&previous.outcome) || previous.outcome.is_due_to_defib_overload()
+            }) {
                 self.start_burst(target.clone(), Some(kind), BurstScope::Wide, now);
             }
         } else if has_target_answered(&observation.outcome)

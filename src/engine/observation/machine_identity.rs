@@ -19,17 +19,17 @@ pub struct MachineIdentity {
 impl MachineIdentity {
     /// Whether its host name is that of this node.
     pub fn has_hostname_of_node(&self, node: &str) -> bool {
-        same_host(&self.host_name, node)
+        is_same_hostname(&self.host_name, node)
     }
 
     /// Whether its certificate names the machine itself, or has no name.
     pub fn certificate_matches_host_name(&self) -> bool {
-        self.certificate_common_name.is_empty() || same_host(&self.certificate_common_name, &self.host_name)
+        self.certificate_common_name.is_empty() || is_same_hostname(&self.certificate_common_name, &self.host_name)
     }
 }
 
 /// Whether both names mean the same host, with or without a domain.
-pub fn same_host(left: &str, right: &str) -> bool {
+pub fn is_same_hostname(left: &str, right: &str) -> bool {
     let first = left.split('.').next().unwrap_or_default();
     first.eq_ignore_ascii_case(right.split('.').next().unwrap_or_default())
 }

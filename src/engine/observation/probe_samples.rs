@@ -175,7 +175,7 @@ impl DiskStats {
     pub const MAX_PER_MACHINE: usize = 64;
 
     /// Returns the first block devices that are not backed by files or memory.
-    pub fn select_disks(devices: impl Iterator<Item = Self>) -> Vec<Self> {
+    pub fn take_non_virtual_disks(devices: impl Iterator<Item = Self>) -> Vec<Self> {
         let is_virtual = |device: &Self| ["loop", "ram"].iter().any(|prefix| device.name.starts_with(prefix));
         devices.filter(|device| !is_virtual(device)).take(Self::MAX_PER_MACHINE).collect()
     }

@@ -50,7 +50,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
         next_playbook_on_failure: None,
         test_evidence: PlaybookTestEvidence::LabTested {
             test_name: "drill::client_disconnect",
-            success_rate: "10 times in every test run",
+            test_run_summary: "10 times in every test run",
             is_tested_on_kubeadm: false,
         },
         source_yaml: String::new(),

@@ -15,7 +15,7 @@ pub enum PlaybookTestEvidence {
         /// The name of the test, as `make test-lab` shows it.
         test_name: &'static str,
         /// How often it worked, as text.
-        success_rate: &'static str,
+        test_run_summary: &'static str,
         /// Whether it has also closed its finding over SSH, on a real kubeadm cluster.
         is_tested_on_kubeadm: bool,
     },
@@ -54,10 +54,10 @@ impl PlaybookTestEvidence {
 impl fmt::Display for PlaybookTestEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PlaybookTestEvidence::LabTested { test_name, success_rate, .. } => {
+            PlaybookTestEvidence::LabTested { test_name, test_run_summary, .. } => {
                 write!(
                     f,
-                    "repaired an injected fault on real control plane components; tested {success_rate} ({test_name})"
+                    "repaired an injected fault on real control plane components; tested {test_run_summary} ({test_name})"
                 )
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),

@@ -3,7 +3,7 @@
 use super::another_voter_can_lead::is_leader;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, learner_caught_up};
 use crate::diagnosis::etcd::voter_state::proof_etcd_is_not_running;
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget, same_host};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget, is_same_hostname};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ClusterView;
 
@@ -50,7 +50,7 @@ pub(crate) fn find_learner_id(view: &ClusterView<'_>, node: &NodeName) -> Option
         Ok(status) => status.is_learner && status.member_id == learner.id,
         Err(_) => {
             proof_etcd_is_not_running(view, node).is_some()
-                && (learner.name.is_empty() || same_host(&learner.name, node))
+                && (learner.name.is_empty() || is_same_hostname(&learner.name, node))
         }
     };
     belongs_to_node.then_some(learner.id)

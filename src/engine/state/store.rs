@@ -119,7 +119,7 @@ impl ObservationStore {
             return;
         }
         // Such a result says nothing about the target, so it must not interrupt what the earlier results have shown.
-        if observation.outcome.is_due_to_overload() {
+        if observation.outcome.is_due_to_defib_overload() {
             return self.replace_latest(observation);
         }
         let unchanged = known.is_some_and(|known| known.outcome == observation.outcome);

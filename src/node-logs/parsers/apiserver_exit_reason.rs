@@ -77,18 +77,18 @@ pub fn parse_container_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit
 
 /// Corrects the exit cause with the exit code in the runtime's log. Talos's pod status also has the code, but is not
 /// updated while no API server responds.
-pub fn correct_cause_by_exit_code(exit: ContainerExit, container_id: &str, runtime_log: &str) -> ContainerExit {
+pub fn correct_cause_from_runtime_log(exit: ContainerExit, container_id: &str, runtime_log: &str) -> ContainerExit {
     // The container's own exit event has its ID twice. The event of an exec has a different second ID.
     let is_container_exit = |line: &&str| line.contains("exit event") && line.matches(container_id).count() >= 2;
     let code = runtime_log
         .lines()
         .rfind(is_container_exit)
         .and_then(|line| line.split_once("exit_status:")?.1.split(' ').next());
-    apply_exit_code(exit, code)
+    correct_cause_with_exit_code(exit, code)
 }
 
 /// Corrects the exit cause if the exit code shows that the container was killed.
-pub fn apply_exit_code(exit: ContainerExit, code: Option<&str>) -> ContainerExit {
+pub fn correct_cause_with_exit_code(exit: ContainerExit, code: Option<&str>) -> ContainerExit {
     match code {
         // SIGKILL and SIGTERM.
         Some(code @ ("137" | "143")) => {
@@ -214,7 +214,7 @@ mod tests {
             let line = format!(
                 r#"{{"level":"info","msg":"received container exit event container_id:\"{container}\" id:\"{process}\" pid:412 exit_status:{code} exited_at:{{seconds:1}}"}}"#
             );
-            correct_cause_by_exit_code(guess.clone(), "c0ffee", &line)
+            correct_cause_from_runtime_log(guess.clone(), "c0ffee", &line)
         };
         let killed = exit_with("c0ffee", "c0ffee", 137);
         assert_eq!((killed.cause, killed.log_line.as_str()), (ExitCause::Killed, "exit code 137"));

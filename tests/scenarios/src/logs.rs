@@ -81,7 +81,7 @@ impl NodeLogs {
         let event = exit_code.map_or_else(String::new, |code| format!("exit event c0ffee c0ffee exit_status:{code} "));
         let last_container_exit = last.and_then(|line| apiserver_exit_reason::parse_container_exit(&line, now));
         let last_container_exit = last_container_exit
-            .map(|last_exit| apiserver_exit_reason::correct_cause_by_exit_code(last_exit, "c0ffee", &event));
+            .map(|last_exit| apiserver_exit_reason::correct_cause_from_runtime_log(last_exit, "c0ffee", &event));
         let log = KubeletLog { last_container_exit, ..klog::parse_kubelet_log(&line.unwrap_or_default(), now) };
         image_pull::merge_runtime_log(log, &pull.unwrap_or_default(), now)
     }

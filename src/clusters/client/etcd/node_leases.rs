@@ -103,7 +103,7 @@ impl EtcdMemberClient {
 
     /// Returns, for each node, how long before the last poll its lease was renewed. `None` if that poll is older than
     /// `max_age`. Sends no request.
-    pub fn node_lease_renewals(&self, max_age: Duration) -> Option<Vec<(String, Duration)>> {
+    pub fn cached_node_lease_ages(&self, max_age: Duration) -> Option<Vec<(String, Duration)>> {
         let leases = self.node_lease_tracker.lock().unwrap_or_else(PoisonError::into_inner);
         let last_poll = leases.last_poll?;
         if last_poll.elapsed() > max_age {

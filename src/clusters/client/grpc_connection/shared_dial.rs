@@ -13,7 +13,7 @@ use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use defib_transport::ProbeError;
 use tokio::sync::watch;
 
-use crate::client::handshake_queue::NO_PERMIT_ERROR;
+use crate::client::handshake_queue::HANDSHAKE_QUEUE_TIMEOUT_ERROR;
 
 /// A dial lasts at most this long, whatever the deadlines of its callers are.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,7 +80,7 @@ impl<Client: Clone + Send + Sync + 'static> SharedDial<Client> {
         match state {
             DialState::Finished(result) => result,
             DialState::Connecting => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),
-            DialState::HandshakeQueued => Err(NO_PERMIT_ERROR),
+            DialState::HandshakeQueued => Err(HANDSHAKE_QUEUE_TIMEOUT_ERROR),
             DialState::Handshaking => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
         }
     }

@@ -332,5 +332,5 @@ async fn cached_connection_does_not_hide_expired_certificate() {
     let config = fixture.client_config();
     let connection = CachedGrpcConnection::new(server.address);
     let call = async || connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |_| ready(Ok(()))).await.err();
-    crate::client::connection_age::tests::wait_for_certificate_expiry(call).await;
+    crate::client::connection_expiry::tests::wait_for_certificate_expiry(call).await;
 }

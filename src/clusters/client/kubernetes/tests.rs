@@ -687,7 +687,7 @@ async fn cached_connection_does_not_hide_expired_certificate() {
     params.not_after = (std::time::SystemTime::now() + Duration::from_secs(4)).into();
     let (address, _) = serve_tls(fixture.acceptor(params, None), respond_ok).await;
     let client = fixture.client(address);
-    crate::client::connection_age::tests::wait_for_certificate_expiry(async || {
+    crate::client::connection_expiry::tests::wait_for_certificate_expiry(async || {
         client.get("/readyz", long_deadline()).await.err()
     })
     .await;

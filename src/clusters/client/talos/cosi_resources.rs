@@ -144,7 +144,9 @@ impl TalosClient {
     /// # Errors
     /// [`CosiReadError`].
     pub async fn lifecycle_stage(&self, timeout: Duration) -> Result<LifecycleStage, CosiReadError> {
-        self.read_cosi_resource::<MachineStatus>("machine", timeout).await.map(|status| to_boot_stage(status.stage))
+        self.read_cosi_resource::<MachineStatus>("machine", timeout)
+            .await
+            .map(|status| to_lifecycle_stage(status.stage))
     }
 
     /// Returns the manifest of a static pod as YAML, and when Talos last changed it.
@@ -209,7 +211,7 @@ fn decode_spec<R: CosiResource>(spec: Option<Vec<u8>>) -> Result<R, CosiReadErro
 }
 
 /// Translates a Talos stage. Newer Talos versions may have stages that defib does not know.
-fn to_boot_stage(number: i32) -> LifecycleStage {
+fn to_lifecycle_stage(number: i32) -> LifecycleStage {
     match MachineStage::try_from(number) {
         Ok(MachineStage::Unknown) => LifecycleStage::Other("unknown".to_owned()),
         Ok(MachineStage::Booting) => LifecycleStage::Booting,
@@ -240,7 +242,7 @@ mod tests {
         let status: MachineStatus =
             decode_hex("0804122612240a096e6f6465526561647912176e6f6465202263703122206973206e6f74207265616479");
         let conditions = &status.status.as_ref().unwrap().unmet_conditions;
-        assert_eq!(to_boot_stage(status.stage), LifecycleStage::Running);
+        assert_eq!(to_lifecycle_stage(status.stage), LifecycleStage::Running);
         assert_eq!((&conditions[0].name[..], &conditions[0].reason[..]), ("nodeReady", "node \"cp1\" is not ready"));
         let member: LocalMember = decode_hex("0a1030303030303030303532633064336339");
         assert_eq!(u64::from_str_radix(&member.member_id, 16), Ok(0x52c0_d3c9));
@@ -250,7 +252,7 @@ mod tests {
 
     #[test]
     fn unknown_stage_is_named_by_number() {
-        let names: Vec<String> = (0..=9).map(|number| to_boot_stage(number).to_string()).collect();
+        let names: Vec<String> = (0..=9).map(|number| to_lifecycle_stage(number).to_string()).collect();
         let known = ["unknown", "booting", "installing", "maintenance", "running", "rebooting", "shutting down"];
         assert_eq!(names[..7], known);
         assert_eq!(names[7..], ["resetting", "upgrading", "unknown (9)"]);

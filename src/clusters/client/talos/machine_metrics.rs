@@ -188,7 +188,7 @@ fn parse_disks(devices: Vec<wire::DiskStat>) -> Vec<DiskStats> {
         io_in_progress: disk.io_in_progress,
         io_time_ms: disk.io_time_ms,
     };
-    DiskStats::select_disks(devices.into_iter().map(disk))
+    DiskStats::take_non_virtual_disks(devices.into_iter().map(disk))
 }
 
 #[cfg(test)]

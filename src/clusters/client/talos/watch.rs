@@ -2,7 +2,7 @@
 //!
 //! A stream costs Talos one call, however long it lasts. It uses the cached connection, so every response on that
 //! connection shows that the stream still works; Talos sends no heartbeats. The caller queries *what* changed, and
-//! `probing::watch_cache` decides when to reopen a stream.
+//! `probing::talos_watch_cache` decides when to reopen a stream.
 //!
 //! COSI is Talos's resource API, which `talosctl get` reads.
 
@@ -46,7 +46,7 @@ pub(crate) enum TalosWatchSource {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TalosWatchEvent<'a> {
     /// The stream has begun, or a resource has changed.
-    ResourceChanged,
+    StartedOrResourceChanged,
     /// The next line of a log.
     LogLine(&'a str),
 }
@@ -78,7 +78,7 @@ async fn follow_source(
         TalosWatchSource::EtcdMember => (LocalMember::NAMESPACE, LocalMember::TYPE),
         TalosWatchSource::ContainerRuntimeLog | TalosWatchSource::KernelLog => {
             // Talos does not confirm that it follows a log: its first response is the first new line.
-            on_event(TalosWatchEvent::ResourceChanged);
+            on_event(TalosWatchEvent::StartedOrResourceChanged);
             let chunks = match source {
                 TalosWatchSource::KernelLog => {
                     machine_service_client(transport).dmesg(wire::DmesgRequest { follow: true, tail: true }).await
@@ -100,7 +100,7 @@ async fn follow_source(
         if message.event.iter().any(|event| event.event_type() == EventType::Errored) {
             return Err(Status::data_loss("the watch missed events"));
         }
-        on_event(TalosWatchEvent::ResourceChanged);
+        on_event(TalosWatchEvent::StartedOrResourceChanged);
     }
     Ok(())
 }

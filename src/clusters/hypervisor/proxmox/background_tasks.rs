@@ -29,8 +29,10 @@ impl ProxmoxDriver {
         host: &str,
         deadline: StallAwareInstant,
     ) -> (Vec<HostTask>, Option<String>) {
-        let (replicating, pool) =
-            tokio::join!(self.client.replicating_guest_ids(host, deadline), self.cached_scanning_pool(host, deadline));
+        let (replicating, pool) = tokio::join!(
+            self.client.replicating_guest_ids(host, deadline),
+            self.cached_pool_being_scanned(host, deadline)
+        );
         let mut tasks = Vec::new();
         for guest in replicating.unwrap_or_default() {
             tasks.push(HostTask { kind: HostTask::REPLICATION_KIND.to_owned(), guest_id: Some(guest) });
@@ -41,7 +43,7 @@ impl ProxmoxDriver {
         (tasks, pool)
     }
 
-    async fn cached_scanning_pool(&self, host: &str, deadline: StallAwareInstant) -> Option<String> {
+    async fn cached_pool_being_scanned(&self, host: &str, deadline: StallAwareInstant) -> Option<String> {
         {
             let mut scans = self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(cached) = scans.get(host)

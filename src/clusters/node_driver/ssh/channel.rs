@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use super::session::{ScriptResponse, ScriptSession};
 
 /// The script limits a watch to two minutes and other commands to seconds, so a request of this age is stuck.
-pub(super) const STUCK_SESSION_AGE: Duration = Duration::from_secs(300);
+pub(super) const STUCK_REQUEST_AGE: Duration = Duration::from_secs(300);
 const MAX_NETWORK_ERROR_BACKOFF: Duration = Duration::from_secs(5);
 /// For all other errors, such as a changed host key or an outdated script.
 const MAX_SETUP_ERROR_BACKOFF: Duration = Duration::from_secs(20);
@@ -19,7 +19,7 @@ const MAX_SETUP_ERROR_BACKOFF: Duration = Duration::from_secs(20);
 const REJECTED_KEY_BACKOFF: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
-pub(super) struct SshChannel {
+pub(super) struct PersistentSshSession {
     state: Mutex<ChannelState>,
     /// Shared by all channels with the same key.
     key_rejection: Arc<Mutex<Option<CachedError>>>,
@@ -39,10 +39,10 @@ struct CachedError {
     retry_at: Instant,
 }
 
-impl SshChannel {
+impl PersistentSshSession {
     /// Returns another channel that logs in to the same node with the same key.
-    pub(super) fn with_same_key(&self) -> SshChannel {
-        SshChannel { state: Mutex::default(), key_rejection: Arc::clone(&self.key_rejection) }
+    pub(super) fn new_with_same_key(&self) -> PersistentSshSession {
+        PersistentSshSession { state: Mutex::default(), key_rejection: Arc::clone(&self.key_rejection) }
     }
 
     /// Ends the wait after a rejected key.
@@ -81,7 +81,7 @@ impl SshChannel {
         on_line: impl Fn(&str),
     ) -> Result<String, ProbeError> {
         let state = &mut *self.state.lock().await;
-        state.session.take_if(|session| session.has_closed() || session.pending_request_age() > STUCK_SESSION_AGE);
+        state.session.take_if(|session| session.has_closed() || session.pending_request_age() > STUCK_REQUEST_AGE);
         let session = match &mut state.session {
             Some(session) => session,
             empty => {

@@ -51,9 +51,9 @@ pub fn parse_configs(output: &str, platform: Platform, now_ms: i64) -> Vec<Confi
     let summarize = |program: NodeProgram| {
         let files =
             Vec::from_iter(output.split("\n\n").filter(|file| configured_program(file, platform) == Some(program)));
-        let modified_s = files.iter().filter_map(|file| responses::number_of(file, "modified")).max()?;
+        let modified_s = files.iter().filter_map(|file| responses::number_for_key(file, "modified")).max()?;
         let modified_age = UnixMs(now_ms).duration_since(UnixMs(0).later_by(Duration::from_secs(modified_s)));
-        let checksum = String::from_iter(files.iter().filter_map(|file| responses::value_of(file, "checksum")));
+        let checksum = String::from_iter(files.iter().filter_map(|file| responses::value_for_key(file, "checksum")));
         Some(summarize_config(program, &files.join("\n"), &checksum, modified_age))
     };
     programs_on(platform).filter_map(summarize).collect()
@@ -61,7 +61,7 @@ pub fn parse_configs(output: &str, platform: Platform, now_ms: i64) -> Vec<Confi
 
 /// Returns the program that the file is named after, or else its directory.
 fn configured_program(paragraph: &str, platform: Platform) -> Option<NodeProgram> {
-    responses::value_of(paragraph, "file")?.rsplit('/').take(2).find_map(|part| {
+    responses::value_for_key(paragraph, "file")?.rsplit('/').take(2).find_map(|part| {
         let name = part.split('.').next()?;
         programs_on(platform).find(|program| program.name().trim_end_matches("-server") == name)
     })

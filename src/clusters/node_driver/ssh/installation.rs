@@ -9,8 +9,8 @@ use defib_engine::platform::Platform;
 use defib_formats::sanitize::sanitize_server_text;
 
 use super::known_hosts::HostIdentity;
-use super::responses::value_of;
-use super::session::last_line;
+use super::responses::value_for_key;
+use super::session::sanitized_last_line;
 
 pub(super) const NODE_SCRIPT: &str = include_str!("../../../../deploy/node/defib-node.sh");
 const INSTALL_TEMPLATE: &str = concat!(
@@ -125,7 +125,7 @@ impl AdminLogin {
         if keys.is_empty() {
             return Err(NodeSetupError::MissingOutput("host key"));
         }
-        let hostname = value_of(&output, "hostname").ok_or(NodeSetupError::MissingOutput("hostname"))?;
+        let hostname = value_for_key(&output, "hostname").ok_or(NodeSetupError::MissingOutput("hostname"))?;
         Ok(HostIdentity { keys, hostname: sanitize_server_text(hostname) })
     }
 
@@ -170,5 +170,5 @@ fn run_with_input(mut command: Command, input: &str) -> Result<String, NodeSetup
         Ok((child.wait()?, String::from_utf8_lossy(&output).into_owned()))
     };
     let (status, output) = run().map_err(|source| NodeSetupError::Spawn { program, source })?;
-    if status.success() { Ok(output) } else { Err(NodeSetupError::CommandFailed(last_line(&output))) }
+    if status.success() { Ok(output) } else { Err(NodeSetupError::CommandFailed(sanitized_last_line(&output))) }
 }

@@ -13,7 +13,7 @@ use defib_node_logs::parsers::{apiserver_exit_reason, fatal_line, image_pull};
 use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
-use super::channel::SshChannel;
+use super::channel::PersistentSshSession;
 use super::session::ssh_setup_error;
 use super::{SshDriver, SshRole, responses, units};
 
@@ -34,7 +34,7 @@ pub(super) fn required_static_pods(platform: Platform, roles: NodeRoles) -> &'st
 impl SshDriver {
     pub(super) async fn query(
         &self,
-        channel: &SshChannel,
+        channel: &PersistentSshSession,
         request: &str,
         deadline: StallAwareInstant,
     ) -> Result<String, ProbeError> {
@@ -61,7 +61,7 @@ impl SshDriver {
             ProbeKind::KernelLog => {
                 ProbeData::KernelLog(responses::parse_kernel_log(&query_state("kernel-log").await?)?)
             }
-            ProbeKind::LifecycleStage => ProbeData::LifecycleStage(responses::parse_boot_stage(
+            ProbeKind::LifecycleStage => ProbeData::LifecycleStage(responses::parse_lifecycle_stage(
                 &query_state("maintenance").await?,
                 required_static_pods(self.platform, self.node.roles),
             )?),
@@ -124,10 +124,10 @@ impl SshDriver {
             ["last-container", "pod-log"].map(|verb| format!("{verb} {APISERVER_POD_NAME}"));
         let state = self.query(&self.slow_query_channel, &state_request, deadline).await.ok()?;
         // The response is `STATE=EXIT_CODE`, with the container runtime's name for the state.
-        let exit_code = responses::value_of(&state, "CONTAINER_EXITED")?;
+        let exit_code = responses::value_for_key(&state, "CONTAINER_EXITED")?;
         let log = self.query(&self.slow_query_channel, &log_request, deadline).await.ok()?;
         let exit = apiserver_exit_reason::parse_container_exit(&log, responses::node_time_ms(&log).ok()?)?;
-        Some(apiserver_exit_reason::apply_exit_code(exit, Some(exit_code)))
+        Some(apiserver_exit_reason::correct_cause_with_exit_code(exit, Some(exit_code)))
     }
 
     /// A restarted kubelet soon removes the pod logs, so those are read first.

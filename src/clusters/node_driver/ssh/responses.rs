@@ -27,12 +27,12 @@ const MAX_FILESYSTEMS: usize = 8;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the value of the first line `KEY=VALUE` with this key.
-pub(crate) fn value_of<'a>(output: &'a str, key: &str) -> Option<&'a str> {
+pub(crate) fn value_for_key<'a>(output: &'a str, key: &str) -> Option<&'a str> {
     output.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
 }
 
-pub(crate) fn number_of<T: FromStr>(output: &str, key: &str) -> Option<T> {
-    value_of(output, key)?.parse().ok()
+pub(crate) fn number_for_key<T: FromStr>(output: &str, key: &str) -> Option<T> {
+    value_for_key(output, key)?.parse().ok()
 }
 
 pub(super) fn missing_field(name: &str) -> ProbeFailure {
@@ -50,7 +50,7 @@ fn to_ms(time: Duration) -> i64 {
 
 /// Returns the time in the line `time=SECONDS UTC_OFFSET`, in Unix milliseconds.
 pub(super) fn node_time_ms(output: &str) -> Result<i64, ProbeFailure> {
-    let time = value_of(output, "time").and_then(|time| parse_seconds(time.split_once(' ')?.0));
+    let time = value_for_key(output, "time").and_then(|time| parse_seconds(time.split_once(' ')?.0));
     time.map(to_ms).ok_or_else(|| missing_field("time"))
 }
 
@@ -62,7 +62,7 @@ pub fn parse_kubelet_log(output: &str) -> Result<KubeletLog, ProbeFailure> {
 }
 
 pub(super) fn utc_offset_ms(output: &str) -> Option<i64> {
-    log_time::parse_utc_offset_ms(value_of(output, "time")?.split_once(' ')?.1)
+    log_time::parse_utc_offset_ms(value_for_key(output, "time")?.split_once(' ')?.1)
 }
 
 pub fn parse_kernel_log(output: &str) -> Result<KernelLog, ProbeFailure> {
@@ -73,7 +73,7 @@ pub fn parse_kernel_log(output: &str) -> Result<KernelLog, ProbeFailure> {
 
 /// Converts lines of the form `[SECONDS_SINCE_BOOT] MESSAGE`.
 pub(super) fn to_dmesg_lines(output: &str) -> Result<Vec<String>, ProbeFailure> {
-    let uptime = value_of(output, "uptime").and_then(parse_seconds).ok_or_else(|| missing_field("uptime"))?;
+    let uptime = value_for_key(output, "uptime").and_then(parse_seconds).ok_or_else(|| missing_field("uptime"))?;
     let now_ms = node_time_ms(output)?;
     let booted_at = UNIX_EPOCH + Duration::from_millis(now_ms.unsigned_abs()).saturating_sub(uptime);
     let convert = |line: &str| {
@@ -92,11 +92,11 @@ pub(super) fn to_dmesg_line(time: SystemTime, message: &str) -> String {
 /// kubeadm or package manager (`process`), and a static pod manifest that is `missing` or recently `changed`.
 ///
 /// `required_pods` are the static pods for which this node must have a kubeadm manifest.
-pub fn parse_boot_stage(output: &str, required_pods: &[&str]) -> Result<LifecycleStage, ProbeFailure> {
-    let has = |key| value_of(output, key).is_some();
+pub fn parse_lifecycle_stage(output: &str, required_pods: &[&str]) -> Result<LifecycleStage, ProbeFailure> {
+    let has = |key| value_for_key(output, key).is_some();
     let lacks_manifest =
         output.lines().filter_map(|line| line.strip_prefix("missing=")).any(|pod| required_pods.contains(&pod));
-    Ok(match value_of(output, "system").unwrap_or_default() {
+    Ok(match value_for_key(output, "system").unwrap_or_default() {
         "" => return Err(missing_field("system state")),
         "stopping" => LifecycleStage::ShuttingDown,
         _ if has("process") => LifecycleStage::ManualChange(ManualChange::ToolRunning),
@@ -113,11 +113,11 @@ pub fn parse_identity(output: &str, vip: Option<IpAddr>) -> Result<MachineIdenti
     let parse_address = |line: &str| line.split_whitespace().nth(3)?.split('/').next()?.parse().ok();
     let addresses: Vec<IpAddr> = output.lines().filter_map(parse_address).collect();
     let host_name =
-        value_of(output, "hostname").filter(|name| !name.is_empty()).ok_or_else(|| missing_field("hostname"))?;
+        value_for_key(output, "hostname").filter(|name| !name.is_empty()).ok_or_else(|| missing_field("hostname"))?;
     Ok(MachineIdentity {
         host_name: sanitize_server_text(host_name),
         holds_vip: vip.filter(|_| !addresses.is_empty()).map(|vip| addresses.contains(&vip)),
-        firmware_uuid: value_of(output, "uuid").filter(|uuid| defib_config::is_uuid(uuid)).map(str::to_lowercase),
+        firmware_uuid: value_for_key(output, "uuid").filter(|uuid| defib_config::is_uuid(uuid)).map(str::to_lowercase),
         ..MachineIdentity::default()
     })
 }
@@ -146,7 +146,8 @@ pub fn parse_metrics(
     let swap = SwapStatus {
         used_bytes: swap_kib.saturating_sub(free_swap_kib).saturating_mul(1024),
         // k3s and RKE2 configure their kubelet to accept swap.
-        is_rejected_by_kubelet: platform == Platform::Kubeadm && value_of(output, "kubelet_rejects_swap").is_some(),
+        is_rejected_by_kubelet: platform == Platform::Kubeadm
+            && value_for_key(output, "kubelet_rejects_swap").is_some(),
     };
     let has_active_watchdog = output.lines().any(|line| line == "watchdog=active");
     Ok(MachineMetrics {
@@ -168,10 +169,10 @@ pub fn parse_metrics(
         load_average_15m: load(2)?,
         processes_running: column("procs_running ", 0)?,
         processes_blocked: column("procs_blocked ", 0)?,
-        disks: DiskStats::select_disks(output.lines().filter_map(parse_diskstats_line)),
+        disks: DiskStats::take_non_virtual_disks(output.lines().filter_map(parse_diskstats_line)),
         filesystems: by_mount_point.into_values().collect(),
         swap: (swap_kib > 0 || swap.is_rejected_by_kubelet).then_some(swap),
-        has_hardware_watchdog: value_of(output, "watchdog").map(|_| has_active_watchdog),
+        has_hardware_watchdog: value_for_key(output, "watchdog").map(|_| has_active_watchdog),
         clock_offset_ms: Some(node_time_ms(output)? - to_ms(local_time)),
         clock_uncertainty_ms: to_ms(round_trip / 2).unsigned_abs(),
     })
@@ -205,10 +206,10 @@ fn parse_df_line(line: &str) -> Option<(&str, FilesystemUsage)> {
 /// Parses paragraphs of a `file` and the output of `openssl x509 -dates`. Skips files without a certificate.
 pub fn parse_certificate_files(output: &str) -> Vec<CertificateFile> {
     let parse = |paragraph| {
-        let not_before = parse_openssl_time(value_of(paragraph, "notBefore")?)?;
-        let not_after = parse_openssl_time(value_of(paragraph, "notAfter")?)?;
+        let not_before = parse_openssl_time(value_for_key(paragraph, "notBefore")?)?;
+        let not_after = parse_openssl_time(value_for_key(paragraph, "notAfter")?)?;
         Some(CertificateFile {
-            path: sanitize_server_text(value_of(paragraph, "file")?),
+            path: sanitize_server_text(value_for_key(paragraph, "file")?),
             not_after: to_unix_ms(not_after)?,
             validity_period: not_after.duration_since(not_before).unwrap_or_default(),
         })

@@ -7,14 +7,14 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause, same_host};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause, is_same_hostname};
 use defib_formats::sanitize::sanitize_server_text;
 use defib_transport::ProbeError;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
 use super::SshRole;
-use super::responses::value_of;
+use super::responses::value_for_key;
 
 /// Changes whenever defib and an installed script no longer understand each other.
 const PROTOCOL_VERSION: &str = "3";
@@ -65,8 +65,10 @@ impl ScriptResponse {
     pub(super) fn into_output(self) -> Result<String, ProbeError> {
         match self.status {
             0 => Ok(self.output),
-            _ if self.is_refused() => Err(ssh_setup_error(&format!("on the node, {}", last_line(&self.output)))),
-            code => Err(ProbeFailure::ErrorStatus { code, detail: last_line(&self.output) }.into()),
+            _ if self.is_refused() => {
+                Err(ssh_setup_error(&format!("on the node, {}", sanitized_last_line(&self.output))))
+            }
+            code => Err(ProbeFailure::ErrorStatus { code, detail: sanitized_last_line(&self.output) }.into()),
         }
     }
 }
@@ -75,7 +77,7 @@ pub(super) fn ssh_setup_error(reason: &str) -> ProbeError {
     ProbeError::ServerStateUnknown(UnknownStateCause::SshSetup(reason.to_owned()))
 }
 
-pub(super) fn last_line(text: &str) -> String {
+pub(super) fn sanitized_last_line(text: &str) -> String {
     sanitize_server_text(text.trim_end().lines().last().unwrap_or("no output"))
 }
 
@@ -126,14 +128,14 @@ impl ScriptSession {
             return Ok(());
         }
         let version = self.resume_or_send("version", |_| {}).await?.into_output()?;
-        if value_of(&version, "protocol") != Some(PROTOCOL_VERSION) {
+        if value_for_key(&version, "protocol") != Some(PROTOCOL_VERSION) {
             return Err(ssh_setup_error("the node script belongs to another version of defib"));
         }
-        if value_of(&version, "role") != Some(self.role.name()) {
+        if value_for_key(&version, "role") != Some(self.role.name()) {
             return Err(ssh_setup_error(&format!("the {} key has another role on the node", self.role.name())));
         }
-        let hostname = sanitize_server_text(value_of(&version, "hostname").unwrap_or_default());
-        if !self.expected_hostnames.iter().any(|expected| same_host(expected, &hostname)) {
+        let hostname = sanitize_server_text(value_for_key(&version, "hostname").unwrap_or_default());
+        if !self.expected_hostnames.iter().any(|expected| is_same_hostname(expected, &hostname)) {
             let expected = self.expected_hostnames.last().map_or("", String::as_str);
             let reason = format!("the host at {} reports the hostname {hostname}, not {expected}", self.address);
             return Err(ssh_setup_error(&reason));
@@ -194,7 +196,7 @@ impl ScriptSession {
             let _ = stderr.take(MAX_STDERR_BYTES).read_to_end(&mut bytes).await;
         }
         let stderr = String::from_utf8_lossy(&bytes);
-        let line = last_line(&stderr);
+        let line = sanitized_last_line(&stderr);
         self.was_key_rejected = stderr.contains("Permission denied (");
         // An error that names another host is about a jump host.
         let is_connect_error = line.contains(&format!("connect to host {} port", self.address));

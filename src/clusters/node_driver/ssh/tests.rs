@@ -32,14 +32,19 @@ fn driver_with_settings(cluster_settings: &str) -> SshDriver {
     SshDriver::new(&config.clusters[0], &config.clusters[0].nodes[0]).unwrap()
 }
 
-async fn read(channel: &SshChannel, script: &str, request: &str, timeout: Duration) -> Result<String, ProbeError> {
+async fn read(
+    channel: &PersistentSshSession,
+    script: &str,
+    request: &str,
+    timeout: Duration,
+) -> Result<String, ProbeError> {
     channel.request(request, StallAwareInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
 }
 
 #[tokio::test]
 async fn banners_and_forged_end_markers_are_not_responses() {
     let script = r"printf 'x begin\nWelcome\nx end 0\n$ '; log_in reader; receive; respond 0 'a\nx end 0\nb'";
-    assert_eq!(read(&SshChannel::default(), script, "services", TIMEOUT).await.unwrap(), "a\nx end 0\nb\n");
+    assert_eq!(read(&PersistentSshSession::default(), script, "services", TIMEOUT).await.unwrap(), "a\nx end 0\nb\n");
 }
 
 #[tokio::test]
@@ -56,17 +61,17 @@ async fn each_broken_node_has_its_own_error() {
         ("echo 'ssh: connect to host jump port 22: Connection refused' >&2", "the SSH login failed"),
         ("log_in reader; receive", "connection closed"),
     ] {
-        let error = read(&SshChannel::default(), script, "services", TIMEOUT).await.unwrap_err().to_string();
+        let error = read(&PersistentSshSession::default(), script, "services", TIMEOUT).await.unwrap_err().to_string();
         assert!(error.starts_with(expected), "{script}: {error}");
     }
 }
 
 #[tokio::test]
 async fn rejected_key_is_not_retried_at_once() {
-    let channel = SshChannel::default();
+    let channel = PersistentSshSession::default();
     let rejection = read(&channel, "echo 'Permission denied (publickey).' >&2", "services", TIMEOUT).await;
     assert!(rejection.is_err());
-    for channel in [channel.with_same_key(), channel] {
+    for channel in [channel.new_with_same_key(), channel] {
         assert_eq!(read(&channel, "log_in reader; receive; respond 0", "services", TIMEOUT).await, rejection);
     }
 }
@@ -74,8 +79,8 @@ async fn rejected_key_is_not_retried_at_once() {
 #[tokio::test]
 async fn only_one_channel_retries_a_rejected_key() {
     let accepting = "log_in reader; receive; respond 0";
-    let first = SshChannel::default();
-    let [retrying, waiting] = [(); 2].map(|()| first.with_same_key());
+    let first = PersistentSshSession::default();
+    let [retrying, waiting] = [(); 2].map(|()| first.new_with_same_key());
     let rejection = read(&first, "echo 'Permission denied (publickey).' >&2", "services", TIMEOUT).await;
     first.expire_key_rejection().await;
     // The retry is still logging in when its caller stops waiting.
@@ -212,7 +217,7 @@ async fn no_request_is_sent_while_another_hangs() {
          receive; respond 0 $request",
         release_file.display()
     );
-    let channel = SshChannel::default();
+    let channel = PersistentSshSession::default();
     read(&channel, &script, "first", TIMEOUT).await.unwrap();
     for request in ["hangs", "never-sent"] {
         let error = read(&channel, "exit", request, Duration::from_millis(100)).await.unwrap_err();
@@ -303,10 +308,10 @@ fn stage_shows_manual_changes() {
         ("system=running\nchanged=yes", Some(LifecycleStage::ManualChange(ManualChange::ManifestChanged))),
         ("system=", None),
     ] {
-        assert_eq!(responses::parse_boot_stage(output, &["etcd"]).ok(), expected, "{output}");
+        assert_eq!(responses::parse_lifecycle_stage(output, &["etcd"]).ok(), expected, "{output}");
     }
     // RKE2 has none of kubeadm's manifests, but its own can change.
-    let rke2_stage = responses::parse_boot_stage("system=running\nmissing=etcd\nchanged=yes", &[]);
+    let rke2_stage = responses::parse_lifecycle_stage("system=running\nmissing=etcd\nchanged=yes", &[]);
     assert_eq!(rke2_stage, Ok(LifecycleStage::ManualChange(ManualChange::ManifestChanged)));
 }
 
@@ -318,7 +323,7 @@ fn etcd_manifest_is_required_only_on_kubeadm_nodes_that_run_etcd() {
         (Platform::Rke2, NodeRoles::Stacked, LifecycleStage::Running),
     ] {
         let pods = probes::required_static_pods(platform, roles);
-        let stage = responses::parse_boot_stage("system=running\nmissing=etcd", pods);
+        let stage = responses::parse_lifecycle_stage("system=running\nmissing=etcd", pods);
         assert_eq!(stage, Ok(expected), "{platform:?} {roles:?}");
     }
 }

@@ -5,7 +5,7 @@ use defib_engine::platform::Platform;
 use defib_engine::platform::systemd::{self, ETCD_POD_ID, ROLES_BY_ID};
 use defib_formats::sanitize::sanitize_server_text;
 
-use super::responses::{missing_field, number_of, value_of};
+use super::responses::{missing_field, number_for_key, value_for_key};
 
 /// A unit in a crash loop is briefly active after each automatic restart.
 const MIN_UPTIME_AFTER_RESTART_S: f64 = 3.0;
@@ -23,10 +23,10 @@ pub(super) const CURL_TIMEOUT: &str = "28";
 /// # Errors
 /// The output is not such a response.
 pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, ProbeFailure> {
-    let uptime_s: f64 = number_of(output, "uptime").ok_or_else(|| missing_field("uptime"))?;
+    let uptime_s: f64 = number_for_key(output, "uptime").ok_or_else(|| missing_field("uptime"))?;
     let mut services = Vec::new();
     for (id, role) in ROLES_BY_ID {
-        let Some(unit) = output.split("\n\n").find(|unit| value_of(unit, "Id") == Some(id)) else { continue };
+        let Some(unit) = output.split("\n\n").find(|unit| value_for_key(unit, "Id") == Some(id)) else { continue };
         if is_in_use(unit, id, role, platform) {
             let is_healthy = parse_health(output, id, role);
             let state = match parse_state(unit, id, uptime_s) {
@@ -35,7 +35,7 @@ pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, 
                 state => state,
             };
             let last_event_message = describe_result(unit);
-            let restart_count = number_of(unit, "NRestarts");
+            let restart_count = number_for_key(unit, "NRestarts");
             services.push(NodeService {
                 is_healthy,
                 restart_count,
@@ -46,18 +46,18 @@ pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, 
     }
     // With a static pod manifest, etcd is not a unit. The response has `process` if any process is named etcd, which
     // may be a workload's. So only its absence proves something.
-    if value_of(output, "manifest") == Some("etcd") {
+    if value_for_key(output, "manifest") == Some("etcd") {
         services.retain(|service| service.role != ServiceRole::Etcd);
-        if value_of(output, "process").is_none() {
+        if value_for_key(output, "process").is_none() {
             services.push(systemd::new_service(ETCD_POD_ID, ServiceState::Failed));
         }
     }
-    Ok(NodeServices { os_version: sanitize_server_text(value_of(output, "kernel").unwrap_or_default()), services })
+    Ok(NodeServices { os_version: sanitize_server_text(value_for_key(output, "kernel").unwrap_or_default()), services })
 }
 
 /// Whether the unit belongs to the control plane. A package may be installed without being used.
 fn is_in_use(unit: &str, id: &str, role: ServiceRole, platform: Platform) -> bool {
-    let has = |key, value| value_of(unit, key) == Some(value);
+    let has = |key, value| value_for_key(unit, key) == Some(value);
     let is_enabled = has("UnitFileState", "enabled");
     match role {
         _ if has("LoadState", "not-found") => false,
@@ -71,9 +71,9 @@ fn is_in_use(unit: &str, id: &str, role: ServiceRole, platform: Platform) -> boo
 }
 
 fn parse_state(unit: &str, id: &str, uptime_s: f64) -> ServiceState {
-    let text = |key| value_of(unit, key).unwrap_or_default();
-    let was_restarted = number_of::<u64>(unit, "NRestarts").is_some_and(|count| count > 0);
-    let running_s = uptime_s - number_of(unit, "ExecMainStartTimestampMonotonic").unwrap_or(0.0) / 1e6;
+    let text = |key| value_for_key(unit, key).unwrap_or_default();
+    let was_restarted = number_for_key::<u64>(unit, "NRestarts").is_some_and(|count| count > 0);
+    let running_s = uptime_s - number_for_key(unit, "ExecMainStartTimestampMonotonic").unwrap_or(0.0) / 1e6;
     match text("ActiveState") {
         "active" if was_restarted && running_s < MIN_UPTIME_AFTER_RESTART_S => ServiceState::Restarting,
         "active" | "reloading" | "refreshing" => ServiceState::Running,
@@ -92,7 +92,7 @@ fn parse_state(unit: &str, id: &str, uptime_s: f64) -> ServiceState {
 
 /// Describes an exit that the unit's log cannot explain.
 fn describe_result(unit: &str) -> String {
-    match (value_of(unit, "Result"), number_of::<u8>(unit, "ExecMainStatus")) {
+    match (value_for_key(unit, "Result"), number_for_key::<u8>(unit, "ExecMainStatus")) {
         (Some("signal"), Some(signal)) => format!("killed by signal {signal}"),
         (Some("oom-kill"), _) => "OOM-killed".to_owned(),
         _ => String::new(),
@@ -103,9 +103,9 @@ fn describe_result(unit: &str) -> String {
 fn parse_health(output: &str, id: &str, role: ServiceRole) -> Option<bool> {
     if id == "containerd.service" {
         // A working gRPC server rejects the HTTP/1 request at once.
-        return (value_of(output, "containerd_health")? == CURL_TIMEOUT).then_some(false);
+        return (value_for_key(output, "containerd_health")? == CURL_TIMEOUT).then_some(false);
     }
-    match (role, value_of(output, "kubelet_health")?) {
+    match (role, value_for_key(output, "kubelet_health")?) {
         (ServiceRole::Kubelet | ServiceRole::AllInOne, "0") => Some(true),
         (ServiceRole::Kubelet | ServiceRole::AllInOne, CURL_HTTP_ERROR | CURL_TIMEOUT) => Some(false),
         _ => None,

@@ -8,7 +8,7 @@ use defib_engine::platform::systemd;
 use defib_node_logs::parsers::{reports_container_event, reports_kernel_fault};
 use defib_system::timeout_clock::StallAwareInstant;
 
-use super::channel::STUCK_SESSION_AGE;
+use super::channel::STUCK_REQUEST_AGE;
 use super::units::{CURL_HTTP_ERROR, CURL_TIMEOUT};
 use super::{SshDriver, SshRole, responses};
 
@@ -30,10 +30,10 @@ pub enum SshWatchEvent {
 impl SshDriver {
     /// Reports events until the future is dropped.
     pub(crate) async fn watch(&self, on_event: impl Fn(SshWatchEvent)) {
-        let channel = self.fast_query_channel.with_same_key();
+        let channel = self.fast_query_channel.new_with_same_key();
         loop {
             let next_request = tokio::time::sleep(MIN_REQUEST_INTERVAL);
-            let deadline = StallAwareInstant::now() + STUCK_SESSION_AGE;
+            let deadline = StallAwareInstant::now() + STUCK_REQUEST_AGE;
             let on_line = |line: &str| parse_watch_line(line).into_iter().for_each(&on_event);
             if let Err(error) = channel.stream("watch", deadline, || self.start_session(SshRole::Reader), on_line).await
             {

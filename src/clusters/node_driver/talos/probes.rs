@@ -87,7 +87,7 @@ async fn fetch_kubelet_log(client: &TalosClient, timeout: Duration) -> Result<Ku
     // The kubelet log is required. The other logs are optional.
     let runtime_log = runtime_log.unwrap_or_default();
     let last_container_exit = last_container_exit
-        .map(|(id, exit)| apiserver_exit_reason::correct_cause_by_exit_code(exit, &id, &runtime_log));
+        .map(|(id, exit)| apiserver_exit_reason::correct_cause_from_runtime_log(exit, &id, &runtime_log));
     let kubelet_log = KubeletLog { last_container_exit, ..klog::parse_kubelet_log(&text?, sent_unix_ms) };
     Ok(image_pull::merge_runtime_log(kubelet_log, &runtime_log, sent_unix_ms))
 }

@@ -99,7 +99,7 @@ impl LeaseAgeTracker {
     }
 
     /// Returns the current time on a node's clock, up to 10 s too early.
-    pub(super) fn time_on_node(&self, node: &str) -> Option<SystemTime> {
+    pub(super) fn estimated_node_clock(&self, node: &str) -> Option<SystemTime> {
         let lease = self.leases.get(&(LeaseKind::Kubelet, node.to_owned()))?;
         lease.renew_time.checked_add(lease.age)
     }
@@ -151,7 +151,7 @@ mod tests {
         tracker.observe(&leases("10:00", "10:00"), &["cp1", "cp2"], start);
         tracker.observe(&leases("10:00", "09:00"), &["cp1"], start + Duration::from_secs(50));
         assert_eq!(ages(&tracker), [Some(50), Some(0)]);
-        assert_eq!(tracker.time_on_node("cp2"), humantime::parse_rfc3339("2026-01-01T00:10:50Z").ok());
+        assert_eq!(tracker.estimated_node_clock("cp2"), humantime::parse_rfc3339("2026-01-01T00:10:50Z").ok());
         tracker.observe(&ControlPlaneLeases::default(), &[], start + Duration::from_secs(60));
         assert_eq!(ages(&tracker), [None, None]);
     }

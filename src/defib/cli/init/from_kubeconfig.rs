@@ -15,7 +15,7 @@ use defib_clusters::credential_setup::rbac::{self, RbacChange, RbacObject};
 use defib_clusters::credential_setup::signing_request::{SIGNER_NAME, request_certificate};
 use defib_clusters::credential_setup::verification::{RBAC_PROTECTED_API_PATH, verify_certificate};
 use defib_clusters::discovery::{
-    DiscoveredCluster, EndpointKind, EndpointOnlyReason, ProxyKind, detect_indirect_access, render_cluster_entry,
+    DiscoveredCluster, EndpointKind, EndpointOnlyReason, ProxyKind, daemon_incompatibility_reason, render_cluster_entry,
 };
 use defib_system::timeout_clock::StallAwareInstant;
 
@@ -62,7 +62,7 @@ pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), Cl
 
 async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: SetupFiles) -> Result<(), CliExit> {
     let (client, mut cluster) = kubeconfig.discover_cluster().await?;
-    cluster.endpoint_only_reason = detect_indirect_access(&client).or(cluster.endpoint_only_reason);
+    cluster.endpoint_only_reason = daemon_incompatibility_reason(&client).or(cluster.endpoint_only_reason);
     let command_prefix = &kubeconfig.command_prefix();
     require_known_nodes(&cluster, command_prefix)?;
     let server_ca_pem = read_server_ca(&client)?;

@@ -10,7 +10,7 @@ use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
 use defib_clusters::node_driver::ssh::installation::{AdminLogin, NodeSetupError, SshPublicKey, install_script};
 use defib_clusters::node_driver::ssh::{SshDriver, SshRole};
 use defib_config::{ClusterConfig, Config, NodeConfig, PemFilePaths, SshConfig};
-use defib_engine::observation::same_host;
+use defib_engine::observation::is_same_hostname;
 use defib_system::private_files::{chown_to_dir_owner, create_private_dir_all, parent_dir};
 use rustix::fs::{Mode, OFlags};
 
@@ -162,7 +162,7 @@ fn install_on_nodes(
         if identity.conflicts_with(&known_hosts, node.address, login.port) {
             print_error(&format!("defib: warning: the host key of {} has changed; pinning the new key", node.name));
         }
-        if !same_host(&identity.hostname, &node.name) {
+        if !is_same_hostname(&identity.hostname, &node.name) {
             print_error(&format!("defib: warning: {} has the hostname {}", node.name, identity.hostname));
         }
         identity.pin(&mut known_hosts, node.address, login.port);

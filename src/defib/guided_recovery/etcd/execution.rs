@@ -66,7 +66,7 @@ impl PlanExecution<'_> {
             RecoveryStep::TakeSnapshot => self.apply(source, EtcdNodeChange::SaveSnapshot),
             RecoveryStep::SaveBackup => self.save_backup(),
             &RecoveryStep::PrepareRestore { revision_bump } => {
-                let copy = self.plan.snapshot_file().map_or(DatabaseCopy::OfMember, |_| DatabaseCopy::Uploaded);
+                let copy = self.plan.snapshot_file().map_or(DatabaseCopy::FromLocalMember, |_| DatabaseCopy::Uploaded);
                 let cluster_token = &self.plan.created_at;
                 self.apply(source, EtcdNodeChange::PrepareRestore { copy, cluster_token, revision_bump })
             }
@@ -107,7 +107,7 @@ impl PlanExecution<'_> {
     fn save_backup(&self) -> Result<()> {
         let file = self.store.backup_file(&self.plan);
         self.access.on_node(&self.plan.source, |node| node.download(&file))?;
-        match self.access.on_node(&self.plan.source, |node| node.check_database(DatabaseCopy::OfMember))? {
+        match self.access.on_node(&self.plan.source, |node| node.check_database(DatabaseCopy::FromLocalMember))? {
             DatabaseState::Intact(_) => Ok(()),
             _ => Err(Refusal::InvalidSnapshot(file).into()),
         }

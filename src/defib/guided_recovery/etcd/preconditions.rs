@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, DatabaseSummary, EtcdNodeState, ListedMember};
 use defib_config::NodeConfig;
-use defib_engine::observation::same_host;
+use defib_engine::observation::is_same_hostname;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 
@@ -95,7 +95,7 @@ fn is_member_of_node(member_name: &str, peer_url: &str, node: &NodeConfig) -> bo
     let address = node.address;
     let has_address = peer_url.contains(&format!("//{address}:")) || peer_url.contains(&format!("[{address}]"));
     let is_hostname = node.name.parse::<std::net::IpAddr>().is_err();
-    has_address || is_hostname && same_host(member_name, &node.name)
+    has_address || is_hostname && is_same_hostname(member_name, &node.name)
 }
 
 /// Checks that quorum is lost, that it will not return by itself, and that every member is accounted for.

@@ -38,7 +38,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     }
     let is_local_failure = |observation: &&Observation| {
         matches!(observation.outcome, ProbeOutcome::Unknown(UnknownStateCause::LocalError(_)))
-            || observation.outcome.is_due_to_overload()
+            || observation.outcome.is_due_to_defib_overload()
     };
     let unanswered = recent_observations(view).filter(|observation| !is_local_failure(observation)).count();
     if unanswered == 0 && view.fleet.failed_network_check_count == 0 {

@@ -20,7 +20,11 @@ fn lab_tested_decision(playbook: &str, trigger_finding: FindingKey) -> PlaybookD
         node: "cp1".to_owned(),
         trigger_finding,
         check_results: SafetyCheckResults::default(),
-        test_evidence: PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: false, test_name: "", success_rate: "" },
+        test_evidence: PlaybookTestEvidence::LabTested {
+            is_tested_on_kubeadm: false,
+            test_name: "",
+            test_run_summary: "",
+        },
     }
 }
 

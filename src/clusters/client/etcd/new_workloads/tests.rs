@@ -257,7 +257,7 @@ async fn reads_fail_until_a_namespace_exists_under_the_registry_prefix() {
         ]
     };
     assert_eq!(errors(0).await, [(); 4].map(|()| Some(kubernetes_key_prefix::missing_registry_prefix_error())));
-    assert_eq!(member.node_lease_renewals(TIMEOUT), None);
+    assert_eq!(member.cached_node_lease_ages(TIMEOUT), None);
     fixture.store().put("namespaces/default");
     assert_eq!(errors(1).await, [None, None, None, None]);
     fixture.store().count_only_request_count = 0;

@@ -75,7 +75,7 @@ impl ObjectPoller {
     }
 
     /// Whether the first request was denied recently. No other request is sent then.
-    pub(super) fn is_denied(&self, now: Instant) -> bool {
+    pub(super) fn is_in_denial_backoff(&self, now: Instant) -> bool {
         self.denied_until.get(KUBE_SYSTEM_LEASES_PATH).is_some_and(|until| now < *until)
     }
 
@@ -153,7 +153,7 @@ impl ObjectPoller {
         let mut failing = Vec::new();
         for node in nodes {
             let Some(report) = objects.kubelets.get_mut(node.configured.name) else { continue };
-            let Some(node_time) = self.lease_ages.time_on_node(node.name) else { continue };
+            let Some(node_time) = self.lease_ages.estimated_node_clock(node.name) else { continue };
             report.mirror_pods = mirror_pods_on_node(&pods, node.name, node_time);
             if report.stale_lease_age().is_none() {
                 let recent = report.mirror_pods.iter().filter(|pod| has_failed_recently(pod));
@@ -196,7 +196,7 @@ impl ObjectPoller {
         let stale_count = ages.iter().filter(|(age, _)| *age >= NodeLeases::STALE_AFTER).count();
         if stale_count * 3 >= ages.len() * 2 {
             let sample = self.list::<Lease>(reader, NODE_LEASES_PATH, NODE_LEASE_SAMPLE_QUERY).await?;
-            let cluster_time = nodes.iter().filter_map(|node| self.lease_ages.time_on_node(node.name)).min();
+            let cluster_time = nodes.iter().filter_map(|node| self.lease_ages.estimated_node_clock(node.name)).min();
             let (Some(sample), Some(cluster_time)) = (sample, cluster_time) else { return Ok(None) };
             for lease in sample.iter().filter(|lease| nodes.iter().all(|node| node.name != lease.metadata.name)) {
                 let Some(renew_time) = lease.spec.renew_time.0 else { continue };

@@ -44,7 +44,7 @@ const WATCHES: [(TalosWatchSource, &[ProbeKind]); 8] = [
 /// A log may report a change shortly before the API shows it, so a response within this time is not reused.
 pub(super) const CHANGE_VISIBILITY_DELAY: Duration = Duration::from_secs(1);
 /// How long a node counts as faulty after a probe saw a fault.
-pub(super) const FAULT_WINDOW: Duration = Duration::from_secs(10);
+pub(super) const FAULT_HOLD_TIME: Duration = Duration::from_secs(10);
 /// Minimum time between two starts of a watch. The delay doubles while watches end early.
 const MIN_RESTART_DELAY: Duration = Duration::from_secs(15);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(15 * 60);
@@ -76,7 +76,7 @@ struct ActiveWatch {
     connection: DisconnectNotifier,
     task: JoinHandle<()>,
     /// Time of the last change, or `None` until the stream has started.
-    quiet_since: Arc<Mutex<Option<MonotonicTime>>>,
+    last_change_at: Arc<Mutex<Option<MonotonicTime>>>,
     started_at: MonotonicTime,
     /// The watch is not restarted sooner than this after `started_at`.
     restart_delay: Duration,
@@ -96,7 +96,7 @@ impl TalosWatchCache {
     /// Returns the cached response of this kind, if it is still valid.
     pub(super) fn cached_observation(&self, kind: ProbeKind) -> Option<Observation> {
         let finished_at = self.clock.monotonic_now();
-        let (sent_at, probe_data) = locked(&self.state).valid_response(kind, finished_at)?.clone();
+        let (sent_at, probe_data) = lock_ignoring_poison(&self.state).valid_response(kind, finished_at)?.clone();
         Some(Observation {
             target: self.target.clone(),
             access_route: ProbeAccessRoute::Cached,
@@ -109,7 +109,7 @@ impl TalosWatchCache {
 
     /// Records any observation of the node, including those of its API server and etcd.
     pub(super) fn record_observation(&self, observation: &Observation) {
-        let cache_cleared = locked(&self.state).record(observation);
+        let cache_cleared = lock_ignoring_poison(&self.state).record(observation);
         if cache_cleared {
             ProbeKind::ALL
                 .into_iter()
@@ -121,7 +121,7 @@ impl TalosWatchCache {
     /// Starts the missing watches. A node that is booting or shutting down gets none, because Talos waits for open
     /// streams before it stops its API.
     pub(super) fn start_missing_watches(&self) {
-        let mut state = locked(&self.state);
+        let mut state = lock_ignoring_poison(&self.state);
         let now = self.clock.monotonic_now();
         let stage = state.responses.get(&ProbeKind::LifecycleStage);
         let is_running = matches!(stage, Some((_, ProbeData::LifecycleStage(LifecycleStage::Running))));
@@ -149,13 +149,13 @@ impl TalosWatchCache {
         kinds: &'static [ProbeKind],
         restart_delay: Duration,
     ) -> Option<ActiveWatch> {
-        let quiet_since = Arc::new(Mutex::new(None));
-        let since = Arc::clone(&quiet_since);
+        let last_change_at = Arc::new(Mutex::new(None));
+        let since = Arc::clone(&last_change_at);
         let clock = self.clock;
         let notify_change = self.change_notifier();
         let (connection, stream) = self.client.watch(source, move |event| {
             if is_relevant_event(source, event) {
-                *locked(&since) = Some(clock.monotonic_now());
+                *lock_ignoring_poison(&since) = Some(clock.monotonic_now());
                 kinds.iter().copied().for_each(&notify_change);
             }
         })?;
@@ -166,7 +166,7 @@ impl TalosWatchCache {
             tracing::debug!(node = %target, ?source, ended = ?result, "watch closed; falling back to polling");
             kinds.iter().copied().for_each(notify_change);
         });
-        Some(ActiveWatch { connection, task, quiet_since, started_at: self.clock.monotonic_now(), restart_delay })
+        Some(ActiveWatch { connection, task, last_change_at, started_at: self.clock.monotonic_now(), restart_delay })
     }
 
     /// Returns a closure that triggers a probe of a kind. If the queue is full, the next scheduled probe sees the
@@ -187,8 +187,8 @@ impl WatchCacheState {
         let faulty = now < self.faulty_until && matches!(kind, ProbeKind::NodeServices | ProbeKind::NodeContainers);
         let is_quiet = |source: &TalosWatchSource| {
             let Some(watch) = self.watches.get(source) else { return false };
-            let quiet_since = *locked(&watch.quiet_since);
-            watch.is_open() && quiet_since.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent_at)
+            let last_change_at = *lock_ignoring_poison(&watch.last_change_at);
+            watch.is_open() && last_change_at.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent_at)
         };
         let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| is_quiet(source));
         let is_recent = now.duration_since(*sent_at) < kind.max_result_age_with_talos_watch()?;
@@ -198,8 +198,8 @@ impl WatchCacheState {
     /// Records an observation. Returns `true` if Talos stopped responding and the cache was cleared.
     fn record(&mut self, observation: &Observation) -> bool {
         let Observation { kind, sent_at, finished_at, outcome, .. } = observation;
-        if shows_fault(*kind, outcome) {
-            self.faulty_until = *finished_at + FAULT_WINDOW;
+        if shows_control_plane_fault(*kind, outcome) {
+            self.faulty_until = *finished_at + FAULT_HOLD_TIME;
         }
         match (kind, outcome) {
             (ProbeKind::MachineMetrics, ProbeOutcome::Healthy(_)) => self.last_response_at = *finished_at,
@@ -239,14 +239,14 @@ impl Drop for ActiveWatch {
     }
 }
 
-pub(super) fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock_ignoring_poison<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns whether a watch event may change a probe's result.
 fn is_relevant_event(source: TalosWatchSource, event: TalosWatchEvent<'_>) -> bool {
     match (source, event) {
-        (_, TalosWatchEvent::ResourceChanged) => true,
+        (_, TalosWatchEvent::StartedOrResourceChanged) => true,
         (TalosWatchSource::KernelLog, TalosWatchEvent::LogLine(line)) => {
             talos_config_apply::parse_config_apply_time(line).is_some() || reports_kernel_fault(line)
         }
@@ -256,7 +256,7 @@ fn is_relevant_event(source: TalosWatchSource, event: TalosWatchEvent<'_>) -> bo
 
 /// Returns whether the outcome shows a control plane fault. No watch reports the progress of a service that is not
 /// running.
-pub(super) fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
+pub(super) fn shows_control_plane_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
     match outcome {
         ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.is_ready,
         ProbeOutcome::Healthy(ProbeData::NodeServices(services)) => services
@@ -292,7 +292,7 @@ mod tests {
         ActiveWatch {
             connection,
             task,
-            quiet_since: Arc::new(Mutex::new(Some(MonotonicTime(0)))),
+            last_change_at: Arc::new(Mutex::new(Some(MonotonicTime(0)))),
             started_at: MonotonicTime(0),
             restart_delay,
         }
@@ -355,7 +355,8 @@ mod tests {
     #[tokio::test]
     async fn change_invalidates_cache_until_it_is_visible() {
         let mut state = WatchCacheState::all_cached();
-        *locked(&state.watches[&TalosWatchSource::ContainerRuntimeLog].quiet_since) = Some(MonotonicTime(7_000));
+        *lock_ignoring_poison(&state.watches[&TalosWatchSource::ContainerRuntimeLog].last_change_at) =
+            Some(MonotonicTime(7_000));
         state.succeed_at(7, NodeContainers);
         assert_eq!(state.uncached_at(12), [NodeContainers]);
         state.succeed_at(12, NodeContainers);
@@ -367,7 +368,7 @@ mod tests {
         let mut state = WatchCacheState::all_cached();
         assert_eq!((state.uncached_at(18), state.uncached_at(19)), (vec![], WATCHED_KINDS.to_vec()));
         state.watches[&TalosWatchSource::Addresses].connection.mark_closed_without_notifying();
-        *locked(&state.watches[&TalosWatchSource::LifecycleStage].quiet_since) = None;
+        *lock_ignoring_poison(&state.watches[&TalosWatchSource::LifecycleStage].last_change_at) = None;
         assert_eq!(state.uncached_at(6), [LifecycleStage, MachineIdentity]);
         assert!(state.record_at(7, MachineMetrics, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)));
         assert_eq!(state.uncached_at(7), WATCHED_KINDS);
