@@ -137,7 +137,9 @@ impl StepExecutor {
                 driver?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
             }
             Action::AnnounceVip { .. } => driver?.perform_operation(request(NodeOperation::AnnounceVip)).await,
-            Action::RestartServer { .. } => driver?.perform_operation(request(NodeOperation::RestartServer)).await,
+            Action::RestartK3sOrRke2 { .. } => {
+                driver?.perform_operation(request(NodeOperation::RestartK3sOrRke2)).await
+            }
             Action::RemoveVip { .. } => driver?.perform_operation(request(NodeOperation::RemoveVip)).await,
             Action::RenewCertificates { .. } => {
                 driver?.perform_operation(request(NodeOperation::RenewCertificates)).await

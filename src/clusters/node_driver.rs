@@ -23,7 +23,7 @@ pub trait NodeDriver: Debug + Send + Sync {
 
     /// Accepts this host name for the node, in addition to the node's name in the configuration. Has no effect on a
     /// driver that pins the host name itself.
-    fn accept_hostname(&self, _hostname: Option<&str>) {}
+    fn accept_alternative_hostname(&self, _hostname: Option<&str>) {}
 
     /// Runs one probe. With `bypass_cache`, no cached response is used.
     fn probe(&self, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome>;
@@ -52,7 +52,7 @@ pub enum NodeOperation {
     RestartContainer(RestartableContainer),
     AnnounceVip,
     RemoveVip,
-    RestartServer,
+    RestartK3sOrRke2,
     RenewCertificates,
     Reboot(RebootMode),
 }

@@ -198,7 +198,7 @@ pub enum KubernetesCredential {
     /// The certificate of a kubeconfig's user.
     Kubeconfig(KubeconfigUser),
     /// Any credential that `kubectl` would use. No key of `defib.yaml` selects it.
-    Kubectl(KubeconfigSelection),
+    KubectlContext(KubeconfigSelection),
 }
 
 /// The kubeconfig files and the context that `kubectl` would use.

@@ -33,7 +33,7 @@ impl ClusterConfig {
 
     /// Whether the only node stands for a kubeconfig's server, so that no address or port of a node is known.
     pub fn is_endpoint_only(&self) -> bool {
-        let Some(KubernetesCredential::Kubectl(selection)) = &self.kubernetes_credential else { return false };
+        let Some(KubernetesCredential::KubectlContext(selection)) = &self.kubernetes_credential else { return false };
         selection.is_endpoint_only
     }
 

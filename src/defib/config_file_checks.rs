@@ -260,7 +260,7 @@ fn check_credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, Cre
             Some((user.kubeconfig_file.clone(), ConfigFileCredential::from_kubeconfig(user).errors()))
         }
         // Discovery has already loaded it.
-        KubernetesCredential::Kubectl(_) => None,
+        KubernetesCredential::KubectlContext(_) => None,
     });
     let talos = cluster
         .talos_credential

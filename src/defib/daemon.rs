@@ -16,12 +16,12 @@
 //! the CLI and the notifier. The *API fallback* is a TCP proxy to the API servers that works while the VIP is down.
 
 mod assembly;
-mod constraints;
 mod engine_io;
 mod hub_settings;
 mod in_process_monitor;
 mod log_receiver;
 mod metric_sampler;
+mod pause_and_limit_store;
 mod probe_threads;
 mod real_backend;
 pub mod rehearsal;
@@ -44,7 +44,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use assembly::{AssembledDaemon, DaemonInputs};
-pub use constraints::map_host_names_to_nodes;
 use defib_clusters::api_fallback::ApiFallbackProxies;
 use defib_config::Config;
 use defib_engine::fleet::FleetSettings;
@@ -64,6 +63,7 @@ use defib_system::clock::Clock;
 use engine_io::{DaemonEngineIo, spawn_printer_thread};
 use hub_settings::{describe_cluster, start_record_body, status_hub_settings};
 pub use in_process_monitor::InProcessMonitor;
+pub use pause_and_limit_store::map_host_names_to_nodes;
 use real_backend::RealClusterBackend;
 use reload::{ConfigManager, ConfigWithPlaybooks, NotifierThread, ReloadAttempt};
 use shutdown::{RELOAD_SIGNAL, close_journal, drain_pending_talos_calls, next_signal};

@@ -290,7 +290,10 @@ pub(crate) fn to_monitored_cluster_info(cluster: &ClusterConfig, has_other_clust
         environment: ClusterEnvironment {
             has_talos_credential: cluster.talos_credential.is_some(),
             uses_ssh: cluster.ssh.is_some(),
-            uses_kubectl_credential: matches!(cluster.kubernetes_credential, Some(KubernetesCredential::Kubectl(_))),
+            uses_kubectl_credential: matches!(
+                cluster.kubernetes_credential,
+                Some(KubernetesCredential::KubectlContext(_))
+            ),
             has_proxmox: cluster.hypervisor.is_some(),
             ..ClusterEnvironment::new(cluster.platform(), &cluster.topology())
         },

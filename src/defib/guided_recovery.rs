@@ -40,7 +40,7 @@ pub(crate) enum RecoveryError {
 
 impl RecoveryError {
     /// Returns a conversion that names the node, unless the failure was on this host.
-    fn on(node: &str) -> impl Fn(NodeScriptError) -> RecoveryError + Copy {
+    fn for_node(node: &str) -> impl Fn(NodeScriptError) -> RecoveryError + Copy {
         move |source| match source {
             NodeScriptError::Spawn(_) | NodeScriptError::LocalIo(_) => RecoveryError::Local(source),
             _ => RecoveryError::Node { node: node.to_owned(), source },
@@ -75,14 +75,14 @@ pub(crate) enum VerificationFailure {
 }
 
 /// The nodes of one cluster, reached through the operator's login. Calls run one at a time, because ssh may prompt.
-pub(crate) struct ClusterAccess<'a> {
+pub(crate) struct AdminSshAccess<'a> {
     pub(crate) cluster: &'a ClusterConfig,
     pub(crate) login: AdminLogin,
     /// How long a step waits for each of its conditions.
     pub(crate) timeout: Duration,
 }
 
-impl ClusterAccess<'_> {
+impl AdminSshAccess<'_> {
     fn wait_for<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
         retry(self.timeout, attempt)
     }
@@ -92,7 +92,7 @@ impl ClusterAccess<'_> {
         let read = |(name, address): (&str, IpAddr)| {
             let node = self.cluster.nodes.iter().find(|node| node.address == address);
             let node_name = node.map_or_else(|| address.to_string(), |node| node.name.clone());
-            lease_renewal_time(&self.login, address, namespace, name).map_err(RecoveryError::on(&node_name))
+            lease_renewal_time(&self.login, address, namespace, name).map_err(RecoveryError::for_node(&node_name))
         };
         let first_times = leases.map(|lease| Ok((lease, self.wait_for(|| read(lease))?)));
         for (lease, first_time) in first_times.collect::<Result<Vec<_>>>()? {

@@ -76,7 +76,7 @@ pub enum Action {
         timeout: Duration,
     },
     /// Restarts the k3s or RKE2 service together with its etcd, which on RKE2 survives a restart of the service.
-    RestartServer {
+    RestartK3sOrRke2 {
         /// Timeout of the call.
         timeout: Duration,
     },
@@ -293,7 +293,7 @@ impl Action {
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
             | Action::RemoveVip { .. }
-            | Action::RestartServer { .. }
+            | Action::RestartK3sOrRke2 { .. }
             | Action::RenewCertificates { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
             Action::ReclaimEtcdSpace { .. }
@@ -335,7 +335,7 @@ impl Action {
     pub fn restarts_etcd_member(&self) -> bool {
         matches!(
             self,
-            Action::RestartContainer { container: RestartableContainer::Etcd, .. } | Action::RestartServer { .. }
+            Action::RestartContainer { container: RestartableContainer::Etcd, .. } | Action::RestartK3sOrRke2 { .. }
         )
     }
 
@@ -364,7 +364,7 @@ impl Action {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
             Action::RemoveEtcdLearner { .. } => &["learner-stalled", "all-voters-serving", "operator-confirmed"],
-            Action::RestartServer { .. } => &["server-restart-needed"],
+            Action::RestartK3sOrRke2 { .. } => &["server-restart-needed"],
             Action::RemoveVip { .. } => &["vip-stale"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
             Action::RenewCertificates { .. } => &["certificates-renewable", "container-restartable"],
@@ -391,7 +391,7 @@ impl Action {
             | Action::RestartContainer { .. }
             | Action::AnnounceVip { .. }
             | Action::RemoveVip { .. }
-            | Action::RestartServer { .. }
+            | Action::RestartK3sOrRke2 { .. }
             | Action::RenewCertificates { .. }
             | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
             Action::CollectDiagnostics
@@ -415,7 +415,7 @@ impl Action {
             | Action::RemoveEtcdLearner { timeout, .. }
             | Action::AnnounceVip { timeout }
             | Action::RemoveVip { timeout }
-            | Action::RestartServer { timeout }
+            | Action::RestartK3sOrRke2 { timeout }
             | Action::RenewCertificates { timeout }
             | Action::ReplaceEtcdMember { timeout }
             | Action::OperateVm { timeout, .. }
@@ -453,7 +453,7 @@ impl Action {
             // A VIP probe that is already in flight may still time out.
             Action::AnnounceVip { .. } => Duration::from_secs(5),
             // systemd waits up to 90 s for a hung service to stop.
-            Action::RestartServer { .. } => Duration::from_secs(120),
+            Action::RestartK3sOrRke2 { .. } => Duration::from_secs(120),
             // Connections that reached the node stay in the window of `vip-split` for 30 s.
             Action::RemoveVip { .. } => Duration::from_secs(30),
             // Old latencies stay in the metrics window for a minute.
@@ -472,7 +472,7 @@ impl Action {
 
 /// Turns a journaled action into words for a sentence: `reboot-node default on cp1` gives the verb `reboot`, its past
 /// tense `rebooted` and the object `cp1`.
-pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
+pub fn action_verb_forms_and_object(action: &str) -> (&'static str, &'static str, String) {
     match action.split(' ').collect::<Vec<_>>().as_slice() {
         ["collect-evidence", "on", node] => ("collect", "collected", format!("logs from {node}")),
         ["restart-service", "kubelet", "on", node] => ("restart", "restarted", format!("the kubelet on {node}")),
@@ -516,7 +516,7 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
             Action::RemoveEtcdLearner { .. } => f.write_str("remove-learner"),
-            Action::RestartServer { .. } => f.write_str("restart-server"),
+            Action::RestartK3sOrRke2 { .. } => f.write_str("restart-server"),
             Action::RemoveVip { .. } => f.write_str("remove-vip"),
             Action::AnnounceVip { .. } => f.write_str("announce-vip"),
             Action::RenewCertificates { .. } => f.write_str("renew-certificates"),

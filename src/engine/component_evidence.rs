@@ -68,8 +68,10 @@ impl EvidenceTracker {
             reports.last_read_while_healthy_at = Some(read_at);
             let messages = report.logs.iter().flat_map(|log| &log.messages);
             reports.messages_while_healthy = messages
-                .filter(|message| Some(read_at.earlier_by(message.last_age)) > self.last_outage_or_degradation_at)
-                .map(|message| (message.fingerprint, read_at.earlier_by(message.first_age)))
+                .filter(|message| {
+                    Some(read_at.earlier_by(message.last_occurrence_age)) > self.last_outage_or_degradation_at
+                })
+                .map(|message| (message.fingerprint, read_at.earlier_by(message.first_occurrence_age)))
                 .collect();
         }
         reports.logs.extend(report.logs.into_iter().map(|log| (log.program, (read_at, log))));
@@ -111,7 +113,7 @@ impl EvidenceTracker {
     }
 
     /// Returns whether to request a report from this node now, and records the request.
-    pub(crate) fn take_due_request(
+    pub(crate) fn take_due_report_request(
         &mut self,
         node: &NodeName,
         store: &ObservationStore,
@@ -160,7 +162,7 @@ mod tests {
         store.observe(node_observation("cp1", ProbeKind::NodeServices, MonotonicTime(0), services));
         let mut tracker = EvidenceTracker { fault, ..EvidenceTracker::default() };
         let times = (0..3_600).map(|second| MonotonicTime(second * 1_000));
-        times.filter(|now| tracker.take_due_request(&"cp1".to_owned(), &store, false, *now)).count()
+        times.filter(|now| tracker.take_due_report_request(&"cp1".to_owned(), &store, false, *now)).count()
     }
 
     #[test]

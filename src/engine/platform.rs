@@ -117,7 +117,7 @@ impl Platform {
             | Action::MoveEtcdLeader { .. } => Disruption::NONE,
             // The node's API server uses only the local etcd member.
             Action::RestartContainer { container: RestartableContainer::Etcd, .. }
-            | Action::RestartServer { .. }
+            | Action::RestartK3sOrRke2 { .. }
             | Action::RebootNode { .. }
             | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
             Action::OperateVm { operation, .. } => match operation {

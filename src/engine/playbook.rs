@@ -77,7 +77,7 @@ impl Playbook {
 
     /// Whether a cluster on this platform, with or without SSH access, can have this playbook at all.
     pub fn is_available(&self, platform: Platform, uses_ssh: bool) -> bool {
-        if matches!(self.mutating_step(), Some(Action::RestartServer { .. })) && !platform.has_server_service() {
+        if matches!(self.mutating_step(), Some(Action::RestartK3sOrRke2 { .. })) && !platform.has_server_service() {
             return false;
         }
         if platform == Platform::K3s && self.steps.iter().any(Action::restarts_controller) {

@@ -344,7 +344,7 @@ impl SimulatedWorld {
             | Action::RemoveEtcdLearner { .. }
             | Action::AnnounceVip { .. }
             | Action::RemoveVip { .. }
-            | Action::RestartServer { .. }
+            | Action::RestartK3sOrRke2 { .. }
             | Action::RenewCertificates { .. } => failed(format!("{} is not simulated", step.action)),
             _ if rejects_credentials => refused(),
             // The kubelet runs in a container, too.

@@ -82,7 +82,7 @@ pub fn record_start_delay(delay: Duration) {
 }
 
 /// Returns the longest start delay since the last call.
-pub fn take_max_start_delay() -> Duration {
+pub fn take_max_probe_start_delay() -> Duration {
     std::mem::take(&mut lock_delays().max_start_delay)
 }
 

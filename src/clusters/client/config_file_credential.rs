@@ -133,7 +133,7 @@ pub fn kubernetes_credential_cache(credential: &KubernetesCredential) -> Credent
     match credential {
         KubernetesCredential::Pem(credential) => CredentialCache::new(PemCredentialLoader::new(credential)),
         KubernetesCredential::Kubeconfig(user) => CredentialCache::new(ConfigFileCredential::from_kubeconfig(user)),
-        KubernetesCredential::Kubectl(selection) => kubectl::credential_cache(selection),
+        KubernetesCredential::KubectlContext(selection) => kubectl::credential_cache(selection),
     }
 }
 

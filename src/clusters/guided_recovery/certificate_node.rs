@@ -15,14 +15,14 @@ type Result<T> = std::result::Result<T, NodeScriptError>;
 
 /// The certificates that are specific to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeCertificate {
+pub enum NodeCertificateKind {
     Apiserver,
     EtcdServer,
     EtcdPeer,
     KubeletClient,
 }
 
-impl NodeCertificate {
+impl NodeCertificateKind {
     const ALL: [Self; 4] = [Self::Apiserver, Self::EtcdServer, Self::EtcdPeer, Self::KubeletClient];
 
     pub fn name(self) -> &'static str {
@@ -37,7 +37,7 @@ impl NodeCertificate {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateState {
-    pub kind: NodeCertificate,
+    pub kind: NodeCertificateKind,
     pub ca_fingerprint: String,
     /// The addresses that clients use but the certificate lacks, such as `IP:192.0.2.2`.
     pub missing_names: Vec<String>,
@@ -59,18 +59,18 @@ pub struct NodeCertificates {
 
 /// A kubeadm node that runs an API server.
 #[derive(Clone, Copy)]
-pub struct CertificateNode<'a>(ScriptRunner<'a>);
+pub struct NodeCertificateScript<'a>(ScriptRunner<'a>);
 
-impl<'a> CertificateNode<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> CertificateNode<'a> {
-        CertificateNode(ScriptRunner { login, address, script: SCRIPT })
+impl<'a> NodeCertificateScript<'a> {
+    pub fn new(login: &'a AdminLogin, address: IpAddr) -> NodeCertificateScript<'a> {
+        NodeCertificateScript(ScriptRunner { login, address, script: SCRIPT })
     }
 
     pub fn inspect(&self) -> Result<NodeCertificates> {
         let output = self.0.call(&["inspect"])?;
         let node_time = Duration::from_secs(required_value(&output, "now")?);
         let parse = |(name, section)| {
-            let kind = NodeCertificate::ALL.into_iter().find(|kind| kind.name() == name);
+            let kind = NodeCertificateKind::ALL.into_iter().find(|kind| kind.name() == name);
             Ok(CertificateState {
                 kind: kind.ok_or(NodeScriptError::InvalidOutput("certificate"))?,
                 ca_fingerprint: required_value(section, "ca")?,
@@ -88,14 +88,19 @@ impl<'a> CertificateNode<'a> {
     }
 
     /// Saves the old files in `archive`, reissues the certificates and restarts the kubelet.
-    pub fn repair(&self, archive: &str, renews_all: bool, certificates: &[CertificateState]) -> Result<()> {
-        let mut arguments = vec!["repair", archive, if renews_all { "true" } else { "false" }];
+    pub fn repair(
+        &self,
+        archive: &str,
+        renews_all_kubeadm_certs: bool,
+        certificates: &[CertificateState],
+    ) -> Result<()> {
+        let mut arguments = vec!["repair", archive, if renews_all_kubeadm_certs { "true" } else { "false" }];
         arguments.extend(certificates.iter().map(|state| state.kind.name()));
         self.0.call(&arguments).map(drop)
     }
 
     /// Whether the server presents the certificate that is on disk.
-    pub fn serves_on_disk_certificate(&self, certificate: NodeCertificate) -> Result<bool> {
+    pub fn serves_on_disk_certificate(&self, certificate: NodeCertificateKind) -> Result<bool> {
         Ok(value_for_key(&self.0.call(&["check_served", certificate.name()])?, "served").is_some())
     }
 }

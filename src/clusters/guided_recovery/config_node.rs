@@ -38,14 +38,14 @@ pub struct FailingComponent {
     pub backup_age: Option<Duration>,
     pub is_program_newer_than_backup: bool,
     /// The time from the change to the first failed health check. `None` if the failure came first.
-    pub failed_after: Option<Duration>,
+    pub time_from_change_to_failure: Option<Duration>,
     pub was_reverted_before: bool,
     pub edited_or_added_files: Vec<String>,
     pub deleted_files: Vec<String>,
     /// This field and the next two hold raw file contents, which may include secrets and control characters.
     pub diff_lines: Vec<String>,
     pub current_lines: Vec<String>,
-    pub good_lines: Vec<String>,
+    pub last_known_good_lines: Vec<String>,
 }
 
 impl FailingComponent {
@@ -54,7 +54,7 @@ impl FailingComponent {
     }
 
     /// The directory on the node in which a revert saves the current files.
-    pub fn rejected_dir(&self) -> String {
+    pub fn pre_revert_backup_dir(&self) -> String {
         format!("/var/lib/defib-config/{}/rejected-{}", self.name, self.checksum)
     }
 
@@ -65,13 +65,13 @@ impl FailingComponent {
             checksum: required_value(section, "checksum")?,
             backup_age: (saved_at > 0).then(|| Duration::from_secs(now.saturating_sub(saved_at))),
             is_program_newer_than_backup: required_value::<u64>(section, "upgraded_at")? > saved_at,
-            failed_after: number_for_key(section, "failed_after").map(Duration::from_secs),
+            time_from_change_to_failure: number_for_key(section, "failed_after").map(Duration::from_secs),
             was_reverted_before: value_for_key(section, "reverted_before").is_some(),
             edited_or_added_files: values_for_key(section, "file").map(sanitize_server_text).collect(),
             deleted_files: values_for_key(section, "deleted_file").map(sanitize_server_text).collect(),
             diff_lines: values_for_key(section, "diff").map(str::to_owned).collect(),
             current_lines: values_for_key(section, "current").map(str::to_owned).collect(),
-            good_lines: values_for_key(section, "good").map(str::to_owned).collect(),
+            last_known_good_lines: values_for_key(section, "good").map(str::to_owned).collect(),
         })
     }
 }
@@ -89,11 +89,11 @@ pub enum ComponentStateAfterRevert {
 
 /// A kubeadm, k3s or RKE2 control plane node.
 #[derive(Clone, Copy)]
-pub struct ConfigNode<'a>(ScriptRunner<'a>);
+pub struct NodeConfigScript<'a>(ScriptRunner<'a>);
 
-impl<'a> ConfigNode<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> ConfigNode<'a> {
-        ConfigNode(ScriptRunner { login, address, script: SCRIPT })
+impl<'a> NodeConfigScript<'a> {
+    pub fn new(login: &'a AdminLogin, address: IpAddr) -> NodeConfigScript<'a> {
+        NodeConfigScript(ScriptRunner { login, address, script: SCRIPT })
     }
 
     pub fn inspect(&self) -> Result<NodeConfigState, NodeScriptError> {

@@ -32,7 +32,7 @@ pub struct EtcdNodeState {
     pub report: MemberReport,
     pub database: DatabaseState,
     /// The time since the database file last changed. `None` if the file was not read.
-    pub idle_time: Option<Duration>,
+    pub time_since_last_write: Option<Duration>,
     /// The entry in [`DAMAGED_DATA_ERRORS`] that matches the last container's fatal error.
     pub damaged_data_error: Option<&'static str>,
 }
@@ -116,7 +116,7 @@ impl EtcdNodeState {
             is_data_moved_aside: value_for_key(output, "moved_aside").is_some(),
             report,
             database,
-            idle_time: number_for_key(output, "idle_seconds").map(Duration::from_secs),
+            time_since_last_write: number_for_key(output, "idle_seconds").map(Duration::from_secs),
             damaged_data_error: errors.next(),
         })
     }

@@ -42,8 +42,12 @@ struct Setting {
 }
 
 /// Returns the name of a protected setting that differs between the two configurations.
-pub fn find_protected_change(component: &str, good_lines: &[String], current_lines: &[String]) -> Option<String> {
-    let good = protected_settings(good_lines);
+pub fn find_protected_change(
+    component: &str,
+    last_known_good_lines: &[String],
+    current_lines: &[String],
+) -> Option<String> {
+    let good = protected_settings(last_known_good_lines);
     let mut current = protected_settings(current_lines);
     // A new volume, such as one for an audit policy, can hold cluster data only in etcd's pod.
     let is_volume = |setting: &Setting| ["hostPath", "mountPath"].contains(&setting.name.as_str());

@@ -104,8 +104,8 @@ impl SshDriver {
             NodeOperation::RestartService(service) => format!("restart {}", unit(service)?),
             NodeOperation::StartService(service) => format!("start {}", unit(service)?),
             NodeOperation::RestartContainer(container) => format!("stop-container {}", container.name()),
-            NodeOperation::RestartServer if self.platform == Platform::Rke2 => "restart-rke2".to_owned(),
-            NodeOperation::RestartServer => format!("restart {}", unit(RestartableService::Kubelet)?),
+            NodeOperation::RestartK3sOrRke2 if self.platform == Platform::Rke2 => "restart-rke2".to_owned(),
+            NodeOperation::RestartK3sOrRke2 => format!("restart {}", unit(RestartableService::Kubelet)?),
             NodeOperation::AnnounceVip => {
                 format!("announce {}", vip?)
             }

@@ -31,7 +31,7 @@ impl NodeDriver for TalosClient {
         ProbeAccessRoute::TalosApi
     }
 
-    fn accept_hostname(&self, hostname: Option<&str>) {
+    fn accept_alternative_hostname(&self, hostname: Option<&str>) {
         self.set_accepted_hostname(hostname);
     }
 
@@ -59,7 +59,7 @@ async fn send_request(talos: &TalosClient, request: NodeOperationRequest) -> Res
         }
         NodeOperation::AnnounceVip
         | NodeOperation::RemoveVip
-        | NodeOperation::RestartServer
+        | NodeOperation::RestartK3sOrRke2
         | NodeOperation::RenewCertificates => {
             return Ok(StepOutcome::Refused("this action requires SSH".to_owned()));
         }

@@ -29,18 +29,18 @@ pub(super) enum ProbePriority {
 
 /// The queues of one thread, shared by all clusters on it.
 #[derive(Debug)]
-pub struct ProbeAdmission {
+pub struct ProbeStartThrottle {
     routine: Semaphore,
     urgent: Semaphore,
 }
 
-impl Default for ProbeAdmission {
-    fn default() -> ProbeAdmission {
-        ProbeAdmission { routine: Semaphore::new(PROBES_PER_TURN), urgent: Semaphore::new(PROBES_PER_TURN) }
+impl Default for ProbeStartThrottle {
+    fn default() -> ProbeStartThrottle {
+        ProbeStartThrottle { routine: Semaphore::new(PROBES_PER_TURN), urgent: Semaphore::new(PROBES_PER_TURN) }
     }
 }
 
-impl ProbeAdmission {
+impl ProbeStartThrottle {
     /// Waits until a probe may start. A waiting routine probe becomes urgent when `priority_boost` is notified.
     pub(super) async fn wait_for_turn(
         &self,
@@ -84,7 +84,7 @@ mod tests {
 
     #[tokio::test]
     async fn urgent_and_promoted_probes_start_before_a_backlog_of_routine_ones() {
-        let admission = Arc::new(ProbeAdmission::default());
+        let admission = Arc::new(ProbeStartThrottle::default());
         let started = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         let mut spawn = |name: &'static str, priority, priority_boost: Arc<Notify>| {
@@ -112,7 +112,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_routine_probes_wait_for_the_engine() {
-        let admission = ProbeAdmission::default();
+        let admission = ProbeStartThrottle::default();
         for (priority, expected_checks) in [(ProbePriority::Routine, 3), (ProbePriority::Urgent, 0)] {
             let checks = Cell::new(0);
             let is_behind_twice = || checks.replace(checks.get() + 1) < 2;

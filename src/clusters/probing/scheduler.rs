@@ -37,7 +37,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::ClusterObserver;
-use super::admission::{ProbeAdmission, ProbePriority};
+use super::admission::{ProbePriority, ProbeStartThrottle};
 use super::talos_watch_cache::{FAULT_HOLD_TIME, shows_control_plane_fault};
 
 /// A scheduled probe starts at the last multiple of this time before it is due.
@@ -61,7 +61,7 @@ pub async fn run_probe_scheduler_on_shared_thread(
     observer: Arc<ClusterObserver>,
     mut probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,
-    admission: Arc<ProbeAdmission>,
+    admission: Arc<ProbeStartThrottle>,
     probes_started_earlier: usize,
 ) {
     let clock = observer.clock();
@@ -147,7 +147,7 @@ fn round_down_start_time(time: MonotonicTime) -> MonotonicTime {
 struct ProbeRunner {
     observer: Arc<ClusterObserver>,
     events: mpsc::Sender<EngineEvent>,
-    admission: Arc<ProbeAdmission>,
+    admission: Arc<ProbeStartThrottle>,
     priority_boost: Arc<Notify>,
 }
 

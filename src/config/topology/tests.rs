@@ -72,7 +72,7 @@ fn each_node_is_probed_only_for_its_roles() {
 #[test]
 fn endpoint_only_cluster_has_no_probe_of_another_port() {
     let selection = KubeconfigSelection { is_endpoint_only: true, ..Default::default() };
-    let kubernetes_credential = Some(KubernetesCredential::Kubectl(selection));
+    let kubernetes_credential = Some(KubernetesCredential::KubectlContext(selection));
     let cluster = ClusterConfig { kubernetes_credential, ..parse(STACKED, &["datastore: etcd"]).unwrap() };
     let kinds = probe_kinds(&cluster);
     assert!(kinds.contains(&ProbeKind::Apiserver), "{kinds:?}");

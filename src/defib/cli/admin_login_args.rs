@@ -24,7 +24,7 @@ impl AdminLoginArgs {
         AdminLogin { user: self.user.clone(), client_config_file: self.ssh_config.clone(), port }
     }
 
-    pub(super) fn is_given(&self) -> bool {
+    pub(super) fn has_any_flag(&self) -> bool {
         self.user.is_some() || self.ssh_config.is_some() || self.port.is_some()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Write};
 
-pub(super) fn can_ask() -> bool {
+pub(super) fn can_prompt() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
@@ -10,7 +10,7 @@ pub(super) fn ask_to_continue() -> bool {
     matches!(prompt("Continue? [y/N] ").to_ascii_lowercase().as_str(), "y" | "yes")
 }
 
-pub(super) fn ask_to_type(description: &str, expected: &str) -> bool {
+pub(super) fn confirm_by_typing(description: &str, expected: &str) -> bool {
     prompt(&format!("Type {description} ({expected}) to continue: ")) == expected
 }
 

@@ -117,7 +117,7 @@ fn build_config(cluster: &DiscoveredCluster, selection: KubeconfigSelection) -> 
         ..selection
     };
     for entry in &mut config.clusters {
-        entry.kubernetes_credential = Some(KubernetesCredential::Kubectl(selection.clone()));
+        entry.kubernetes_credential = Some(KubernetesCredential::KubectlContext(selection.clone()));
         // The YAML has short names, but leases, pods and printed commands need the Node's full name.
         for (node, discovered) in entry.nodes.iter_mut().zip(cluster.probed_nodes()) {
             node.name.clone_from(&discovered.name);

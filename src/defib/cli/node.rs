@@ -8,7 +8,7 @@ use defib_clusters::node_driver::ssh::installation::UNINSTALL_SCRIPT;
 use defib_config::{ClusterConfig, Config, NodeConfig};
 
 use super::admin_login_args::AdminLoginArgs;
-use super::confirmation::{ask_to_continue, can_ask};
+use super::confirmation::{ask_to_continue, can_prompt};
 use super::{
     CliExit, defib_command_prefix, format_error_chain, print_error, print_line, print_wrapped_text, report_usage_error,
     select_cluster,
@@ -72,7 +72,7 @@ struct NodeSetupArgs {
 
 impl NodeSetupArgs {
     fn confirm(&self) -> Result<(), CliExit> {
-        if !self.yes && !can_ask() {
+        if !self.yes && !can_prompt() {
             return Err(report_usage_error(
                 "cannot ask for confirmation without a terminal; use --yes to apply the plan",
             ));

@@ -104,7 +104,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
     if let Err(exit) = validate_args(&args, cluster, &playbooks) {
         return exit;
     }
-    if args.is_guided() && !talos_steps::is_requested(&args, cluster) {
+    if args.is_admin_login_repair() && !talos_steps::is_requested(&args, cluster) {
         return reject_simulation_journal(&config).err().unwrap_or_else(|| guided::run(&args, cluster));
     }
     let runtime = match build_tokio_runtime() {

@@ -15,9 +15,9 @@ use defib_presentation::web::WebServerSetup;
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 
-use super::constraints::PauseAndLimitStore;
 use super::engine_io::DaemonEngineIo;
 use super::metric_sampler::MetricSampler;
+use super::pause_and_limit_store::PauseAndLimitStore;
 use super::servers::{ServerThreads, start_servers};
 use super::{ClusterBackend, DaemonError, JOURNAL_ACK_QUEUE_CAPACITY};
 use crate::engine_driver::EngineDriver;

@@ -29,8 +29,8 @@ use defib_presentation::{api, metrics};
 use defib_system::clock::Clock;
 use tokio::sync::{Notify, mpsc};
 
-use super::constraints::PauseAndLimitStore;
 use super::metric_sampler::MetricSampler;
+use super::pause_and_limit_store::PauseAndLimitStore;
 use super::shutdown::ShutdownStepOutcomes;
 use super::systemd::SystemdNotifier;
 use super::uptime::UptimeCounter;

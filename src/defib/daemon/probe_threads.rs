@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
-use defib_clusters::probing::admission::ProbeAdmission;
+use defib_clusters::probing::admission::ProbeStartThrottle;
 use defib_system::timeout_clock;
 use tokio::runtime::EnterGuard;
 
@@ -16,7 +16,7 @@ const CLUSTERS_PER_THREAD: usize = 64;
 
 pub(super) struct ProbeThread {
     runtime: RuntimeThread,
-    pub(super) admission: Arc<ProbeAdmission>,
+    pub(super) admission: Arc<ProbeStartThrottle>,
 }
 
 impl ProbeThread {

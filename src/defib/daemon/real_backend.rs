@@ -201,7 +201,7 @@ impl ClusterBackend for RealClusterBackend {
         };
         let _guard = thread.enter_runtime();
         if let Some(driver) = clients.node_driver(step.cluster(), step.node()) {
-            driver.accept_hostname(host_name);
+            driver.accept_alternative_hostname(host_name);
         }
         self.executor.with_clients(Arc::clone(clients)).spawn_step(step);
     }

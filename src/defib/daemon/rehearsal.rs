@@ -46,8 +46,8 @@ use tokio::task::JoinHandle;
 
 use self::progress::RehearsalProgress;
 use super::assembly::{AssembledDaemon, DaemonInputs};
-use super::constraints::PauseAndLimitStore;
 use super::engine_io::{DaemonEngineIo, PRINT_QUEUE_CAPACITY};
+use super::pause_and_limit_store::PauseAndLimitStore;
 use super::shutdown::{ShutdownStepOutcomes, SignalReceiver, close_journal, listen_for_signals, next_signal};
 use super::{ClusterBackend, DaemonError, run_loop_iteration, self_monitor};
 use crate::engine_driver::EngineDriver;

@@ -69,7 +69,7 @@ pub(super) async fn report_own_health(journal_dir: PathBuf, clock: Clock, events
         let sleep_start = clock.monotonic_now();
         tokio::time::sleep(REPORT_INTERVAL).await;
         let own_lag = clock.monotonic_now().duration_since(sleep_start).saturating_sub(REPORT_INTERVAL);
-        timer_lag = own_lag.max(own_delay::take_max_start_delay());
+        timer_lag = own_lag.max(own_delay::take_max_probe_start_delay());
         if events.is_closed() {
             return;
         }

@@ -8,7 +8,7 @@ use defib_system::clock;
 use defib_system::clock::Clock;
 
 use super::DaemonError;
-use super::constraints::PauseAndLimitStore;
+use super::pause_and_limit_store::PauseAndLimitStore;
 
 /// The journal, or the error from opening it, and the state that earlier processes left.
 pub(super) struct DaemonStartupState {

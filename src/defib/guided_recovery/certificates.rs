@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use defib_clusters::guided_recovery::certificate_node::{
-    CertificateNode, CertificateState, NodeCertificate, NodeCertificates,
+    CertificateState, NodeCertificateKind, NodeCertificateScript, NodeCertificates,
 };
 use defib_clusters::guided_recovery::script_runner::NodeScriptError;
 use defib_config::NodeConfig;
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::time::HumanDuration;
 
-use super::{ClusterAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure, timestamp_for_file_name};
+use super::{
+    AdminSshAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure, timestamp_for_file_name,
+};
 
 const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(60);
 
@@ -32,7 +34,7 @@ pub(crate) struct ReissuePlan<'a> {
     /// The errors of the nodes that were skipped.
     pub(crate) unreachable_nodes: Vec<RecoveryError>,
     /// The file on each node that receives the old certificates.
-    pub(crate) archive: String,
+    pub(crate) backup_archive_path: String,
 }
 
 #[derive(Debug, PartialEq)]
@@ -40,21 +42,21 @@ pub(crate) struct NodeReissue<'a> {
     pub(crate) node: &'a NodeConfig,
     kubernetes_name: String,
     pub(crate) certificates: Vec<CertificateState>,
-    pub(crate) renews_all: bool,
+    pub(crate) renews_all_kubeadm_certs: bool,
 }
 
 impl<'a> ReissuePlan<'a> {
-    pub(crate) fn make(access: &ClusterAccess<'a>) -> Result<ReissuePlan<'a>> {
-        let archive = format!("/etc/kubernetes/tmp/defib-certificates-{}.tar", timestamp_for_file_name());
-        let mut plan = ReissuePlan { nodes: Vec::new(), unreachable_nodes: Vec::new(), archive };
+    pub(crate) fn make(access: &AdminSshAccess<'a>) -> Result<ReissuePlan<'a>> {
+        let backup_archive_path = format!("/etc/kubernetes/tmp/defib-certificates-{}.tar", timestamp_for_file_name());
+        let mut plan = ReissuePlan { nodes: Vec::new(), unreachable_nodes: Vec::new(), backup_archive_path };
         let mut inspected: Vec<(&NodeConfig, CertificateState)> = Vec::new();
         for node in access.cluster.nodes.iter().filter(|node| node.roles != NodeRoles::EtcdOnly) {
-            let state = match CertificateNode::new(&access.login, node.address).inspect() {
+            let state = match NodeCertificateScript::new(&access.login, node.address).inspect() {
                 Err(error @ NodeScriptError::Unreachable(_)) => {
-                    plan.unreachable_nodes.push(RecoveryError::on(&node.name)(error));
+                    plan.unreachable_nodes.push(RecoveryError::for_node(&node.name)(error));
                     continue;
                 }
-                result => result.map_err(RecoveryError::on(&node.name))?,
+                result => result.map_err(RecoveryError::for_node(&node.name))?,
             };
             if state.clock_offset > MAX_CLOCK_OFFSET {
                 return Err(Refusal::ClocksDiffer(node.name.clone(), state.clock_offset).into());
@@ -73,24 +75,26 @@ impl<'a> ReissuePlan<'a> {
     }
 
     /// Repeats the checks, because the confirmation may be hours old. Calls `on_node` before it changes a node.
-    pub(crate) fn apply(&self, access: &ClusterAccess<'a>, on_node: impl Fn(&NodeConfig)) -> Result<()> {
+    pub(crate) fn apply(&self, access: &AdminSshAccess<'a>, on_node: impl Fn(&NodeConfig)) -> Result<()> {
         if ReissuePlan::make(access)?.nodes != self.nodes {
             return Err(Refusal::PlanOutdated.into());
         }
-        for NodeReissue { node, certificates, renews_all, .. } in &self.nodes {
+        for NodeReissue { node, certificates, renews_all_kubeadm_certs, .. } in &self.nodes {
             on_node(node);
-            let script = CertificateNode::new(&access.login, node.address);
-            script.repair(&self.archive, *renews_all, certificates).map_err(RecoveryError::on(&node.name))?;
+            let script = NodeCertificateScript::new(&access.login, node.address);
+            script
+                .repair(&self.backup_archive_path, *renews_all_kubeadm_certs, certificates)
+                .map_err(RecoveryError::for_node(&node.name))?;
         }
         Ok(())
     }
 
-    pub(crate) fn verify(&self, access: &ClusterAccess<'_>) -> Result<()> {
+    pub(crate) fn verify(&self, access: &AdminSshAccess<'_>) -> Result<()> {
         for NodeReissue { node, certificates, .. } in &self.nodes {
-            let script = CertificateNode::new(&access.login, node.address);
-            for state in certificates.iter().filter(|state| state.kind != NodeCertificate::KubeletClient) {
+            let script = NodeCertificateScript::new(&access.login, node.address);
+            for state in certificates.iter().filter(|state| state.kind != NodeCertificateKind::KubeletClient) {
                 access.wait_for(|| {
-                    if script.serves_on_disk_certificate(state.kind).map_err(RecoveryError::on(&node.name))? {
+                    if script.serves_on_disk_certificate(state.kind).map_err(RecoveryError::for_node(&node.name))? {
                         return Ok(());
                     }
                     let certificate = state.kind.name();
@@ -107,13 +111,15 @@ impl<'a> ReissuePlan<'a> {
 
 impl<'a> NodeReissue<'a> {
     fn select(node: &'a NodeConfig, state: NodeCertificates) -> Result<Option<NodeReissue<'a>>> {
-        let NodeCertificates { kubernetes_name, mut certificates, needs_renewal: renews_all, .. } = state;
+        let NodeCertificates { kubernetes_name, mut certificates, needs_renewal: renews_all_kubeadm_certs, .. } = state;
         let is_unusable = |state: &CertificateState| state.is_expired || !state.missing_names.is_empty();
-        if let Some(state) = certificates.iter().find(|state| !state.can_sign && (renews_all || is_unusable(state))) {
+        if let Some(state) =
+            certificates.iter().find(|state| !state.can_sign && (renews_all_kubeadm_certs || is_unusable(state)))
+        {
             return Err(Refusal::CannotSign(node.name.clone(), state.kind.name()).into());
         }
         certificates.retain(is_unusable);
-        let needs_repair = renews_all || !certificates.is_empty();
-        Ok(needs_repair.then_some(NodeReissue { node, kubernetes_name, certificates, renews_all }))
+        let needs_repair = renews_all_kubeadm_certs || !certificates.is_empty();
+        Ok(needs_repair.then_some(NodeReissue { node, kubernetes_name, certificates, renews_all_kubeadm_certs }))
     }
 }

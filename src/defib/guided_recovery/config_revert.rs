@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use defib_clusters::guided_recovery::config_node::{
-    ComponentStateAfterRevert, ConfigManagementTool, ConfigNode, FailingComponent,
+    ComponentStateAfterRevert, ConfigManagementTool, FailingComponent, NodeConfigScript,
 };
 use defib_clusters::guided_recovery::protected_settings;
 use defib_config::NodeConfig;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 
-use super::{ClusterAccess, RecoveryError, Result, VerificationFailure};
+use super::{AdminSshAccess, RecoveryError, Result, VerificationFailure};
 
 /// A component that worked for longer after a change has probably failed for another reason.
 const MAX_TIME_TO_FAILURE: Duration = Duration::from_secs(15 * 60);
@@ -55,7 +55,7 @@ fn owner_name(owner: ConfigManagementTool) -> &'static str {
 }
 
 pub(crate) struct ConfigRevert<'a> {
-    access: &'a ClusterAccess<'a>,
+    access: &'a AdminSshAccess<'a>,
     node: &'a NodeConfig,
     owner: Option<ConfigManagementTool>,
     pub(crate) component: FailingComponent,
@@ -64,8 +64,10 @@ pub(crate) struct ConfigRevert<'a> {
 
 impl<'a> ConfigRevert<'a> {
     /// Selects the first component that fails and has changed. The components that depend on it may recover with it.
-    pub(crate) fn find(access: &'a ClusterAccess<'a>, node: &'a NodeConfig) -> Result<ConfigRevert<'a>> {
-        let state = ConfigNode::new(&access.login, node.address).inspect().map_err(RecoveryError::on(&node.name))?;
+    pub(crate) fn find(access: &'a AdminSshAccess<'a>, node: &'a NodeConfig) -> Result<ConfigRevert<'a>> {
+        let state = NodeConfigScript::new(&access.login, node.address)
+            .inspect()
+            .map_err(RecoveryError::for_node(&node.name))?;
         let owner = state.owner.or(access.cluster.cluster_api.as_ref().map(|_| ConfigManagementTool::ClusterApi));
         let mut failing = state.failing_components;
         let changed = failing.iter().position(|entry| !entry.diff_lines.is_empty()).map(|index| failing.remove(index));
@@ -84,7 +86,7 @@ impl<'a> ConfigRevert<'a> {
         let component = &self.component;
         let name = component.name.clone();
         if let Some(setting) =
-            protected_settings::find_protected_change(&name, &component.good_lines, &component.current_lines)
+            protected_settings::find_protected_change(&name, &component.last_known_good_lines, &component.current_lines)
         {
             return Err(Refusal::ProtectedSetting(setting));
         }
@@ -95,9 +97,9 @@ impl<'a> ConfigRevert<'a> {
             return Err(Refusal::ProgramUpgraded(name));
         }
         if component.was_reverted_before {
-            return Err(Refusal::AppliedAgain(component.rejected_dir()));
+            return Err(Refusal::AppliedAgain(component.pre_revert_backup_dir()));
         }
-        match component.failed_after {
+        match component.time_from_change_to_failure {
             None => Err(Refusal::FailedBeforeChange(name)),
             Some(time) if time > MAX_TIME_TO_FAILURE => Err(Refusal::FailedLongAfterChange(name, time)),
             Some(_) => Ok(()),
@@ -111,7 +113,7 @@ impl<'a> ConfigRevert<'a> {
             return Err(Refusal::PlanOutdated.into());
         }
         current.check()?;
-        self.script().revert(&self.component).map_err(RecoveryError::on(&self.node.name))
+        self.script().revert(&self.component).map_err(RecoveryError::for_node(&self.node.name))
     }
 
     /// Calls `on_ready` when the component first becomes ready.
@@ -130,14 +132,14 @@ impl<'a> ConfigRevert<'a> {
 
     fn start_time_if_ready(&self) -> Result<u64> {
         let name = self.component.name.clone();
-        match self.script().state_of(&self.component).map_err(RecoveryError::on(&self.node.name))? {
+        match self.script().state_of(&self.component).map_err(RecoveryError::for_node(&self.node.name))? {
             ComponentStateAfterRevert::Ready { started_at } => Ok(started_at),
             ComponentStateAfterRevert::NotReady => Err(VerificationFailure::NotReady(name).into()),
             ComponentStateAfterRevert::ChangedAgain => Err(VerificationFailure::ChangedAgain(name).into()),
         }
     }
 
-    fn script(&self) -> ConfigNode<'a> {
-        ConfigNode::new(&self.access.login, self.node.address)
+    fn script(&self) -> NodeConfigScript<'a> {
+        NodeConfigScript::new(&self.access.login, self.node.address)
     }
 }

@@ -125,7 +125,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         name: "restart-server",
         description: "restarts the `k3s` or `rke2-server` service. On RKE2, it first kills the etcd process, which \
                       would survive the restart. Requires SSH",
-        syntax: ActionSyntax::WithTimeout(|timeout| Action::RestartServer { timeout }),
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RestartK3sOrRke2 { timeout }),
     },
     ActionSpec {
         name: "remove-vip",

@@ -111,7 +111,7 @@ impl ApprovedPlan {
             !self.known_findings.contains(key)
                 && !self.known_root_cause_rules.contains(key.rule_name)
                 && open_findings.causes(key).is_empty()
-                && open_findings.with_all_effects(key).into_iter().any(is_outage_or_degraded)
+                && open_findings.finding_and_all_effects(key).into_iter().any(is_outage_or_degraded)
         })
     }
 }
@@ -176,7 +176,7 @@ impl ClusterEngine {
     }
 
     /// Adds the blockers of an automatic run to those of an operator's run that is not exempt from them.
-    pub(super) fn block_beyond_exemptions(
+    pub(super) fn add_non_exempt_blockers(
         &self,
         results: &mut SafetyCheckResults,
         ctx: &SafetyCheckContext<'_>,
@@ -202,7 +202,7 @@ impl ClusterEngine {
     }
 
     /// Makes the plan wait for a run that was started in another way, and drops a follow-up that it duplicates.
-    pub(super) fn on_run_began_beside_plan(&mut self, run: &ActiveRun, poll: &mut PollContext) {
+    pub(super) fn on_run_started_outside_plan(&mut self, run: &ActiveRun, poll: &mut PollContext) {
         let Some(plan) = &mut self.run_state.approved_plan else { return };
         if run.playbook.is_read_only() {
             return;

@@ -90,7 +90,7 @@ impl ClusterEngine {
             let rule = tracked.rule;
             let finding_was_open = tracked.debouncer().open_since().is_some();
             let verdict = evaluate_rule(&view, rule, &key.subject, finding_was_open);
-            if self.observation_state.removed_probes.prevents_closing(tracked, &verdict) {
+            if self.observation_state.removed_probes.leaves_finding_unverifiable(tracked, &verdict) {
                 poll.journal_batch.records.extend(tracked.stop_monitoring(key));
                 unmonitored.push(key.clone());
             }
@@ -167,7 +167,7 @@ impl ClusterEngine {
             view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
         };
         for node in causal_nodes.iter_mut().filter(|node| node.rule.name == not_ready::RULE.name) {
-            node.had_other_cause |= node.key.subject.node().is_some_and(failed_etcd_check);
+            node.had_cause_in_other_component |= node.key.subject.node().is_some_and(failed_etcd_check);
         }
         let topology = ClusterTopology {
             node_count: self.settings.nodes.len(),

@@ -32,7 +32,7 @@ impl ClusterEngine {
                 rule,
                 age: poll.now.wall.duration_since(tracked.history().started_at),
                 is_intermittent: matches!(tracked.presence(), FindingPresence::Intermittent(_)),
-                had_other_cause: tracked.history().had_other_cause,
+                had_cause_in_other_component: tracked.history().had_cause_in_other_component,
                 apiserver_failure_order: self.apiserver_failure_order(tracked),
             };
             let mut context = FindingContext::collect(&view, &finding);
@@ -62,7 +62,9 @@ impl ClusterEngine {
             return Vec::new();
         }
         let failures = self.findings_around(root).filter(|(_, tracked)| match tracked.rule.component {
-            Component::Apiserver => tracked.rule.severity.is_outage_or_degraded() && !tracked.history().had_other_cause,
+            Component::Apiserver => {
+                tracked.rule.severity.is_outage_or_degraded() && !tracked.history().had_cause_in_other_component
+            }
             component => component == Component::ApiserverMemory,
         });
         let mut onsets: Vec<_> =

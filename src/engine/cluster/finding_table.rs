@@ -26,7 +26,7 @@ pub(crate) struct FindingTable {
     by_key: Vec<usize>,
     /// The part of `by_key` for [`FindingTable::detected`]. A poll scans it a dozen times.
     detected_by_key: Vec<usize>,
-    /// Indices into `entries` for [`FindingTable::reading_volatile_values`], by probe kind.
+    /// Indices into `entries` for [`FindingTable::findings_using_volatile_values`], by probe kind.
     volatile_value_readers: Vec<Box<[usize]>>,
 }
 
@@ -73,7 +73,7 @@ impl FindingTable {
     }
 
     /// Iterates over the findings whose verdict may change with a value of this probe kind that changes constantly.
-    pub(crate) fn reading_volatile_values(
+    pub(crate) fn findings_using_volatile_values(
         &self,
         kind: ProbeKind,
     ) -> impl Iterator<Item = (&FindingKey, &TrackedFinding)> {
@@ -103,7 +103,7 @@ impl FindingTable {
         let mut records = Vec::new();
         for index in due {
             let (key, tracked) = &mut self.entries[index];
-            records.push(tracked.open_as_explanation(key, now));
+            records.push(tracked.open_pending_warning_early(key, now));
         }
         records
     }

@@ -24,7 +24,7 @@ impl ClusterEngine {
         let Some(tracked) = self.tracked_findings.get(&transfer.trigger.rule.finding_key(node)) else {
             return Vec::new();
         };
-        let Some(since) = tracked.debouncer().confirmed_open_since() else { return Vec::new() };
+        let Some(since) = tracked.debouncer().open_since_excluding_unknown() else { return Vec::new() };
         let skips_escalation = request.is_some_and(|request| request.skip_trigger_wait);
         let is_due = |repair: &&Playbook| {
             repair.trigger.rule.name == transfer.trigger.rule.name
@@ -37,23 +37,23 @@ impl ClusterEngine {
     }
 
     /// Whether the evaluation is of a transfer that cannot start automatically. The blocked repair is reported instead.
-    pub(super) fn is_unused_transfer(&self, evaluation: &PlaybookEvaluation) -> bool {
+    pub(super) fn is_non_automatic_leader_move(&self, evaluation: &PlaybookEvaluation) -> bool {
         let PlaybookEvaluation { playbook, node, .. } = evaluation;
         playbook.prepares_repair()
             && self.current_run_of(playbook, node).is_none()
-            && (evaluation.is_needless_transfer() || !self.settings.allowed_playbooks.contains(&playbook.name))
+            && (evaluation.is_unneeded_leader_move() || !self.settings.allowed_playbooks.contains(&playbook.name))
     }
 }
 
 impl PlaybookEvaluation {
     /// Whether the playbook prepares a repair, but etcd leadership blocks none on this node.
-    pub(super) fn is_needless_transfer(&self) -> bool {
+    pub(super) fn is_unneeded_leader_move(&self) -> bool {
         self.playbook.prepares_repair() && self.check_results.is_not_applicable()
     }
 }
 
 /// Returns why the transfer is not verified, as text to append to the node's name.
-pub(super) fn remaining_transfer_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<&'static str> {
+pub(super) fn remaining_leader_move_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<&'static str> {
     let is_follower = |status: &EtcdStatus| status.leader_id != 0 && status.leader_id != status.member_id;
     if view.node_probe_data::<EtcdStatus>(node).is_ok_and(is_follower) && view.etcd_serves_linearizable_reads(node) {
         return None;

@@ -71,7 +71,7 @@ impl ClusterEngine {
             for &(key, tracked) in &open_findings {
                 if std::ptr::eq(tracked.rule, playbook.trigger.rule)
                     && let Some(evaluation) = self.evaluate_for_finding(view, playbook, key, tracked, now)
-                    && !self.is_unused_transfer(&evaluation)
+                    && !self.is_non_automatic_leader_move(&evaluation)
                 {
                     evaluations.push(evaluation);
                 }
@@ -104,7 +104,7 @@ impl ClusterEngine {
         tracked: &TrackedFinding,
         now: ClockReading,
     ) -> Option<PlaybookEvaluation> {
-        let since = tracked.debouncer().confirmed_open_since()?;
+        let since = tracked.debouncer().open_since_excluding_unknown()?;
         let nodes = match &key.subject {
             FindingSubject::Node(node) => std::slice::from_ref(node),
             FindingSubject::Cluster => self.settings.nodes.as_slice(),
@@ -214,7 +214,7 @@ impl ClusterEngine {
                     || blocker.unblock_condition == UnblockCondition::JournalWritable
             });
         }
-        self.block_beyond_exemptions(&mut check_results, &ctx, playbook);
+        self.add_non_exempt_blockers(&mut check_results, &ctx, playbook);
         probes.retain(|(_, kind)| self.settings.enabled_probes.contains(kind));
         PlaybookEvaluation {
             playbook: Arc::clone(playbook),
@@ -464,7 +464,7 @@ impl ClusterEngine {
             });
         }
         self.withdraw_superseded_proposal(&run, poll);
-        self.on_run_began_beside_plan(&run, poll);
+        self.on_run_started_outside_plan(&run, poll);
         let id = run.id.clone();
         self.run_state.active_run = Some(run);
         id
@@ -492,7 +492,7 @@ impl ClusterEngine {
                 let open = self
                     .tracked_findings
                     .get(&key)
-                    .and_then(|tracked| Some((tracked, tracked.debouncer().confirmed_open_since()?)));
+                    .and_then(|tracked| Some((tracked, tracked.debouncer().open_since_excluding_unknown()?)));
                 let escalation_blocker = match self.escalation_position(playbook, node) {
                     EscalationPosition::PredecessorHasNotFailed(blocker) | EscalationPosition::AlreadyRun(blocker)
                         if !operator_request.skip_trigger_wait =>
@@ -518,7 +518,7 @@ impl ClusterEngine {
                 if let Some((tracked, _)) = open {
                     self.block_if_clearing(&mut evaluation.check_results, tracked, now);
                 }
-                let is_triggered = open.is_some() && !evaluation.is_needless_transfer();
+                let is_triggered = open.is_some() && !evaluation.is_unneeded_leader_move();
                 let plan = self.build_plan(&evaluation, is_triggered.then_some(key), poll);
                 candidates.push(RecoveryCandidate { evaluation, plan });
             }

@@ -40,7 +40,7 @@ impl RemovedProbes {
     }
 
     /// Whether the finding was last seen before the removal of the probe that its verdict lacks.
-    pub(super) fn prevents_closing(&self, finding: &TrackedFinding, verdict: &RuleVerdict) -> bool {
+    pub(super) fn leaves_finding_unverifiable(&self, finding: &TrackedFinding, verdict: &RuleVerdict) -> bool {
         let RuleVerdict::Unknown(reason) = verdict else { return false };
         let removed_at = reason.unconfigured_probe().and_then(|kind| self.removed_at.get(&kind));
         removed_at.is_some_and(|at| finding.is_detected() && finding.history().last_seen_at.monotonic <= *at)

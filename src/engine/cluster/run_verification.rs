@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::active_run::{ActiveRun, INFREQUENT_PROBE_INTERVAL, RunPhase, require_probe_results_since};
-use super::leadership_transfer::remaining_transfer_problem;
+use super::leadership_transfer::remaining_leader_move_problem;
 use super::renewal_verification::RENEWAL_PROBE_KINDS;
 use super::{ClusterEngine, PollContext};
 use crate::action::Action;
@@ -70,7 +70,7 @@ impl ClusterEngine {
             .tracked_findings
             .get(&holder_apiserver_not_ready::RULE.finding_key(&run.target_node))?
             .debouncer()
-            .confirmed_open_since()?;
+            .open_since_excluding_unknown()?;
         let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
         let holder = view.vip_holder()?;
         if is_ready(holder) {
@@ -92,7 +92,7 @@ impl ClusterEngine {
     /// node's name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server.
     fn remaining_problem(&self, view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
         if run.playbook.prepares_repair() {
-            return remaining_transfer_problem(view, &run.target_node);
+            return remaining_leader_move_problem(view, &run.target_node);
         }
         // `vip-split` also clears if all of defib's connections happen to reach the same holder.
         if matches!(run.playbook.mutating_step(), Some(Action::RemoveVip { .. }))

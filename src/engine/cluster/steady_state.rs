@@ -109,7 +109,7 @@ impl ClusterEngine {
                     let verdict = evaluate_rule(&view, tracked.rule, &key.subject, tracked.is_raised);
                     matches!(verdict, RuleVerdict::Raised(_)) != tracked.is_raised
                 };
-                Some(self.tracked_findings.reading_volatile_values(kind).any(has_new_verdict))
+                Some(self.tracked_findings.findings_using_volatile_values(kind).any(has_new_verdict))
             }
         }
     }

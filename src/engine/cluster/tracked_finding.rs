@@ -58,7 +58,7 @@ pub(super) struct DetectionHistory {
     /// When the condition was last seen.
     pub(super) last_seen_at: ClockReading,
     /// A fault of another component is among `causes_since_opening`.
-    pub(super) had_other_cause: bool,
+    pub(super) had_cause_in_other_component: bool,
     /// When the finding last closed.
     pub(super) closed_at: Option<ClockReading>,
     /// Set for a condition that may flap faster than its finding opens.
@@ -141,7 +141,7 @@ impl TrackedFinding {
             causal_link_modifiers: self.history().causal_link_modifiers,
             presence: self.presence(),
             last_absent_at: self.last_absent_at.map(SignedMonotonicTime::from),
-            had_other_cause: self.history().had_other_cause,
+            had_cause_in_other_component: self.history().had_cause_in_other_component,
         }
     }
 
@@ -345,7 +345,7 @@ impl TrackedFinding {
     }
 
     /// Opens a pending warning before its debounce time is over. Returns the record.
-    pub(super) fn open_as_explanation(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
+    pub(super) fn open_pending_warning_early(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
         let debouncer = &mut self.history_mut().explanatory_warning_debouncer;
         debouncer.update(DebounceSignal::Raised, DebounceTiming::IMMEDIATE, now.monotonic);
         self.on_open(key, now)
@@ -360,7 +360,8 @@ impl TrackedFinding {
         let history = self.history_mut();
         history.causes_since_opening.extend(graph.causes(key).iter().cloned());
         let mut rules = graph.causes(key).iter().filter_map(|cause| diagnosis::find_rule(cause.rule_name));
-        history.had_other_cause = history.had_other_cause || rules.any(|rule| rule.component != component);
+        history.had_cause_in_other_component =
+            history.had_cause_in_other_component || rules.any(|rule| rule.component != component);
     }
 
     fn on_open(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
@@ -369,7 +370,7 @@ impl TrackedFinding {
         let age = history.onset_and_last_severe_at.map_or(Duration::ZERO, |(began, _)| began.abs_diff(moment));
         history.started_at = now.wall.earlier_by(age);
         history.causes_since_opening.clear();
-        history.had_other_cause = false;
+        history.had_cause_in_other_component = false;
         finding_changed_record(key, true, !self.is_open_ignoring_flapping(), self.evidence_text())
     }
 

@@ -46,7 +46,7 @@ pub(super) fn select_quotes(
         let is_stopped = unit_state == Some(ServiceState::Stopped);
         for message in log.messages.iter().filter(|message| !is_recovered_crash(message, log, is_stopped)) {
             let is_background = message.level != LogLevel::Fatal && background.contains(&message.fingerprint);
-            let logged_at = read_at.earlier_by(message.last_age);
+            let logged_at = read_at.earlier_by(message.last_occurrence_age);
             let was_healthy_since = Some(logged_at) < reports.last_read_while_healthy_at;
             // A service that restarted and then stayed quiet still has its fatal line near the end of the log.
             let has_restarted = message.level == LogLevel::Fatal && unit_state == Some(ServiceState::Running);
@@ -65,7 +65,7 @@ pub(super) fn select_quotes(
                 class: message.class,
                 needs_own_step: needs_own_step(message, log, *relevance, fault.failing_nodes.contains(node)),
             };
-            candidates.push((score(message, log, *relevance), read_at.earlier_by(message.first_age), quote));
+            candidates.push((score(message, log, *relevance), read_at.earlier_by(message.first_occurrence_age), quote));
         }
     }
     // Of equally relevant errors, the later ones are usually consequences.
@@ -107,7 +107,7 @@ fn find_background_messages(
             background.extend(unrelated.flat_map(|(_, (_, log))| &log.messages).map(|message| message.fingerprint));
         }
         let current = reports.logs.values().flat_map(|(read_at, log)| {
-            log.messages.iter().map(|message| (message.fingerprint, read_at.earlier_by(message.first_age)))
+            log.messages.iter().map(|message| (message.fingerprint, read_at.earlier_by(message.first_occurrence_age)))
         });
         for (fingerprint, first_at) in current.chain(reports.messages_while_healthy.clone()) {
             if fault.predates_monitoring || first_at < began_at.earlier_by(MAX_LEAD_TIME) {
@@ -152,12 +152,12 @@ fn needs_own_step(message: &LogMessage, log: &LogSummary, relevance: LogRelevanc
 
 /// Whether the log ends with this error.
 fn is_last_error(message: &LogMessage, log: &LogSummary) -> bool {
-    message.level >= LogLevel::Error && message.last_age.saturating_sub(log.last_line_age) <= EXIT_DURATION
+    message.level >= LogLevel::Error && message.last_occurrence_age.saturating_sub(log.last_line_age) <= EXIT_DURATION
 }
 
 fn is_recovered_crash(message: &LogMessage, log: &LogSummary, is_service_stopped: bool) -> bool {
     let period = if is_service_stopped { RECOVERY_PERIOD_BEFORE_STOP } else { RECOVERY_PERIOD };
-    message.level == LogLevel::Fatal && message.last_age.saturating_sub(log.last_line_age) > period
+    message.level == LogLevel::Fatal && message.last_occurrence_age.saturating_sub(log.last_line_age) > period
 }
 
 fn is_recent(
@@ -179,8 +179,8 @@ fn is_recent(
 
 /// A burst of lines during one start does not count.
 fn is_repeating(message: &LogMessage, log: &LogSummary) -> bool {
-    message.first_age.saturating_sub(message.last_age) >= MIN_REPEAT_DURATION
-        && message.last_age.saturating_sub(log.last_line_age) <= MAX_LEAD_TIME
+    message.first_occurrence_age.saturating_sub(message.last_occurrence_age) >= MIN_REPEAT_DURATION
+        && message.last_occurrence_age.saturating_sub(log.last_line_age) <= MAX_LEAD_TIME
 }
 
 /// A fatal line ranks first, unless it is a connection error and another line says what is wrong. Connection errors and

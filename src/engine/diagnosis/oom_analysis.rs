@@ -164,7 +164,7 @@ fn reported_machine_size(kill: &OomKill) -> Option<u64> {
 }
 
 /// Whether the killed process used less than a fifth of the node's memory. Talos does not log the size of its victim.
-pub(crate) fn is_minor_consumer(kill: &OomKill, total_bytes: u64) -> bool {
+pub(crate) fn used_minor_share_of_memory(kill: &OomKill, total_bytes: u64) -> bool {
     (1..total_bytes / 5).contains(&kill.rss_bytes)
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn memory_placeholder_values(
         (placeholders::APISERVER_MEMORY_LIMIT, limit.map(raised_limit).map(format_quantity).unwrap_or_default()),
     ];
     // A small victim does not explain the shortage, so the consumers must still be listed.
-    let names_consumer = |kill: &OomKill| kill.kernel_report.is_some() || !is_minor_consumer(kill, total);
+    let names_consumer = |kill: &OomKill| kill.kernel_report.is_some() || !used_minor_share_of_memory(kill, total);
     if advice.last_oom_kill.is_some() && sizing_kill.is_some_and(names_consumer) {
         entries.push((placeholders::LIST_CONSUMERS_COMMAND_INTRO, String::new()));
     }

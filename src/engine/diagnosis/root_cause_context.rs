@@ -10,7 +10,7 @@ mod steps;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use self::steps::is_step_for_unread_log;
+pub use self::steps::is_superseded_by_log_quote;
 use self::steps::{ContextSteps, StepPlacement};
 use super::{ClusterEnvironment, DiagnosisRule, TemplateVars};
 use crate::finding::FindingKey;
@@ -41,7 +41,7 @@ pub(crate) struct RootCauseCandidate<'a> {
     pub(crate) age: Duration,
     pub(crate) is_intermittent: bool,
     /// A fault in another component caused the finding. That fault has ended, but the finding is still open.
-    pub(crate) had_other_cause: bool,
+    pub(crate) had_cause_in_other_component: bool,
     /// The nodes whose API servers failed one after another, in that order.
     pub(crate) apiserver_failure_order: Vec<&'a NodeName>,
 }
@@ -52,7 +52,7 @@ impl RootCauseCandidate<'_> {
     }
 
     fn persists_by_itself(&self) -> bool {
-        self.age >= PERSISTENT_FAULT_AGE && !self.had_other_cause
+        self.age >= PERSISTENT_FAULT_AGE && !self.had_cause_in_other_component
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct CausalGraphNode<'a> {
     /// When the condition was last known to be absent; `None` if it may be older than defib's observations.
     pub(crate) last_absent_at: Option<SignedMonotonicTime>,
     /// A fault of another component has explained the finding since it opened, or its own evidence blames one.
-    pub(crate) had_other_cause: bool,
+    pub(crate) had_cause_in_other_component: bool,
 }
 
 impl CausalGraphNode<'_> {
@@ -73,7 +73,7 @@ impl CausalGraphNode<'_> {
 
     /// Like [`Self::can_explain`], wherever the two findings are.
     fn can_explain_on_any_node(&self, effect: &CausalGraphNode<'_>) -> bool {
-        if self.ended_before(effect) || self.began_after(effect) && !effect.had_other_cause {
+        if self.ended_before(effect) || self.began_after(effect) && !effect.had_cause_in_other_component {
             return false;
         }
         if self.is_last_alarm_before_exit(effect) {
@@ -227,7 +227,7 @@ impl FindingGraph {
                 onset_or_last_severe_at: SignedMonotonicTime::MAX,
                 presence: FindingPresence::Observed,
                 last_absent_at: None,
-                had_other_cause: false,
+                had_cause_in_other_component: false,
                 causal_link_modifiers: CausalLinkModifiers {
                     is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
                     starts_etcd: kubelet_starts_etcd
@@ -347,7 +347,7 @@ impl FindingGraph {
     }
 
     /// Returns this finding and all that it causes, directly or indirectly.
-    pub(crate) fn with_all_effects<'a>(&'a self, cause: &'a FindingKey) -> BTreeSet<&'a FindingKey> {
+    pub(crate) fn finding_and_all_effects<'a>(&'a self, cause: &'a FindingKey) -> BTreeSet<&'a FindingKey> {
         let mut reached = BTreeSet::from([cause]);
         let mut pending = vec![cause];
         while let Some(cause) = pending.pop() {

@@ -32,7 +32,7 @@ pub(super) struct RootRank {
 }
 
 pub(super) fn root_rank(key: &FindingKey, graph: &FindingGraph) -> RootRank {
-    let effects = graph.with_all_effects(key);
+    let effects = graph.finding_and_all_effects(key);
     let rules = effects.iter().filter_map(|effect| diagnosis::find_rule(effect.rule_name));
     RootRank {
         is_contradicted: graph.stale_contradicted_findings.contains_key(key),

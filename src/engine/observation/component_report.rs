@@ -71,8 +71,8 @@ pub struct LogMessage {
     pub fingerprint: u64,
     pub class: ErrorClass,
     pub is_last_line: bool,
-    pub first_age: Duration,
-    pub last_age: Duration,
+    pub first_occurrence_age: Duration,
+    pub last_occurrence_age: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

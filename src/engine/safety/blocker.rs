@@ -40,7 +40,7 @@ pub const OPERATOR_PERMISSION_CHECK_NAME: &str = "authority";
 pub const RATE_LIMIT_CHECK_NAME: &str = "budget";
 
 /// The check that blocks a disruptive repair until two sources confirm that the node has failed.
-pub const TWO_SOURCES_CHECK_NAME: &str = "two-views";
+pub const FAULT_CONFIRMATION_CHECK_NAME: &str = "two-views";
 /// The name of the check that ties a transfer of etcd leadership to the repair that needs it.
 pub const LEADERSHIP_CHECK_NAME: &str = "leadership-blocks-repair";
 

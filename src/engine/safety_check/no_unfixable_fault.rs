@@ -133,7 +133,7 @@ fn causes_disk_io(action: &Action) -> bool {
         Action::RestartService { .. }
         | Action::StartService { .. }
         | Action::RestartContainer { .. }
-        | Action::RestartServer { .. }
+        | Action::RestartK3sOrRke2 { .. }
         | Action::RenewCertificates { .. }
         | Action::ReplaceEtcdMember { .. }
         | Action::RebootNode { .. } => true,

@@ -31,11 +31,11 @@ use crate::diagnosis::vip::holder_unreachable_from_defib::unresponsive_vip_holde
 use crate::finding::StackLayer;
 use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{MessageValue, ReasonMessage, reason};
-use crate::safety::blocker::TWO_SOURCES_CHECK_NAME;
+use crate::safety::blocker::FAULT_CONFIRMATION_CHECK_NAME;
 use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
-    name: TWO_SOURCES_CHECK_NAME,
+    name: FAULT_CONFIRMATION_CHECK_NAME,
     description: "before a disruptive repair or a restart of an etcd member, two independent sources confirm that \
                   the node has failed, and the node is not a healthy etcd leader. The sources are defib's probes, the \
                   node itself, the other etcd members and the hypervisor. For an etcd restart, only the probes and \

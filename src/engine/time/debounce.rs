@@ -112,7 +112,7 @@ impl Debouncer {
     }
 
     /// Since when it is open, without unknown time. A playbook waits its `for` duration from this time.
-    pub fn confirmed_open_since(&self) -> Option<MonotonicTime> {
+    pub fn open_since_excluding_unknown(&self) -> Option<MonotonicTime> {
         self.confirmed_since
     }
 

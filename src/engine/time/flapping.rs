@@ -120,7 +120,7 @@ mod tests {
         let mut update = |at_s: u64, signal| {
             debouncer.update(signal, timing, MonotonicTime(at_s * 1_000));
             flaps.update(&debouncer, MonotonicTime(at_s * 1_000));
-            (debouncer.confirmed_open_since().is_some(), flaps.describe_if_flapping())
+            (debouncer.open_since_excluding_unknown().is_some(), flaps.describe_if_flapping())
         };
         // This flap lasts, so it is not a short one.
         let results = [0, 2, 4].map(|at_s| update(at_s, DebounceSignal::Raised));

@@ -352,8 +352,8 @@ fields! {
         fingerprint: "fingerprint",
         class: "class",
         is_last_line: "is_last_line",
-        first_age: "first_age",
-        last_age: "last_age",
+        first_occurrence_age: "first_age",
+        last_occurrence_age: "last_age",
     }
     ConfigSummary {
         program: "program",

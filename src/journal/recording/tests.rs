@@ -462,7 +462,8 @@ fn component_report() -> defib_engine::observation::ProbeData {
     use defib_engine::observation::{
         ComponentReport, ConfigSummary, ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram, ProbeData,
     };
-    let [last_line_age, last_age, first_age, modified_age] = [1, 2, 3, 4].map(std::time::Duration::from_secs);
+    let [last_line_age, last_occurrence_age, first_occurrence_age, modified_age] =
+        [1, 2, 3, 4].map(std::time::Duration::from_secs);
     let [text, image, checksum, option] = ["disk full", "etcd:3.6", "ab12", "--name"].map(str::to_owned);
     let program = NodeProgram::Etcd;
     let message = LogMessage {
@@ -471,8 +472,8 @@ fn component_report() -> defib_engine::observation::ProbeData {
         fingerprint: 7,
         class: ErrorClass::DiskFull,
         is_last_line: true,
-        first_age,
-        last_age,
+        first_occurrence_age,
+        last_occurrence_age,
     };
     ProbeData::ComponentReport(ComponentReport {
         logs: vec![LogSummary { program, last_line_age, messages: vec![message] }],

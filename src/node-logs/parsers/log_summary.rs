@@ -66,9 +66,9 @@ pub fn summarize_log(program: NodeProgram, log: &str, clock: NodeClock) -> Optio
         message.is_last_line = index + 1 == line_count;
         let mut position = index;
         if let Some((first_index, earlier)) = messages.get(&message.fingerprint)
-            && earlier.last_age.saturating_sub(age) <= MAX_REPEAT_INTERVAL
+            && earlier.last_occurrence_age.saturating_sub(age) <= MAX_REPEAT_INTERVAL
         {
-            message.first_age = earlier.first_age;
+            message.first_occurrence_age = earlier.first_occurrence_age;
             position = *first_index;
         }
         messages.insert(message.fingerprint, (position, message));
@@ -79,13 +79,19 @@ pub fn summarize_log(program: NodeProgram, log: &str, clock: NodeClock) -> Optio
     }
     // Only the last exit explains the current state. One exit may log several fatal lines.
     let fatal_ages = messages.iter().filter(|(_, message)| message.level == LogLevel::Fatal);
-    let last_exit_age = fatal_ages.map(|(_, message)| message.last_age).min().unwrap_or_default();
+    let last_exit_age = fatal_ages.map(|(_, message)| message.last_occurrence_age).min().unwrap_or_default();
     messages.retain(|(_, message)| {
-        message.level != LogLevel::Fatal || message.last_age.saturating_sub(last_exit_age) <= Duration::from_secs(1)
+        message.level != LogLevel::Fatal
+            || message.last_occurrence_age.saturating_sub(last_exit_age) <= Duration::from_secs(1)
     });
     messages.sort_by_key(|(_, message)| {
         let is_fatal = message.level == LogLevel::Fatal;
-        (!is_fatal, message.last_age.as_secs() / 300, message.class.is_dependency_unavailable(), Reverse(message.level))
+        (
+            !is_fatal,
+            message.last_occurrence_age.as_secs() / 300,
+            message.class.is_dependency_unavailable(),
+            Reverse(message.level),
+        )
     });
     messages.truncate(MAX_MESSAGES);
     messages.sort_by_key(|(position, _)| *position);
@@ -167,8 +173,8 @@ fn new_message(level: LogLevel, text: String, age: Duration) -> Option<LogMessag
         fingerprint,
         class: ErrorClass::Other,
         is_last_line: false,
-        first_age: age,
-        last_age: age,
+        first_occurrence_age: age,
+        last_occurrence_age: age,
     })
 }
 

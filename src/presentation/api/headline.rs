@@ -143,7 +143,7 @@ impl ClusterHeadline {
     }
 
     /// Returns the summary of recent changes, unless `differences` already names the change.
-    pub fn changes_not_in_differences(&self) -> Option<&str> {
+    pub fn recent_changes_unless_shown(&self) -> Option<&str> {
         let changes = self.recent_changes.as_deref()?;
         if self.differences.iter().any(|difference| changes.starts_with(difference)) { None } else { Some(changes) }
     }

@@ -115,13 +115,13 @@ fn describe_finding(record: &FindingBody) -> String {
 
 /// Describes a journaled action in the past tense: `restarted the kubelet on cp1`.
 pub fn describe_action(action: &str) -> String {
-    let (_, past_tense, object) = defib_engine::action::action_words(action);
+    let (_, past_tense, object) = defib_engine::action::action_verb_forms_and_object(action);
     format!("{past_tense} {object}")
 }
 
 /// Describes a step's action and outcome, without a subject: `failed to restart the kubelet on cp1`.
 pub(crate) fn describe_step_outcome(step: &StepOutcomeBody) -> String {
-    let (verb, past_tense, object) = defib_engine::action::action_words(&step.action);
+    let (verb, past_tense, object) = defib_engine::action::action_verb_forms_and_object(&step.action);
     match step.outcome() {
         Some(StepIntentOutcome::Done) => format!("{past_tense} {object}"),
         Some(StepIntentOutcome::Failed) => format!("failed to {verb} {object}"),

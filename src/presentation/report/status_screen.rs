@@ -117,7 +117,7 @@ impl ClusterStateJson {
         if let Some(workers) = self.lost_workers_summary() {
             page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN);
         }
-        if let Some(change) = self.headline.changes_not_in_differences() {
+        if let Some(change) = self.headline.recent_changes_unless_shown() {
             page.push_truncatable(&format!("  change  {change}"), TEXT_COLUMN);
         }
         // Not wrapped, so that URLs can be copied.

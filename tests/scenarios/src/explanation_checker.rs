@@ -62,7 +62,7 @@ struct FindingHistory {
     /// The findings that were open, pending or unknown when the detection lag ended. They may have come first.
     possible_causes: Option<BTreeSet<FindingKey>>,
     /// A fault of another component has explained the finding.
-    had_other_cause: bool,
+    had_cause_in_other_component: bool,
 }
 
 impl ExplanationChecker {
@@ -79,14 +79,14 @@ impl ExplanationChecker {
         self.update_histories(status);
         let result = status.currently_occurring_findings().try_for_each(|finding| self.check_finding(status, finding));
         for finding in &status.findings {
-            if self.histories.get(&finding.key).is_some_and(|history| !history.had_other_cause)
+            if self.histories.get(&finding.key).is_some_and(|history| !history.had_cause_in_other_component)
                 && finding.explained_by.iter().any(|cause| {
                     component(cause) != component(&finding.key)
-                        || self.histories.get(cause).is_some_and(|history| history.had_other_cause)
+                        || self.histories.get(cause).is_some_and(|history| history.had_cause_in_other_component)
                 })
                 && let Some(history) = self.histories.get_mut(&finding.key)
             {
-                history.had_other_cause = true;
+                history.had_cause_in_other_component = true;
             }
         }
         result
@@ -102,7 +102,7 @@ impl ExplanationChecker {
                 started_at: finding.started_at,
                 onset_ms: now_ms - (status.evaluated_at.wall.0 - finding.started_at.0),
                 possible_causes: None,
-                had_other_cause: false,
+                had_cause_in_other_component: false,
             });
             if history.possible_causes.is_none() && now_ms > history.onset_ms + MAX_DETECTION_LAG_MS {
                 let unknown = status.unevaluated_findings.iter().map(|unknown| &unknown.key);
@@ -154,7 +154,7 @@ impl ExplanationChecker {
                 && onset_ms(&first.key) <= Some(history.onset_ms)
         });
         let blames_etcd = effect.key.rule_name == "apiserver-not-ready" && effect.evidence_text.contains("etcd");
-        has_first_cause || !(history.had_other_cause || blames_etcd)
+        has_first_cause || !(history.had_cause_in_other_component || blames_etcd)
     }
 }
 

@@ -84,7 +84,7 @@ impl SourceKubeconfigContext {
                 let other = SourceKubeconfigContext::read(&user.kubeconfig_file, user.context.as_deref())?;
                 source.cluster_fields.extend(other.cluster_fields.into_iter().filter(|(key, _)| key == CA_DATA_KEY));
             }
-            Some(KubernetesCredential::Kubectl(_)) | None => {}
+            Some(KubernetesCredential::KubectlContext(_)) | None => {}
         }
         Ok(source)
     }

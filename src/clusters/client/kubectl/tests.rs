@@ -106,7 +106,10 @@ fn cluster_config(selection: KubeconfigSelection, port: u16) -> ClusterConfig {
          ports: {{ apiserver: {port} }} }}]"
     );
     let mut config = UnvalidatedConfig::new(Path::new("defib.yaml"), &text).into_validated().unwrap();
-    ClusterConfig { kubernetes_credential: Some(KubernetesCredential::Kubectl(selection)), ..config.clusters.remove(0) }
+    ClusterConfig {
+        kubernetes_credential: Some(KubernetesCredential::KubectlContext(selection)),
+        ..config.clusters.remove(0)
+    }
 }
 
 async fn probe(observer: &ClusterObserver, kind: ProbeKind) -> ProbeOutcome {

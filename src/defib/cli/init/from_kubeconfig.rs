@@ -19,7 +19,7 @@ use defib_clusters::discovery::{
 };
 use defib_system::timeout_clock::StallAwareInstant;
 
-use super::super::confirmation::{ask_to_continue, can_ask};
+use super::super::confirmation::{ask_to_continue, can_prompt};
 use super::super::credentials::certificate_request::{
     print_verification_failures, read_server_ca, report_credential_setup_error,
 };
@@ -47,7 +47,7 @@ struct SetupPlan<'a> {
 pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), CliExit> {
     let files = SetupFiles::new(args);
     files.check_writable().map_err(|reason| report_usage_error(&reason))?;
-    if !args.yes && !args.dry_run && !can_ask() {
+    if !args.yes && !args.dry_run && !can_prompt() {
         return Err(report_usage_error(
             "this command creates objects in the cluster, and cannot ask for confirmation without a terminal. Use \
              --dry-run to see the plan, or --yes to apply it",

@@ -112,7 +112,7 @@ pub(in crate::cli) struct RecoverArgs {
 
 impl RecoverArgs {
     /// Returns whether the repair runs through the operator's own SSH login, instead of as a playbook.
-    pub(super) fn is_guided(&self) -> bool {
+    pub(super) fn is_admin_login_repair(&self) -> bool {
         self.restore_etcd
             || self.replace_etcd_member.is_some()
             || self.reissue_certificates
@@ -145,10 +145,10 @@ pub(super) fn validate_args(
     if args.snapshot.is_some() && !args.restore_etcd {
         return usage_error("--snapshot requires --restore-etcd".to_owned());
     }
-    if args.is_guided() {
+    if args.is_admin_login_repair() {
         return Ok(());
     }
-    if args.login.is_given() {
+    if args.login.has_any_flag() {
         return usage_error("playbooks use defib's own SSH keys; remove --user, --ssh-config and --port".to_owned());
     }
     if !args.declared_failed_nodes.is_empty() && !args.dry_run && !is_interactive(args) {

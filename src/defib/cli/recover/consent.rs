@@ -165,7 +165,7 @@ fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
 }
 
 /// Returns the reboot that only etcd leadership blocks, if `transfer` moves that leadership away.
-fn find_prepared_reboot<'a>(
+fn find_reboot_awaiting_leader_move<'a>(
     transfer: &OnDemandPlanJson,
     plans: &'a [OnDemandPlanJson],
 ) -> Option<&'a OnDemandPlanJson> {
@@ -187,7 +187,7 @@ pub(super) fn follow_up_plans(
     if !continues {
         return Vec::new();
     }
-    if let Some(reboot) = find_prepared_reboot(first_plan, plans)
+    if let Some(reboot) = find_reboot_awaiting_leader_move(first_plan, plans)
         && !args.yes
     {
         return vec![reboot.clone()];

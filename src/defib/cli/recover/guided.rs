@@ -12,9 +12,9 @@ use defib_engine::interface::settings::NodeRoles;
 use defib_engine::platform::Platform;
 
 use super::args::{RecoverArgs, is_interactive};
-use crate::cli::confirmation::ask_to_type;
+use crate::cli::confirmation::confirm_by_typing;
 use crate::cli::{CliExit, print_error_chain, report_usage_error};
-use crate::guided_recovery::{ClusterAccess, RecoveryError};
+use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
 /// Longer than the kubelet's longest restart backoff.
 const DEFAULT_STEP_TIMEOUT: Duration = Duration::from_secs(360);
@@ -24,7 +24,7 @@ pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig) -> CliExit {
         return report_usage_error(&message);
     }
     let timeout = args.wait.unwrap_or(DEFAULT_STEP_TIMEOUT);
-    let access = ClusterAccess { cluster, login: args.login.admin_login(cluster), timeout };
+    let access = AdminSshAccess { cluster, login: args.login.admin_login(cluster), timeout };
     let result = match cluster.nodes.iter().find(|node| args.revert_config.as_ref() == Some(&node.name)) {
         Some(node) => config_revert::run(args, &access, node),
         None if args.reissue_certificates => certificates::run(args, &access),
@@ -58,7 +58,7 @@ fn validate(args: &RecoverArgs, cluster: &ClusterConfig) -> Result<(), String> {
 }
 
 fn confirm(description: &str, name: &str) -> Result<(), RecoveryError> {
-    if ask_to_type(description, name) { Ok(()) } else { Err(RecoveryError::NotConfirmed) }
+    if confirm_by_typing(description, name) { Ok(()) } else { Err(RecoveryError::NotConfirmed) }
 }
 
 fn report_error(error: &RecoveryError) -> CliExit {

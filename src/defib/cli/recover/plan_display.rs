@@ -7,7 +7,7 @@ use std::io::Write;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis::{RuleTag, find_rule};
 use defib_engine::safety::blocker::{
-    LEADERSHIP_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, TWO_SOURCES_CHECK_NAME,
+    FAULT_CONFIRMATION_CHECK_NAME, LEADERSHIP_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME,
 };
 use defib_presentation::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, count_blockers_by_category,
@@ -217,11 +217,11 @@ pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
 }
 
 /// Returns whether the check of two sources is the plan's only blocker that does not clear with time.
-pub(super) fn lacks_only_failure_sources(plan: &OnDemandPlanJson) -> bool {
+pub(super) fn needs_only_failure_confirmation(plan: &OnDemandPlanJson) -> bool {
     let lasting = plan.blockers.iter().filter(|blocker| blocker.unblock_category != UnblockCategory::TimePasses);
     let checks = Vec::from_iter(lasting.map(|blocker| blocker.safety_check_name.as_str()));
     // A leadership transfer is blocked while the reboot that it prepares lacks a source.
-    matches!(checks[..], [TWO_SOURCES_CHECK_NAME | LEADERSHIP_CHECK_NAME])
+    matches!(checks[..], [FAULT_CONFIRMATION_CHECK_NAME | LEADERSHIP_CHECK_NAME])
 }
 
 pub(super) fn failure_declaration_hint(plan: &OnDemandPlanJson) -> String {

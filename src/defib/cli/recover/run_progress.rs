@@ -148,7 +148,7 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
         return RecoverOutcome::blocked(text);
     };
     let (verb, past_tense, object) =
-        defib_engine::action::action_words(&format!("{} on {}", intent.action, intent.node));
+        defib_engine::action::action_verb_forms_and_object(&format!("{} on {}", intent.action, intent.node));
     RecoverOutcome::unknown(match intent.outcome {
         Some(StepIntentOutcome::Done) => {
             format!(

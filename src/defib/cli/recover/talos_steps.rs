@@ -12,7 +12,7 @@ use crate::cli::{CliExit, print_error, print_line, print_wrapped_lines, print_wr
 
 pub(super) fn is_requested(args: &RecoverArgs, cluster: &ClusterConfig) -> bool {
     let has_kubeadm_options =
-        args.snapshot.is_some() || !args.declared_failed_nodes.is_empty() || args.login.is_given();
+        args.snapshot.is_some() || !args.declared_failed_nodes.is_empty() || args.login.has_any_flag();
     cluster.platform() == Platform::Talos && (args.restore_etcd || args.revert_config.is_some()) && !has_kubeadm_options
 }
 
@@ -59,7 +59,7 @@ fn print_revert_steps(node: &NodeConfig, headline: &ClusterHeadline) {
         print_wrapped_text(&format!("defib has seen no configuration change on {} that explains a fault.", node.name));
     }
     let differences = headline.differences.iter().map(String::as_str);
-    let changes = Vec::from_iter(differences.chain(headline.changes_not_in_differences()));
+    let changes = Vec::from_iter(differences.chain(headline.recent_changes_unless_shown()));
     if !changes.is_empty() {
         print_line("What changed in the cluster:");
         print_wrapped_lines(changes.iter().map(|change| format!("  {change}")));

@@ -168,7 +168,7 @@ impl ClusterRenderer<'_> {
         lines.extend(other_problems.iter().flat_map(|text| self.labeled_text("also", text)));
         lines.extend(log_quotes.iter().flat_map(|text| self.labeled_text("log", text)));
         lines.extend(differences.iter().flat_map(|text| self.labeled_text("differs", text)));
-        let recent_changes = self.cluster_state.headline.changes_not_in_differences();
+        let recent_changes = self.cluster_state.headline.recent_changes_unless_shown();
         lines.extend(recent_changes.iter().flat_map(|text| self.labeled_text("change", text)));
         if *health_level != HealthLevel::Healthy {
             if let Some(text) = owner_contact {

@@ -6,10 +6,10 @@ use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, MemberRepo
 use super::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep};
 use super::plan_store::PlanStore;
 use super::preconditions::{Refusal, newest_revision};
-use crate::guided_recovery::{ClusterAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure};
+use crate::guided_recovery::{AdminSshAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure};
 
 pub(crate) struct PlanExecution<'a> {
-    pub(crate) access: &'a ClusterAccess<'a>,
+    pub(crate) access: &'a AdminSshAccess<'a>,
     pub(crate) store: &'a PlanStore,
     pub(crate) plan: RecoveryPlan,
 }

@@ -4,28 +4,29 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use defib_clusters::guided_recovery::etcd_node::{DatabaseCopy, EtcdNode, EtcdNodeChange};
+use defib_clusters::guided_recovery::etcd_node::{DatabaseCopy, EtcdNodeChange, NodeEtcdScript};
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
 use defib_clusters::guided_recovery::script_runner::{NodeScriptError, test_login};
 use defib_config::NodeConfig;
 
 use super::plan::{PlannedNode, RecoveryPlan, RestoreSource};
 use super::preconditions::{self, HealthyMembers, InspectedNode, ProofOfDamage, Refusal};
-use crate::guided_recovery::{ClusterAccess, RecoveryError, VerificationFailure};
+use crate::guided_recovery::{AdminSshAccess, RecoveryError, VerificationFailure};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl ClusterAccess<'_> {
+impl AdminSshAccess<'_> {
     pub(super) fn on_node<T>(
         &self,
         node: &PlannedNode,
-        operation: impl FnOnce(EtcdNode<'_>) -> Result<T, NodeScriptError>,
+        operation: impl FnOnce(NodeEtcdScript<'_>) -> Result<T, NodeScriptError>,
     ) -> Result<T, RecoveryError> {
-        operation(EtcdNode::new(&self.login, node.address)).map_err(RecoveryError::on(&node.name))
+        operation(NodeEtcdScript::new(&self.login, node.address)).map_err(RecoveryError::for_node(&node.name))
     }
 
     fn inspect(&self, node: &NodeConfig) -> Result<InspectedNode, RecoveryError> {
-        let state = EtcdNode::new(&self.login, node.address).inspect().map_err(RecoveryError::on(&node.name))?;
+        let state =
+            NodeEtcdScript::new(&self.login, node.address).inspect().map_err(RecoveryError::for_node(&node.name))?;
         Ok(InspectedNode::new(node, state)?)
     }
 
@@ -139,7 +140,7 @@ impl ClusterAccess<'_> {
     /// Ignores failures, because the next recovery overwrites the files.
     pub(crate) fn remove_temporary_files(&self, declared_failed: &[String]) {
         for node in self.cluster.nodes.iter().filter(|node| !declared_failed.contains(&node.name)) {
-            let _ = EtcdNode::new(&self.login, node.address).apply(EtcdNodeChange::RemoveTemporaryFiles);
+            let _ = NodeEtcdScript::new(&self.login, node.address).apply(EtcdNodeChange::RemoveTemporaryFiles);
         }
     }
 }

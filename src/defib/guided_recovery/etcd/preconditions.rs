@@ -125,9 +125,11 @@ pub(crate) fn check_quorum_is_lost(nodes: &[InspectedNode], powered_off: &[&Node
 }
 
 /// Kubernetes writes every few seconds, so the newest database has been idle for at most as long as quorum is lost.
-pub(crate) fn check_waiting_time(nodes: &[InspectedNode]) -> Result<(), Refusal> {
-    match newest_database(nodes).map(|(node, _)| node.state.idle_time.unwrap_or_default()) {
-        Some(idle_time) if idle_time < MIN_TIME_WITHOUT_WRITES => Err(Refusal::TooEarly(idle_time)),
+pub(crate) fn check_min_time_without_writes(nodes: &[InspectedNode]) -> Result<(), Refusal> {
+    match newest_database(nodes).map(|(node, _)| node.state.time_since_last_write.unwrap_or_default()) {
+        Some(time_since_last_write) if time_since_last_write < MIN_TIME_WITHOUT_WRITES => {
+            Err(Refusal::TooEarly(time_since_last_write))
+        }
         _ => Ok(()),
     }
 }

@@ -10,7 +10,8 @@ use defib_config::NodeConfig;
 use super::plan::{RecoveryPlan, RecoveryStep, RestoreSource};
 use super::plan_store::PlanStore;
 use super::preconditions::{
-    HealthyMembers, InspectedNode, ProofOfDamage, Refusal, check_quorum_is_lost, check_waiting_time, select_survivor,
+    HealthyMembers, InspectedNode, ProofOfDamage, Refusal, check_min_time_without_writes, check_quorum_is_lost,
+    select_survivor,
 };
 use crate::guided_recovery::RecoveryError;
 
@@ -104,10 +105,10 @@ fn restore_accounts_for_every_member_that_has_started() {
 #[test]
 fn restore_waits_ten_minutes_after_the_last_write() {
     let mut nodes = [stopped(1, intact(8)), leaderless(2, 9)];
-    nodes[0].state.idle_time = Some(Duration::from_secs(9000));
+    nodes[0].state.time_since_last_write = Some(Duration::from_secs(9000));
     for (seconds, is_allowed) in [(None, false), (Some(599), false), (Some(600), true)] {
-        nodes[1].state.idle_time = seconds.map(Duration::from_secs);
-        assert_eq!(check_waiting_time(&nodes).is_ok(), is_allowed, "{seconds:?}");
+        nodes[1].state.time_since_last_write = seconds.map(Duration::from_secs);
+        assert_eq!(check_min_time_without_writes(&nodes).is_ok(), is_allowed, "{seconds:?}");
     }
 }
 

@@ -17,7 +17,7 @@ use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const BOOTSTRAP_ROLES_STEP: &str = "If `poststarthook/rbac/bootstrap-roles` fails on every start, look for \
+pub(crate) const FIND_RBAC_BLOCKING_WEBHOOK_STEP: &str = "If `poststarthook/rbac/bootstrap-roles` fails on every start, look for \
     an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
-        BOOTSTRAP_ROLES_STEP,
+        FIND_RBAC_BLOCKING_WEBHOOK_STEP,
         "Fix the cause, then restart the kubelet on {node} to reset the backoff: `talosctl -n {address} service \
          kubelet restart`.",
     ],

@@ -9,7 +9,7 @@ use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const CHECK_SERVICES_STEP: &str = "If there is no container or the logs show no cause, check the services \
+pub(crate) const CHECK_KUBELET_AND_RUNTIME_STEP: &str = "If there is no container or the logs show no cause, check the services \
     and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u \
     kubelet -u containerd -n 100 --no-pager`.";
 
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
     ],
-    kubeadm_steps_override: &[READ_APISERVER_LOG_STEP, CHECK_SERVICES_STEP, END_CRASH_LOOP_BACK_OFF_STEP],
+    kubeadm_steps_override: &[READ_APISERVER_LOG_STEP, CHECK_KUBELET_AND_RUNTIME_STEP, END_CRASH_LOOP_BACK_OFF_STEP],
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),

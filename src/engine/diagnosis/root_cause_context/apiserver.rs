@@ -6,7 +6,7 @@ use crate::diagnosis::apiserver::{
     apiserver_failed_etcd_check, crash_looping, down, hung, node_leases_stopped, not_ready, oom_killed,
     rejects_requests,
 };
-use crate::diagnosis::oom_analysis::{MIB, is_apiserver_or_etcd_kill, is_minor_consumer};
+use crate::diagnosis::oom_analysis::{MIB, is_apiserver_or_etcd_kill, used_minor_share_of_memory};
 use crate::interface::settings::Datastore;
 use crate::observation::{NodeName, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;
@@ -17,7 +17,8 @@ const TOO_MANY_REQUESTS: u16 = 429;
 
 pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, context: &mut FindingContext) {
     let component = finding.rule.component;
-    if matches!(component, Component::ControllerManager | Component::Scheduler) && !finding.had_other_cause {
+    if matches!(component, Component::ControllerManager | Component::Scheduler) && !finding.had_cause_in_other_component
+    {
         if finding.is_intermittent {
             context.add_fact("The process starts and stops repeatedly, as in a crash loop".to_owned());
         }
@@ -64,7 +65,8 @@ fn is_oom_kill_on_large_node(view: &ClusterView<'_>, finding: &RootCauseCandidat
             let window = oom_killed::longest_oom_kill_lookback(view);
             let kills = view.oom_kills(node).unwrap_or_default();
             let total_bytes = history.and_then(|history| history.total_bytes()).unwrap_or(0);
-            let is_major_victim = |kill| is_apiserver_or_etcd_kill(kill) && !is_minor_consumer(kill, total_bytes);
+            let is_major_victim =
+                |kill| is_apiserver_or_etcd_kill(kill) && !used_minor_share_of_memory(kill, total_bytes);
             kills.iter().any(|(kill, age)| *age < window && is_major_victim(kill))
         }
         _ => false,
@@ -92,9 +94,9 @@ fn suggest_steps_for_response(
     let failed_etcd_check = apiserver_failed_etcd_check(view, node);
     if finding.is_any_of(&[&not_ready::RULE]) {
         if failed_etcd_check && (view.runs_etcd(node) || view.datastore() == Datastore::Sql) {
-            context.suggest(&steps::DATASTORE_CHECK);
+            context.suggest(&steps::READYZ_DATASTORE_CHECK_FAILS);
         } else if !failed_etcd_check && !view.is_apiserver_ready(node) {
-            context.suggest(&steps::STUCK_CHECK);
+            context.suggest(&steps::STUCK_READYZ_CHECK);
         }
     } else if finding.is_any_of(&[&down::RULE, &crash_looping::RULE]) {
         let failure = view.observations.apiserver_failures.get(node);
@@ -102,7 +104,7 @@ fn suggest_steps_for_response(
             context.add_fact("Before it exited, the API server could not use its datastore".to_owned());
         }
         if failure.is_some_and(|failure| failure.stuck_non_etcd_readyz_checks().is_some()) {
-            context.suggest(&steps::STUCK_CHECK_BEFORE_EXIT);
+            context.suggest(&steps::STUCK_READYZ_CHECK_BEFORE_EXIT);
         } else if view.apiserver_pod_start_failure(node).is_none() {
             context.suggest(&steps::APISERVER_EXITS);
         }

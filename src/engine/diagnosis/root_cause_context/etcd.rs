@@ -27,7 +27,7 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
     let is_silent = |node| view.node_probe_data::<EtcdStatus>(node).is_err();
     if finding.is_any_of(&[&etcd::no_space::RULE]) && view.etcd_nodes().all(is_silent) {
         context.add_fact("No member has responded since, and the alarm persists across restarts".to_owned());
-        context.suggest(&steps::QUOTA_WHILE_DOWN);
+        context.suggest(&steps::NOSPACE_WITH_ALL_MEMBERS_DOWN);
     }
     let needs_peers = finding.rule.component == Component::EtcdQuorum
         || finding.is_any_of(&[&etcd::member_partitioned::RULE, &member_unresponsive_since_start::RULE]);
@@ -66,7 +66,7 @@ fn add_peer_addresses(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, 
     let Some(example) = affected_members(view, finding).into_iter().find_map(describe) else { return };
     context.add_fact(format!("Peer traffic uses other addresses ({example})"));
     if finding.age >= super::PERSISTENT_FAULT_AGE {
-        context.suggest(&steps::PEER_ADDRESSES);
+        context.suggest(&steps::OUTDATED_PEER_ADDRESSES);
     }
 }
 
@@ -98,11 +98,11 @@ fn add_failed_start(
     match etcd_service(view, node) {
         Some(service) if !view.uses_ssh() && service.state == ServiceState::Preparing => {
             let can_join = has_quorum || view.is_any_etcd_member_responding();
-            context.suggest(if can_join { &steps::STUCK_JOIN } else { &steps::STUCK_WITHOUT_PEERS });
+            context.suggest(if can_join { &steps::STUCK_JOIN } else { &steps::STUCK_JOIN_WITHOUT_PEERS });
         }
         Some(service) if !view.uses_ssh() && !service.has_failed() => {}
         _ if has_quorum => context.suggest(&steps::MEMBER_EXITS),
-        _ => context.suggest(&steps::LAST_MEMBER_EXITS),
+        _ => context.suggest(&steps::MEMBER_EXITS_WITHOUT_QUORUM),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The troubleshooting steps that apply only with certain evidence.
 
 use crate::diagnosis::apiserver::FIND_BUSIEST_CLIENT_STEP;
-use crate::diagnosis::apiserver::crash_looping::BOOTSTRAP_ROLES_STEP;
-use crate::diagnosis::apiserver::down::CHECK_SERVICES_STEP;
+use crate::diagnosis::apiserver::crash_looping::FIND_RBAC_BLOCKING_WEBHOOK_STEP;
+use crate::diagnosis::apiserver::down::CHECK_KUBELET_AND_RUNTIME_STEP;
 use crate::diagnosis::etcd::member_down::REBOOT_WITHOUT_CAUSE_STEP;
 use crate::diagnosis::etcd::peer_urls_outdated::RESTORE_PEER_ADDRESSES_STEP;
 use crate::diagnosis::kubeadm_steps::{
@@ -64,7 +64,7 @@ const MEMBER_EXITS_STEP: &str = "If the logs name a flag, file, address or versi
     rebuilt or its data is damaged, and the other members are healthy, remove this member and add it again with an \
     empty data directory. If they end without an error, look for an OOM kill, a failed liveness probe or a cgroup \
     driver mismatch.";
-const LAST_MEMBER_EXITS_STEP: &str = "If the logs name a flag, file, address or version, correct it. If they show \
+const MEMBER_EXITS_WITHOUT_QUORUM_STEP: &str = "If the logs name a flag, file, address or version, correct it. If they show \
     damaged data and no member has an intact copy, back up the data directory and restore a snapshot. If they end \
     without an error, look for an OOM kill, a failed liveness probe or a cgroup driver mismatch.";
 const APISERVER_EXITS_STEP: &str = "If the logs name a flag, file or certificate, correct it or revert the last \
@@ -77,25 +77,25 @@ const RAISE_QUOTA_STEP: &str = "Raise etcd's `quota-backend-bytes` on every memb
     defragment the stopped members with etcdutl. Do not restore from a snapshot; no data was lost.";
 
 /// Whether a step template only lists what a log might say, or applies only if the log shows no cause.
-pub fn is_step_for_unread_log(template: &str) -> bool {
+pub fn is_superseded_by_log_quote(template: &str) -> bool {
     [
         STUCK_START_STEP,
         STUCK_CHECK_STEP,
         SERVER_ERROR_STEP,
         MEMBER_EXITS_STEP,
-        LAST_MEMBER_EXITS_STEP,
+        MEMBER_EXITS_WITHOUT_QUORUM_STEP,
         APISERVER_EXITS_STEP,
         CONTROLLER_EXITS_STEP,
-        BOOTSTRAP_ROLES_STEP,
+        FIND_RBAC_BLOCKING_WEBHOOK_STEP,
         REBOOT_WITHOUT_CAUSE_STEP,
-        CHECK_SERVICES_STEP,
+        CHECK_KUBELET_AND_RUNTIME_STEP,
         READ_KUBELET_LOG_STEP,
         INTERPRET_KUBELET_LOG_STEP,
     ]
     .contains(&template)
 }
 
-pub(super) static QUOTA_WHILE_DOWN: ContextSteps = ContextSteps {
+pub(super) static NOSPACE_WITH_ALL_MEMBERS_DOWN: ContextSteps = ContextSteps {
     placement: StepPlacement::Instead,
     steps: &[
         RAISE_QUOTA_STEP,
@@ -131,7 +131,7 @@ pub(super) static LARGE_DATABASE: ContextSteps = ContextSteps {
     kubeadm_override: &[],
 };
 
-pub(super) static PEER_ADDRESSES: ContextSteps =
+pub(super) static OUTDATED_PEER_ADDRESSES: ContextSteps =
     ContextSteps { placement: StepPlacement::First, steps: &[RESTORE_PEER_ADDRESSES_STEP], kubeadm_override: &[] };
 
 pub(super) static UNKNOWN_VOTER: ContextSteps = ContextSteps {
@@ -157,7 +157,7 @@ pub(super) static STUCK_JOIN: ContextSteps = ContextSteps {
     kubeadm_override: &[],
 };
 
-pub(super) static STUCK_WITHOUT_PEERS: ContextSteps = ContextSteps {
+pub(super) static STUCK_JOIN_WITHOUT_PEERS: ContextSteps = ContextSteps {
     placement: StepPlacement::Instead,
     steps: &[
         "Check why Talos has not started etcd on {node}: `talosctl -n {address} service etcd`. If it waits to join a \
@@ -180,8 +180,11 @@ pub(super) static WORKERS_CANNOT_REACH_API: ContextSteps = ContextSteps {
 pub(super) static MEMBER_EXITS: ContextSteps =
     ContextSteps { placement: StepPlacement::AfterLogs, steps: &[MEMBER_EXITS_STEP], kubeadm_override: &[] };
 
-pub(super) static LAST_MEMBER_EXITS: ContextSteps =
-    ContextSteps { placement: StepPlacement::AfterLogs, steps: &[LAST_MEMBER_EXITS_STEP], kubeadm_override: &[] };
+pub(super) static MEMBER_EXITS_WITHOUT_QUORUM: ContextSteps = ContextSteps {
+    placement: StepPlacement::AfterLogs,
+    steps: &[MEMBER_EXITS_WITHOUT_QUORUM_STEP],
+    kubeadm_override: &[],
+};
 
 pub(super) static APISERVER_EXITS: ContextSteps =
     ContextSteps { placement: StepPlacement::AfterLogs, steps: &[APISERVER_EXITS_STEP], kubeadm_override: &[] };
@@ -189,19 +192,19 @@ pub(super) static APISERVER_EXITS: ContextSteps =
 pub(super) static CONTROLLER_EXITS: ContextSteps =
     ContextSteps { placement: StepPlacement::AfterLogs, steps: &[CONTROLLER_EXITS_STEP], kubeadm_override: &[] };
 
-pub(super) static DATASTORE_CHECK: ContextSteps = ContextSteps {
+pub(super) static READYZ_DATASTORE_CHECK_FAILS: ContextSteps = ContextSteps {
     placement: StepPlacement::First,
     steps: &[TALOS_ETCD_LOG_STEP],
     kubeadm_override: &[READ_ETCD_LOG_STEP],
 };
 
-pub(super) static STUCK_CHECK: ContextSteps = ContextSteps {
+pub(super) static STUCK_READYZ_CHECK: ContextSteps = ContextSteps {
     placement: StepPlacement::First,
     steps: &[TALOS_APISERVER_LOG_STEP, STUCK_CHECK_STEP],
     kubeadm_override: &[READ_APISERVER_LOG_STEP, STUCK_CHECK_STEP],
 };
 
-pub(super) static STUCK_CHECK_BEFORE_EXIT: ContextSteps =
+pub(super) static STUCK_READYZ_CHECK_BEFORE_EXIT: ContextSteps =
     ContextSteps { placement: StepPlacement::First, steps: &[STUCK_CHECK_STEP], kubeadm_override: &[] };
 
 pub(super) static SERVER_ERROR: ContextSteps = ContextSteps {

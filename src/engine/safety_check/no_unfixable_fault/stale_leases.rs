@@ -15,7 +15,10 @@ use crate::safety_check::SafetyCheckContext;
 
 pub(super) fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let is_restart = |action: &Action| {
-        matches!(action, Action::RestartService { .. } | Action::RestartContainer { .. } | Action::RestartServer { .. })
+        matches!(
+            action,
+            Action::RestartService { .. } | Action::RestartContainer { .. } | Action::RestartK3sOrRke2 { .. }
+        )
     };
     if !ctx.playbook.steps.iter().any(is_restart) {
         return Ok(());

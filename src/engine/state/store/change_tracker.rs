@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::action::{Action, action_words};
+use crate::action::{Action, action_verb_forms_and_object};
 use crate::interface::record::{JournalRecord, StepOutcome};
 use crate::observation::{
     ClusterChange, ClusterChangeKind, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation,
@@ -271,7 +271,7 @@ fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterCha
     if outcome.changed_nothing() || action.starts_with(&Action::CollectDiagnostics.to_string()) {
         return None;
     }
-    let (verb, past_tense, object) = action_words(action);
+    let (verb, past_tense, object) = action_verb_forms_and_object(action);
     let description = if matches!(outcome, StepOutcome::Done(_)) {
         format!("defib {past_tense} {object}")
     } else {

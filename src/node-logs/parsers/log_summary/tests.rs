@@ -27,7 +27,7 @@ fn parses_the_time_level_and_text_of_each_format() {
     ] {
         let [message] = &messages_in(line)[..] else { panic!("{line}") };
         let expected = (level, "sync failed: disk full", 60);
-        assert_eq!((message.level, &*message.text, message.last_age.as_secs()), expected, "{line}");
+        assert_eq!((message.level, &*message.text, message.last_occurrence_age.as_secs()), expected, "{line}");
     }
 }
 
@@ -37,7 +37,7 @@ fn groups_lines_that_differ_only_in_numbers() {
                I0101 01:08:00.000000 1 a.go:2] compacted revision 7\n\
                W0101 01:09:00.000000 1 a.go:1] peer 52164694d is 900 entries behind";
     let [message] = &messages_in(log)[..] else { panic!() };
-    assert_eq!((message.first_age.as_secs(), message.last_age.as_secs()), (180, 60));
+    assert_eq!((message.first_occurrence_age.as_secs(), message.last_occurrence_age.as_secs()), (180, 60));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::root_cause_context::is_step_for_unread_log;
+use defib_engine::diagnosis::root_cause_context::is_superseded_by_log_quote;
 use defib_engine::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, OutageImpact, TemplateVars};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
@@ -55,7 +55,7 @@ pub(super) fn build_next_steps(
         }
         let mut steps = outstanding_next_steps(cluster_and_mode, status, key);
         if Some(key) == root_cause && can_quote_explain_root && is_problem_named(status) {
-            steps.retain(|(template, _)| !is_step_for_unread_log(template));
+            steps.retain(|(template, _)| !is_superseded_by_log_quote(template));
         }
         label_with_node(steps, key.subject.node().filter(|_| has_several_nodes))
     };

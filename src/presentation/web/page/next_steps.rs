@@ -51,7 +51,7 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
             @for problem in other_problems {
                 p.beside { b.label { "Other problem: " } (components::render_inline_code(problem)) "." }
             }
-            @if let Some(changes) = ctx.state.headline.changes_not_in_differences() {
+            @if let Some(changes) = ctx.state.headline.recent_changes_unless_shown() {
                 p.beside { b.label { "Recent changes: " } (components::render_inline_code(changes)) }
             }
         }

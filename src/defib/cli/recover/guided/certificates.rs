@@ -5,9 +5,9 @@ use defib_engine::reason::join_with_and;
 use super::{RecoverArgs, confirm};
 use crate::cli::{CliExit, print_error, print_error_chain, print_line, print_wrapped_text};
 use crate::guided_recovery::certificates::ReissuePlan;
-use crate::guided_recovery::{ClusterAccess, RecoveryError};
+use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
-pub(super) fn run(args: &RecoverArgs, access: &ClusterAccess<'_>) -> Result<CliExit, RecoveryError> {
+pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>) -> Result<CliExit, RecoveryError> {
     print_error("… inspecting the certificates on each node");
     let plan = ReissuePlan::make(access)?;
     plan.unreachable_nodes.iter().for_each(|error| print_error_chain(error));
@@ -31,7 +31,7 @@ pub(super) fn run(args: &RecoverArgs, access: &ClusterAccess<'_>) -> Result<CliE
 fn print_plan(plan: &ReissuePlan<'_>) {
     for entry in &plan.nodes {
         print_line(&format!("On {} ({}), defib will:", entry.node.name, entry.node.address));
-        if entry.renews_all {
+        if entry.renews_all_kubeadm_certs {
             print_line("  renew all of kubeadm's certificates, including admin.conf");
             print_line("  restart the controller manager, the scheduler and, if it is failing, the API server");
         }
@@ -45,5 +45,5 @@ fn print_plan(plan: &ReissuePlan<'_>) {
         print_line("  restart the kubelet");
     }
     print_line("To restore the old files, run as root on each of these nodes:");
-    print_line(&format!("    tar -C / -xf {} && systemctl restart kubelet", plan.archive));
+    print_line(&format!("    tar -C / -xf {} && systemctl restart kubelet", plan.backup_archive_path));
 }

@@ -11,13 +11,17 @@ use defib_formats::sanitize::escape_invisible_chars;
 use super::{RecoverArgs, confirm};
 use crate::cli::{CliExit, print_line, print_wrapped_text, shell_quote};
 use crate::guided_recovery::config_revert::{ConfigRevert, VERIFICATION_TIME};
-use crate::guided_recovery::{ClusterAccess, RecoveryError};
+use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
 /// The diff omits what follows a name that contains one of these.
 const SECRET_WORDS: [&str; 7] = ["token", "password", "secret", "access-key", "access_key", "datastore", "vpn-auth"];
 const MIN_SECRET_LENGTH: usize = 6;
 
-pub(super) fn run(args: &RecoverArgs, access: &ClusterAccess<'_>, node: &NodeConfig) -> Result<CliExit, RecoveryError> {
+pub(super) fn run(
+    args: &RecoverArgs,
+    access: &AdminSshAccess<'_>,
+    node: &NodeConfig,
+) -> Result<CliExit, RecoveryError> {
     let revert = ConfigRevert::find(access, node)?;
     let subject = format!("{} on {}", revert.component.name, node.name);
     let age = HumanDuration(revert.component.backup_age.unwrap_or_default());
@@ -53,7 +57,7 @@ fn print_plan(component: &FailingComponent, node: &NodeConfig) {
     ));
     print_line("To undo the revert, run as root on the node:");
     for file in component.edited_or_added_files.iter().map(|file| shell_quote(Path::new(file))) {
-        print_line(&format!("    cp -p {}{file} {file}", component.rejected_dir()));
+        print_line(&format!("    cp -p {}{file} {file}", component.pre_revert_backup_dir()));
     }
     for file in &component.deleted_files {
         print_line(&format!("    rm {}", shell_quote(Path::new(file))));

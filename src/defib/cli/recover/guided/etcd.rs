@@ -9,10 +9,10 @@ use crate::cli::{CliExit, print_error, print_line, print_wrapped_lines, report_u
 use crate::guided_recovery::etcd::execution::PlanExecution;
 use crate::guided_recovery::etcd::plan::{Procedure, RecoveryPlan};
 use crate::guided_recovery::etcd::plan_store::PlanStore;
-use crate::guided_recovery::etcd::preconditions::check_waiting_time;
-use crate::guided_recovery::{ClusterAccess, RecoveryError};
+use crate::guided_recovery::etcd::preconditions::check_min_time_without_writes;
+use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
-pub(super) fn run(args: &RecoverArgs, access: &ClusterAccess<'_>) -> Result<CliExit, RecoveryError> {
+pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>) -> Result<CliExit, RecoveryError> {
     let Some(state_dir) = user_state_dir() else {
         return Ok(report_usage_error("cannot find a directory for the backup; set HOME or XDG_STATE_HOME"));
     };
@@ -31,10 +31,10 @@ fn user_state_dir() -> Option<PathBuf> {
     configured.or_else(|| Some(std::env::home_dir()?.join(".local/state")))
 }
 
-fn recover(args: &RecoverArgs, access: &ClusterAccess<'_>, store: &PlanStore) -> Result<CliExit, RecoveryError> {
+fn recover(args: &RecoverArgs, access: &AdminSshAccess<'_>, store: &PlanStore) -> Result<CliExit, RecoveryError> {
     let plan = match store.load_unfinished()? {
         Some(plan) if !is_requested(&plan, args, access.cluster) => {
-            let flags = etcd_plan_text::flags(&plan);
+            let flags = etcd_plan_text::resume_flags(&plan);
             print_error(&format!("defib: an earlier recovery ({flags}) used different arguments or nodes"));
             return Ok(CliExit::Blocked);
         }
@@ -76,7 +76,7 @@ fn is_requested(plan: &RecoveryPlan, args: &RecoverArgs, cluster: &ClusterConfig
 }
 
 /// Also prints the evidence for the plan.
-fn make_plan(args: &RecoverArgs, access: &ClusterAccess<'_>) -> Result<RecoveryPlan, RecoveryError> {
+fn make_plan(args: &RecoverArgs, access: &AdminSshAccess<'_>) -> Result<RecoveryPlan, RecoveryError> {
     print_error("… inspecting etcd on each node");
     if let Some(node) = &args.replace_etcd_member {
         let (plan, proof) = access.plan_replacement(node)?;
@@ -86,7 +86,7 @@ fn make_plan(args: &RecoverArgs, access: &ClusterAccess<'_>) -> Result<RecoveryP
     let nodes = access.inspect_for_restore(&args.declared_failed_nodes)?;
     print_wrapped_lines(etcd_plan_text::node_lines(&nodes).into_iter());
     if !args.skip_trigger_wait {
-        check_waiting_time(&nodes)?;
+        check_min_time_without_writes(&nodes)?;
     }
     access.plan_restore(&nodes, &args.declared_failed_nodes, args.snapshot.as_deref())
 }

@@ -9,7 +9,7 @@ use crate::guided_recovery::etcd::plan_store::PlanStore;
 use crate::guided_recovery::etcd::preconditions::{InspectedNode, ProofOfDamage};
 
 /// Returns the arguments of `defib recover` that resume the plan.
-pub(super) fn flags(plan: &RecoveryPlan) -> String {
+pub(super) fn resume_flags(plan: &RecoveryPlan) -> String {
     match &plan.procedure {
         Procedure::Restore(data) => {
             let mut flags = vec!["--restore-etcd".to_owned()];
@@ -32,7 +32,7 @@ pub(super) fn node_lines(nodes: &[InspectedNode]) -> Vec<String> {
         };
         let database = match state.database {
             DatabaseState::Intact(summary) => {
-                let age = HumanDuration(state.idle_time.unwrap_or_default());
+                let age = HumanDuration(state.time_since_last_write.unwrap_or_default());
                 format!("is at revision {}, modified {age} ago", summary.revision)
             }
             DatabaseState::Damaged => "failed its integrity check".to_owned(),

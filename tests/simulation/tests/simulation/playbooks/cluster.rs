@@ -217,7 +217,7 @@ impl Cluster {
             Action::RenewCertificates { .. } => {
                 (old_certificates, &[EtcdDown, ApiserverDown, ControllerManagerDown, SchedulerDown])
             }
-            Action::RestartServer { .. } => (&[ServerCrashLooping], &[EtcdDown, ApiserverDown]),
+            Action::RestartK3sOrRke2 { .. } => (&[ServerCrashLooping], &[EtcdDown, ApiserverDown]),
             // The node of a removed learner joins again at once.
             Action::PromoteEtcdLearner { .. } | Action::RemoveEtcdLearner { .. } => (&[Learner], &[]),
             Action::AnnounceVip { .. } => (&[StaleArpEntry], &[]),
