@@ -464,7 +464,11 @@ fn resolve_journal_cluster_name(name: &str, config: &Config) -> Result<String, C
 fn find_recorded_or_renamed_cluster(name: &str, config: &Config) -> Option<String> {
     let reader = JournalReader::open(&config.journal_dir).ok()?;
     let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
-    if has_rows { Some(name.to_owned()) } else { reader.cluster_renames().ok()?.renamed_to(name).map(str::to_owned) }
+    if has_rows {
+        Some(name.to_owned())
+    } else {
+        reader.cluster_renames().ok()?.current_name_if_renamed(name).map(str::to_owned)
+    }
 }
 
 /// Whether the journal belongs to a simulated outage (`defib rehearse`).

@@ -186,9 +186,9 @@ pub struct CausalLinkModifiers {
     /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
     pub is_etcd_leader_fault: bool,
     /// The failed service starts etcd on this node, so it explains why etcd is not running.
-    pub starts_etcd: bool,
+    pub prevents_etcd_start: bool,
     /// The failed runtime reads etcd's log, so it explains an unresponsive etcd, which blocks when the pipe is full.
-    pub reads_etcd_log: bool,
+    pub can_block_etcd_logging: bool,
 }
 
 impl RuleVerdict {
@@ -244,14 +244,14 @@ impl RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.is_etcd_leader_fault = condition)
     }
 
-    /// See [`CausalLinkModifiers::starts_etcd`].
-    pub fn mark_starts_etcd_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_link_modifiers.starts_etcd = condition)
+    /// See [`CausalLinkModifiers::prevents_etcd_start`].
+    pub fn mark_prevents_etcd_start_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.prevents_etcd_start = condition)
     }
 
-    /// See [`CausalLinkModifiers::reads_etcd_log`].
-    pub fn mark_reads_etcd_log_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_link_modifiers.reads_etcd_log = condition)
+    /// See [`CausalLinkModifiers::can_block_etcd_logging`].
+    pub fn mark_can_block_etcd_logging_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.can_block_etcd_logging = condition)
     }
 
     fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {

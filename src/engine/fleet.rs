@@ -96,13 +96,13 @@ impl FleetEngine {
     }
 
     /// Applies new settings. Each cluster keeps its observations, actions, operator requests and pause. Clusters in
-    /// `readdressed` (their machines or addresses changed) lose their observations. A re-added cluster keeps its past
+    /// `clusters_with_changed_nodes` (their machines or addresses changed) lose their observations. A re-added cluster keeps its past
     /// actions. A new cluster starts from `saved`, as of `saved_at`.
     pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,
         (saved, saved_at): (&SavedState, ClockReading),
-        readdressed: &BTreeSet<ClusterId>,
+        clusters_with_changed_nodes: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) {
         let playbooks = shared_playbooks(settings);
@@ -117,7 +117,7 @@ impl FleetEngine {
             let mut cluster = cluster.unwrap_or_else(|| {
                 ClusterEngine::new(restore_cluster_state(id, settings, &playbooks, saved, saved_at))
             });
-            let have_nodes_changed = is_added || readdressed.contains(id);
+            let have_nodes_changed = is_added || clusters_with_changed_nodes.contains(id);
             cluster.reconfigure(config.clone(), settings.mode, &playbooks, have_nodes_changed, now.monotonic);
             if is_added {
                 let health = DefibProcessHealth {
@@ -300,7 +300,7 @@ impl FleetEngine {
         CrossClusterContext {
             network_check_address_count: self.latest_network_checks.len(),
             failed_network_check_count: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
-            has_any_external_target_responded: check_responded
+            has_response_outside_cluster: check_responded
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
             last_connected_at: self.last_connected_at,
             timer_lag: if index == OVERLOAD_REPORTING_CLUSTER { self.timer_lag } else { Duration::ZERO },

@@ -88,7 +88,7 @@ impl Platform {
     }
 
     /// Whether one systemd service, `k3s` or `rke2-server`, starts the whole control plane of a node.
-    pub const fn has_server_service(self) -> bool {
+    pub const fn is_k3s_or_rke2(self) -> bool {
         matches!(self, Platform::K3s | Platform::Rke2)
     }
 
@@ -140,7 +140,7 @@ impl Platform {
                 Platform::K3s | Platform::Rke2 | Platform::K0s | Platform::Other => Disruption::WHOLE_NODE,
             },
             // k3s and RKE2 renew their certificates when the service starts.
-            Action::RenewCertificates { .. } if self.has_server_service() => Disruption::WHOLE_NODE,
+            Action::RenewCertificates { .. } if self.is_k3s_or_rke2() => Disruption::WHOLE_NODE,
             // etcd is not restarted for a renewal, because it reads its certificates again for each connection.
             Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. }
             | Action::RenewCertificates { .. } => match self {

@@ -76,8 +76,8 @@ impl Playbook {
     }
 
     /// Whether a cluster on this platform, with or without SSH access, can have this playbook at all.
-    pub fn is_available(&self, platform: Platform, uses_ssh: bool) -> bool {
-        if matches!(self.mutating_step(), Some(Action::RestartK3sOrRke2 { .. })) && !platform.has_server_service() {
+    pub fn is_supported_on(&self, platform: Platform, uses_ssh: bool) -> bool {
+        if matches!(self.mutating_step(), Some(Action::RestartK3sOrRke2 { .. })) && !platform.is_k3s_or_rke2() {
             return false;
         }
         if platform == Platform::K3s && self.steps.iter().any(Action::restarts_controller) {
@@ -98,7 +98,7 @@ impl Playbook {
     }
 
     /// Whether it transfers etcd leadership so that another playbook can repair its finding.
-    pub fn prepares_repair(&self) -> bool {
+    pub fn moves_leader_before_repair(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::MoveEtcdLeader { .. }))
             && self.requires_check(leadership_blocks_repair::CHECK.name)
     }

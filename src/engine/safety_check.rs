@@ -224,11 +224,11 @@ pub struct SafetyCheckContext<'a> {
     /// Another run that is still in progress.
     pub other_active_run: Option<OtherActiveRun<'a>>,
     /// If the playbook transfers etcd leadership to prepare a repair, the repairs that are due on the node.
-    pub due_repairs: &'a [&'a Playbook],
+    pub repairs_awaiting_leader_move: &'a [&'a Playbook],
     /// Whether this run already counts against the rate limits.
     pub has_reservation: bool,
     /// Evaluates a repair as if leadership had left the node. Such a result never starts that repair.
-    pub assumes_follower: bool,
+    pub assumes_target_is_follower: bool,
     pub now: ClockReading,
     /// The check's duration argument, if it takes one.
     pub check_duration_argument: Duration,

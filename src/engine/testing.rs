@@ -114,9 +114,9 @@ pub(crate) fn automatic_run_context<'a>(
         unacknowledged_regression: None,
         other_active_run: None,
         now: ClockReading { monotonic: view.now, wall: view.wall_clock_now },
-        due_repairs: &[],
+        repairs_awaiting_leader_move: &[],
         has_reservation: false,
-        assumes_follower: false,
+        assumes_target_is_follower: false,
         check_duration_argument: Duration::ZERO,
         required_probes: &[],
     }

@@ -38,7 +38,7 @@ impl ClusterRenames {
     }
 
     /// The current name of the cluster that had this name last; `None` if no cluster was renamed from it.
-    pub fn renamed_to<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+    pub fn current_name_if_renamed<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         let last = self.0.iter().rposition(|rename| rename.renames.new_cluster_names.contains_key(name))?;
         Some(apply_renames(name, self.0.iter().skip(last)))
     }

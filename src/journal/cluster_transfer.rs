@@ -119,7 +119,7 @@ impl ClusterExport {
     }
 
     /// The cluster name under which the rows are imported. A configured name cannot contain `@`.
-    fn import_name(&self) -> String {
+    fn temporary_cluster_name(&self) -> String {
         format!("{}@{}", self.state.cluster, self.document.checksum)
     }
 }

@@ -189,7 +189,7 @@ fn run_end_body(
         run_id: run_id.to_owned(),
         outcome_name: outcome.to_string(),
         text: text.to_owned(),
-        unresolved_findings: unresolved.map(unresolved_entry),
+        unresolved_findings: unresolved.map(to_unresolved_findings_entry),
     })
 }
 
@@ -220,7 +220,9 @@ fn passed_check(passed: &PassedCheck) -> record_body::PassedCheckEntry {
     }
 }
 
-pub(super) fn unresolved_entry(unresolved: &FindingsLeftOpenByPlaybook) -> record_body::UnresolvedFindingsEntry {
+pub(super) fn to_unresolved_findings_entry(
+    unresolved: &FindingsLeftOpenByPlaybook,
+) -> record_body::UnresolvedFindingsEntry {
     record_body::UnresolvedFindingsEntry {
         playbook: unresolved.playbook.clone(),
         node: unresolved.node.clone(),

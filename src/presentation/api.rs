@@ -234,7 +234,7 @@ impl From<&UnblockCondition> for UnblockCategory {
             | UnblockCondition::RunEnds
             | UnblockCondition::JournalWritable
             | UnblockCondition::ClusterStateChange
-            | UnblockCondition::ManualWorkEnds
+            | UnblockCondition::ManualMaintenanceEnds
             | UnblockCondition::NotApplicableToNode => UnblockCategory::StateChanges,
             UnblockCondition::OperatorIntervention
             | UnblockCondition::ObserveModeDisabled

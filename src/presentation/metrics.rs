@@ -17,7 +17,7 @@ use defib_engine::observation::{
     ClusterId, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeScope, ProbeTarget,
     SnapshotStatus,
 };
-use defib_engine::safety::action_ledger::RateLimitUsage;
+use defib_engine::safety::action_ledger::PlaybookRateLimitUsage;
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 
@@ -241,7 +241,7 @@ struct PublishedGauges {
     blockers: BTreeSet<GaugeLabels>,
     root_causes: BTreeSet<&'static str>,
     /// The last published limit usage, and whether the journal was available. Without the journal the usage is unknown.
-    limits: Option<(Arc<[RateLimitUsage]>, bool)>,
+    limits: Option<(Arc<[PlaybookRateLimitUsage]>, bool)>,
     /// The playbooks that ran, each with its node or cluster.
     used_rate_limits: BTreeSet<(String, FindingSubject)>,
 }
@@ -284,7 +284,7 @@ impl ClusterGauges {
         });
         let ready = u32::try_from(status.api_route.ready_apiserver_nodes.len()).unwrap_or(u32::MAX);
         gauge!(READY_APISERVERS_METRIC, "cluster" => cluster.clone()).set(f64::from(ready));
-        let is_unchanged = |(limits, was_journal_available): &(Arc<[RateLimitUsage]>, bool)| {
+        let is_unchanged = |(limits, was_journal_available): &(Arc<[PlaybookRateLimitUsage]>, bool)| {
             Arc::ptr_eq(limits, &status.rate_limit_usage) && *was_journal_available == status.is_journal_available
         };
         if !published.limits.as_ref().is_some_and(is_unchanged) {

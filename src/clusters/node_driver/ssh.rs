@@ -113,7 +113,7 @@ impl SshDriver {
                 return Err("the VIP is the node's own address".to_owned());
             }
             NodeOperation::RemoveVip => format!("remove-vip {}", vip?),
-            NodeOperation::RenewCertificates if self.platform.has_server_service() => {
+            NodeOperation::RenewCertificates if self.platform.is_k3s_or_rke2() => {
                 format!("restart {}", unit(RestartableService::Kubelet)?)
             }
             NodeOperation::RenewCertificates => "renew-certificates".to_owned(),
@@ -130,7 +130,7 @@ impl SshDriver {
             return StepOutcome::Failed(format!("request not sent: {reason}"));
         }
         let is_renewal =
-            matches!(request.operation, NodeOperation::RenewCertificates) && !self.platform.has_server_service();
+            matches!(request.operation, NodeOperation::RenewCertificates) && !self.platform.is_k3s_or_rke2();
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
             Ok(Ok(response)) if response.status == 0 && is_renewal => {
                 StepOutcome::Done(describe_renewal(&response.output))

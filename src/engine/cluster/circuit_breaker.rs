@@ -162,7 +162,7 @@ impl CircuitBreaker {
             return None;
         }
         // `fleet` is the state that all monitored clusters share.
-        let is_defib_connected = view.fleet.has_any_external_target_responded || count_recent_probe_responses(view) > 0;
+        let is_defib_connected = view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0;
         for watch in &mut self.watches {
             let is_step_target =
                 |node: &NodeName| *node == watch.regression_template.node && watch.exempt != ExemptVoters::NoNodes;

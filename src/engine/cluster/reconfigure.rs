@@ -96,10 +96,10 @@ pub(super) fn available_playbooks(settings: &ClusterSettings, all: &[Arc<Playboo
         if !uses_ssh {
             return Arc::clone(playbook);
         }
-        let test_evidence = playbook.test_evidence.over_ssh(settings.platform);
+        let test_evidence = playbook.test_evidence.applicable_over_ssh(settings.platform);
         Arc::new(Playbook { test_evidence, ..Playbook::clone(playbook) })
     };
-    all.iter().filter(|playbook| playbook.is_available(settings.platform, uses_ssh)).map(for_platform).collect()
+    all.iter().filter(|playbook| playbook.is_supported_on(settings.platform, uses_ssh)).map(for_platform).collect()
 }
 
 impl ClusterEngine {

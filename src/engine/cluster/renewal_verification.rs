@@ -50,7 +50,7 @@ impl ClusterEngine {
         if is_present(&certificate_expiring::RULE) || tls_endpoints::APISERVER.has_expired_certificate(view, node) {
             return Some("still serves an old certificate");
         }
-        if view.platform().has_server_service() && !view.etcd_serves_linearizable_reads(node) {
+        if view.platform().is_k3s_or_rke2() && !view.etcd_serves_linearizable_reads(node) {
             return Some("is still waiting for etcd");
         }
         let before = &run.pre_step_state;
@@ -78,7 +78,7 @@ fn is_apiserver_back(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let is_readiness_hidden = lookup.probe_data().is_none() && lookup.failure().is_none();
     // An API server completes TLS handshakes only after it has connected to etcd.
     let completes_handshake = lookup.has_target_process_responded()
-        || tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
+        || tls_endpoints::is_served_cert_unexpired(view, node, TlsServer::Apiserver) == Some(true);
     let is_listening = lookup.is_port_open_without_credential() && view.etcd_serves_linearizable_reads(node);
     view.is_apiserver_ready(node) || is_readiness_hidden && (completes_handshake || is_listening)
 }

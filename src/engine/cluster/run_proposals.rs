@@ -51,7 +51,7 @@ struct PendingProposal {
     proposed_at: MonotonicTime,
     expires_at: MonotonicTime,
     follow_ups: Vec<FollowUpRun>,
-    can_gain_nodes: bool,
+    approval_can_cover_more_nodes: bool,
     risk_level: ActionRiskLevel,
 }
 
@@ -63,7 +63,7 @@ impl PendingProposal {
             node: self.node.clone(),
             expires_at: now.wall.later_by(self.expires_at.duration_since(now.monotonic)),
             follow_ups: self.follow_ups.clone(),
-            can_gain_nodes: self.can_gain_nodes,
+            approval_can_cover_more_nodes: self.approval_can_cover_more_nodes,
             risk_level: self.risk_level,
             is_approvable,
         }
@@ -77,7 +77,7 @@ impl PendingProposal {
             ignore_limits: false,
             allows_manual_only_playbook: false,
             declared_failed_nodes: Vec::new(),
-            exemptions: ManualRunExemptions::AllExceptManualWork,
+            exemptions: ManualRunExemptions::AllExceptMaintenanceCheck,
         }
     }
 
@@ -89,7 +89,10 @@ impl PendingProposal {
         now: MonotonicTime,
     ) {
         for follow_up in proposed_follow_ups(proposed, evaluations, now) {
-            if self.can_gain_nodes && follow_up.playbook == self.playbook && !self.follow_ups.contains(&follow_up) {
+            if self.approval_can_cover_more_nodes
+                && follow_up.playbook == self.playbook
+                && !self.follow_ups.contains(&follow_up)
+            {
                 self.follow_ups.push(follow_up);
             }
         }
@@ -171,7 +174,7 @@ impl ClusterEngine {
             proposed_at: poll.now.monotonic,
             expires_at: poll.now.monotonic + PROPOSAL_TTL,
             follow_ups,
-            can_gain_nodes: chosen.playbook.risk_level().is_low_risk_repair()
+            approval_can_cover_more_nodes: chosen.playbook.risk_level().is_low_risk_repair()
                 && chosen.trigger_finding_key().subject.node().is_some()
                 && self.settings.nodes.len() > 1,
             risk_level: chosen.playbook.risk_level(),

@@ -58,7 +58,7 @@ impl ClusterEngine {
         let renewal_probes = renewal_kinds.map(|kind| (view.node_probe_target(&run.target_node), kind));
         // defib stops reading the kubelet log when the container runs, which can be before the next read.
         let is_paused =
-            |kind| kind == ProbeKind::KubeletLog && view.is_kubelet_log_paused(&run.target_node) == Some(true);
+            |kind| kind == ProbeKind::KubeletLog && view.is_kubelet_log_probe_paused(&run.target_node) == Some(true);
         let is_scheduled = |kind| self.settings.enabled_probes.contains(&kind) && !is_paused(kind);
         probes.chain(renewal_probes).filter(|(_, kind)| is_scheduled(*kind)).collect()
     }
@@ -91,7 +91,7 @@ impl ClusterEngine {
     /// Returns why the node is not serving although the run's findings may have cleared, as text to append to the
     /// node's name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server.
     fn remaining_problem(&self, view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
-        if run.playbook.prepares_repair() {
+        if run.playbook.moves_leader_before_repair() {
             return remaining_leader_move_problem(view, &run.target_node);
         }
         // `vip-split` also clears if all of defib's connections happen to reach the same holder.
@@ -112,7 +112,7 @@ impl ClusterEngine {
         let unready = view.node_probe_data::<ApiserverStatus>(&run.target_node).is_ok_and(|server| !server.is_ready);
         // A VIP repair moves the VIP away from an unready API server, and is not expected to fix that server.
         let unready = unready && run.playbook.trigger.rule.layer() != StackLayer::Vip;
-        if voter_state::is_member_starting(view, &run.target_node) {
+        if voter_state::is_etcd_starting_on_live_node(view, &run.target_node) {
             Some("is still waiting for etcd")
         } else if unready {
             Some("is still failing /readyz")
@@ -247,7 +247,7 @@ impl ClusterEngine {
     fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
         let verification = &run.playbook.verification;
         let mut text = verification.describe_resolved_state(&run.target_node);
-        if run.playbook.prepares_repair() {
+        if run.playbook.moves_leader_before_repair() {
             return format!("{} is now an etcd follower, and can be repaired after its cooldown", run.target_node);
         }
         if elapsed >= MIN_REPORTED_RECOVERY_TIME {

@@ -16,7 +16,7 @@ use crate::interface::status::{self, ClusterStatus};
 use crate::observation::ProbeKind;
 use crate::playbook::Playbook;
 use crate::reason::UnknownVerdictReason;
-use crate::safety::action_ledger::RateLimitUsage;
+use crate::safety::action_ledger::PlaybookRateLimitUsage;
 use crate::time::ClockReading;
 
 impl ClusterEngine {
@@ -108,7 +108,7 @@ impl ClusterEngine {
         let lacks_leases = !lease_probes.iter().any(|kind| self.settings.enabled_probes.contains(kind));
         for (key, tracked) in self.tracked_findings.iter() {
             let mut reason = tracked.reportable_unknown_reason();
-            if lacks_leases && tracked.rule.has_tag(RuleTag::ReadsLeaderLease) {
+            if lacks_leases && tracked.rule.has_tag(RuleTag::NeedsLeaseToDetectHang) {
                 reason.get_or_insert(Cow::Owned(UnknownVerdictReason::NotConfigured(ProbeKind::LeaderLeasesFromEtcd)));
             }
             if let Some(reason) = reason
@@ -132,7 +132,7 @@ impl ClusterEngine {
         findings.collect()
     }
 
-    fn limit_usage(&self, now: ClockReading) -> Arc<[RateLimitUsage]> {
+    fn limit_usage(&self, now: ClockReading) -> Arc<[PlaybookRateLimitUsage]> {
         // While no run counts against the rate limits, their usage does not change.
         if self.past_runs.action_ledger.is_empty() && !self.status.rate_limit_usage.is_empty() {
             return Arc::clone(&self.status.rate_limit_usage);

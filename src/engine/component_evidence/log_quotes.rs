@@ -63,7 +63,12 @@ pub(super) fn select_quotes(
                 program: *program,
                 text: message.text.clone(),
                 class: message.class,
-                needs_own_step: needs_own_step(message, log, *relevance, fault.failing_nodes.contains(node)),
+                needs_troubleshooting_step: needs_troubleshooting_step(
+                    message,
+                    log,
+                    *relevance,
+                    fault.failing_nodes.contains(node),
+                ),
             };
             candidates.push((score(message, log, *relevance), read_at.earlier_by(message.first_occurrence_age), quote));
         }
@@ -130,11 +135,16 @@ fn repeats_known_outage(
     message.class == ErrorClass::ControlPlaneConnection && !may_be_cause
 }
 
-fn needs_own_step(message: &LogMessage, log: &LogSummary, relevance: LogRelevance, is_on_failing_node: bool) -> bool {
+fn needs_troubleshooting_step(
+    message: &LogMessage,
+    log: &LogSummary,
+    relevance: LogRelevance,
+    is_on_failing_node: bool,
+) -> bool {
     let is_fatal = message.level == LogLevel::Fatal;
     // The logs of Talos and the kernel cover the whole node, so a single error there is often unrelated.
     let is_node_wide_log = matches!(log.program, NodeProgram::Talos | NodeProgram::Kernel);
-    let is_specific_error = message.level == LogLevel::Error && message.class.is_specific() && !is_node_wide_log;
+    let is_specific_error = message.level == LogLevel::Error && message.class.identifies_cause() && !is_node_wide_log;
     let is_lasting = is_fatal
         || is_repeating(message, log)
         || relevance == LogRelevance::RootCause && (is_specific_error || is_last_error(message, log));

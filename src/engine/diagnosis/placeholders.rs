@@ -109,7 +109,7 @@ const PLACEHOLDERS: &[Placeholder] = &[
     DEFIB_HOST,
 ];
 /// A step is omitted if it contains one of these placeholders with an empty value.
-const REQUIRED_PLACEHOLDERS: &[Placeholder] = &[
+const OMIT_STEP_IF_EMPTY: &[Placeholder] = &[
     LIST_CONSUMERS_COMMAND_INTRO,
     NOISY_NEIGHBOR_CPU_LIMIT,
     NEEDED_MEMORY_MIB,
@@ -156,7 +156,7 @@ impl TemplateVars<'_> {
         let is_empty_in_step =
             |placeholder: &Placeholder| step.contains(placeholder.token) && self.value(*placeholder) == Some("");
         !(self.has_cpu_priority && step.contains(CPU_PRIORITY_COMMAND_PLACEHOLDER)
-            || REQUIRED_PLACEHOLDERS.iter().any(is_empty_in_step))
+            || OMIT_STEP_IF_EMPTY.iter().any(is_empty_in_step))
     }
 
     fn value(&self, placeholder: Placeholder) -> Option<&str> {

@@ -67,7 +67,7 @@ pub enum RuleTag {
     /// The finding cannot open without a Talos credential or SSH access, although it also uses other probes.
     RequiresNodeAccess,
     /// Without a source of leader leases, the rule detects an exit but not a hang, so it is listed as not evaluated.
-    ReadsLeaderLease,
+    NeedsLeaseToDetectHang,
     /// The finding is a special case of the named one. Unless its own delays are configured, it uses that finding's
     /// `opens-after`. Both must have the same default.
     InheritsOpeningDelay(&'static str),

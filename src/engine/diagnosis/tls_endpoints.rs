@@ -130,7 +130,7 @@ impl TlsEndpoint {
             // A server that responds has a new certificate by now.
             None => {
                 view.lookup_node_probe(node, self.probe_kind).probe_data().is_none()
-                    && is_certificate_valid(view, node, self.tls_server) == Some(false)
+                    && is_served_cert_unexpired(view, node, self.tls_server) == Some(false)
             }
         };
         expired && wrong_local_clock_evidence(view).is_none()
@@ -190,7 +190,7 @@ fn format_date(time: UnixMs) -> String {
 }
 
 /// Whether the certificate that this server last presented is still valid; `None` if it presented none.
-pub(crate) fn is_certificate_valid(view: &ClusterView<'_>, node: &NodeName, server: TlsServer) -> Option<bool> {
+pub(crate) fn is_served_cert_unexpired(view: &ClusterView<'_>, node: &NodeName, server: TlsServer) -> Option<bool> {
     Some(presented_certificate_expiry(view, node, server)? > view.wall_clock_now)
 }
 

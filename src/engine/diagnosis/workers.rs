@@ -58,7 +58,7 @@ fn describe_differences_from_healthy_workers(workers: &WorkerPool, affected: &[&
     if is_simultaneous(affected, recent_boot_age) {
         traits.push("rebooted within the same minute".to_owned());
     }
-    if is_simultaneous(affected, stop_age) {
+    if is_simultaneous(affected, time_since_stopped_reporting) {
         traits.push("stopped reporting within the same minute".to_owned());
     }
     if traits.is_empty() {
@@ -96,7 +96,7 @@ fn recent_boot_age(worker: &WorkerNode) -> Option<Duration> {
 }
 
 /// Returns how long ago a lost worker stopped reporting, if defib saw that happen.
-fn stop_age(worker: &WorkerNode) -> Option<Duration> {
+fn time_since_stopped_reporting(worker: &WorkerNode) -> Option<Duration> {
     if worker.is_lost && worker.readiness_change_count > 0 { Some(worker.last_readiness_change_age) } else { None }
 }
 

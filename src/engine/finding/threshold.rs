@@ -49,7 +49,7 @@ pub struct Threshold {
     pub max: f64,
     /// The required order relative to another threshold of the same finding. For example, a finding that opens above
     /// one value must close at or below that value.
-    pub bound_by_other_threshold: Option<ThresholdConstraint>,
+    pub relative_constraint: Option<ThresholdConstraint>,
     /// The source of the default value.
     pub default_value_source: &'static str,
 }
@@ -169,7 +169,7 @@ impl ThresholdOverrides {
     pub fn threshold_order_violations(&self, thresholds: &[&'static Threshold]) -> Vec<ThresholdOrderError> {
         let mut violations = Vec::new();
         for &threshold in thresholds {
-            let (bound, at_most) = match threshold.bound_by_other_threshold {
+            let (bound, at_most) = match threshold.relative_constraint {
                 Some(ThresholdConstraint::AtMost(bound)) => (bound, true),
                 Some(ThresholdConstraint::AtLeast(bound)) => (bound, false),
                 None => continue,

@@ -70,7 +70,7 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
     let mut unresponsive_nodes: Vec<NodeName> = voters
         .iter()
         .filter(|node| {
-            view.node_probe_data::<EtcdStatus>(node).is_err() && !voter_state::is_member_starting(view, node)
+            view.node_probe_data::<EtcdStatus>(node).is_err() && !voter_state::is_etcd_starting_on_live_node(view, node)
         })
         .map(|&node| node.clone())
         .collect();
@@ -103,7 +103,7 @@ fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopySource {
         return EtcdCopySource::MemberSnapshot;
     }
     let kinds = [ProbeKind::MachineMetrics, ProbeKind::NodeServices];
-    if voter_state::is_member_starting(view, node)
+    if voter_state::is_etcd_starting_on_live_node(view, node)
         || kinds.iter().any(|&kind| view.lookup_node_probe(node, kind).has_target_process_responded())
     {
         EtcdCopySource::DatabaseFile

@@ -79,7 +79,7 @@ impl CausalGraphNode<'_> {
         if self.is_last_alarm_before_exit(effect) {
             return true;
         }
-        if self.causal_link_modifiers.starts_etcd
+        if self.causal_link_modifiers.prevents_etcd_start
             && (effect.rule.component, effect.rule.failure_mode) == (Component::EtcdMember, FailureMode::Exited)
         {
             return self.onset_at <= effect.onset_at.later_by(SSH_RECONNECT_LAG);
@@ -107,9 +107,9 @@ impl CausalGraphNode<'_> {
             })
     }
 
-    /// Returns the link in the causal map, or the one that [`CausalLinkModifiers::reads_etcd_log`] adds.
+    /// Returns the link in the causal map, or the one that [`CausalLinkModifiers::can_block_etcd_logging`] adds.
     fn link_to(&self, effect: &CausalGraphNode<'_>) -> Option<CausalLink> {
-        let blocks_etcd = self.causal_link_modifiers.reads_etcd_log
+        let blocks_etcd = self.causal_link_modifiers.can_block_etcd_logging
             && (effect.rule.component, effect.rule.failure_mode) == (Component::EtcdMember, FailureMode::Unresponsive);
         if blocks_etcd { Some(CausalLink::IfCauseEarlier) } else { causal_map::causal_link(self.rule, effect.rule) }
     }
@@ -148,7 +148,7 @@ impl CausalGraphNode<'_> {
         (self.rule.component, self.rule.failure_mode) == (Component::EtcdData, FailureMode::AlwaysRootCause)
             && self.presence == FindingPresence::Stale
             && effect.rule.failure_mode == FailureMode::Exited
-            && (effect.rule.component == Component::EtcdMember || effect.causal_link_modifiers.starts_etcd)
+            && (effect.rule.component == Component::EtcdMember || effect.causal_link_modifiers.prevents_etcd_start)
             && self.onset_at <= effect.onset_at
     }
 
@@ -230,9 +230,9 @@ impl FindingGraph {
                 had_cause_in_other_component: false,
                 causal_link_modifiers: CausalLinkModifiers {
                     is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
-                    starts_etcd: kubelet_starts_etcd
+                    prevents_etcd_start: kubelet_starts_etcd
                         && (rule.component, rule.failure_mode) == (Component::Kubelet, FailureMode::Exited),
-                    reads_etcd_log: kubelet_starts_etcd && rule.component == Component::ContainerRuntime,
+                    can_block_etcd_logging: kubelet_starts_etcd && rule.component == Component::ContainerRuntime,
                     ..CausalLinkModifiers::default()
                 },
             })

@@ -130,7 +130,7 @@ pub struct ManualRunOptions {
 pub enum ManualRunExemptions {
     AllChecks,
     /// For an approval, which shows no plan: the operator would not see that work on a node began after the proposal.
-    AllExceptManualWork,
+    AllExceptMaintenanceCheck,
     /// The other checks must also pass as they would for an approved automatic run.
     OnlyChecks(Vec<&'static str>),
 }

@@ -18,7 +18,7 @@ pub struct LogQuote {
     pub text: String,
     pub class: ErrorClass,
     /// The error is lasting and says more than the finding: it is fatal, has a class, or is from another program.
-    pub needs_own_step: bool,
+    pub needs_troubleshooting_step: bool,
 }
 
 /// A way in which a failing node differs from all healthy nodes.

@@ -14,7 +14,7 @@ use crate::interface::settings::{ControlPlaneTopology, OperatingMode};
 use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
-use crate::safety::action_ledger::RateLimitUsage;
+use crate::safety::action_ledger::PlaybookRateLimitUsage;
 use crate::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults};
 use crate::safety::pause::ClusterPause;
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
@@ -57,7 +57,7 @@ pub struct ClusterStatus {
     /// What defib would do about the open findings, or why it is blocked.
     pub playbook_decisions: Vec<PlaybookDecision>,
     /// How much of each playbook's rate limits is used.
-    pub rate_limit_usage: Arc<[RateLimitUsage]>,
+    pub rate_limit_usage: Arc<[PlaybookRateLimitUsage]>,
     /// The current run.
     pub active_run: Option<RunStatus>,
     /// The run that waits for an operator's approval.
@@ -263,7 +263,7 @@ pub struct ProposedRun {
     /// The further runs that the same approval can cover.
     pub follow_ups: Vec<FollowUpRun>,
     /// Until the approval, `follow_ups` gains this playbook on every other node that needs it.
-    pub can_gain_nodes: bool,
+    pub approval_can_cover_more_nodes: bool,
     pub risk_level: ActionRiskLevel,
     /// Whether an approval would pass the safety checks now. A proposal stays open if one of them fails later.
     pub is_approvable: bool,
@@ -272,7 +272,7 @@ pub struct ProposedRun {
 impl ProposedRun {
     /// Returns the command that approves this run and its follow-ups.
     pub fn approve_command(&self) -> String {
-        let flag = if self.follow_ups.is_empty() && !self.can_gain_nodes { "" } else { " --all" };
+        let flag = if self.follow_ups.is_empty() && !self.approval_can_cover_more_nodes { "" } else { " --all" };
         format!("defib approve {}{flag}", self.run_id)
     }
 
@@ -280,7 +280,7 @@ impl ProposedRun {
     pub fn describe_follow_ups(&self) -> Option<String> {
         let mut parts = Vec::new();
         let mut other_playbooks = self.follow_ups.clone();
-        if self.can_gain_nodes {
+        if self.approval_can_cover_more_nodes {
             other_playbooks.retain(|run| run.playbook != self.playbook);
             parts.push("the same repair on any other node that needs it".to_owned());
         }

@@ -51,11 +51,11 @@ impl CertificateFile {
         if self.belongs_to_k3s_or_rke2() {
             return !self.path.contains("-ca.");
         }
-        self.is_needed_to_serve() || KUBEADM_CLIENT_PATHS.contains(&self.path.as_str())
+        self.is_needed_by_apiserver_or_etcd() || KUBEADM_CLIENT_PATHS.contains(&self.path.as_str())
     }
 
     /// Whether kubeadm's API server or etcd cannot serve without this certificate.
-    pub fn is_needed_to_serve(&self) -> bool {
+    pub fn is_needed_by_apiserver_or_etcd(&self) -> bool {
         KUBEADM_SERVING_PATHS.contains(&self.path.as_str())
     }
 

@@ -140,7 +140,7 @@ impl ErrorClass {
     }
 
     /// Whether the class says what is wrong, and not only that something failed.
-    pub fn is_specific(self) -> bool {
+    pub fn identifies_cause(self) -> bool {
         self != ErrorClass::Other && !self.is_dependency_unavailable()
     }
 }

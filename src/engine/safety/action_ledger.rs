@@ -8,13 +8,13 @@
 //! the wall clock was set forward *and* defib's host rebooted. `journal` owns the file.
 
 mod budget;
-mod cpu_share;
+mod cpu_weight;
 mod disruptions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use cpu_share::is_reservation_never_pruned;
+pub use cpu_weight::is_reservation_never_pruned;
 
 use crate::action::{Action, ActionRiskLevel, RestartableService};
 use crate::finding::FindingSubject;
@@ -210,7 +210,7 @@ impl RateLimitWindowUsage {
 
 /// One sliding window of a playbook's limits, and how much of it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RateLimitUsage {
+pub struct PlaybookRateLimitUsage {
     pub playbook: String,
     /// A node, or the cluster as a whole.
     pub subject: FindingSubject,
@@ -226,7 +226,7 @@ pub struct RateLimitUsage {
     pub needs_ack_after_repeated_runs: bool,
 }
 
-impl RateLimitUsage {
+impl PlaybookRateLimitUsage {
     /// How many more runs are possible.
     pub fn remaining_runs(&self) -> u32 {
         if self.needs_ack_after_repeated_runs { 0 } else { self.max_runs.saturating_sub(self.run_count) }
@@ -379,7 +379,7 @@ impl ActionLedger {
 
     /// How long ago a playbook's newest run without success on this node was reserved. `None` if that was long ago, or
     /// if an operator has acknowledged anything on the node since.
-    pub fn last_failure_age(
+    pub fn last_ineffective_run_age(
         &self,
         cluster: &ClusterId,
         node: &NodeName,
@@ -498,24 +498,25 @@ impl ActionLedger {
         playbook: &str,
         limits: &PlaybookLimits,
         now: ClockReading,
-    ) -> Vec<RateLimitUsage> {
+    ) -> Vec<PlaybookRateLimitUsage> {
         let entries = self
             .entries
             .iter()
             .filter(|entry| entry.reservation.cluster == *cluster && entry.reservation.playbook == playbook);
-        let to_usage = |subject: FindingSubject, window: SlidingWindow, needs_ack_after_repeated_runs| RateLimitUsage {
-            playbook: playbook.to_owned(),
-            subject,
-            run_count: u32::try_from(window.run_count).unwrap_or(u32::MAX),
-            max_runs: window.limit.max_runs,
-            window: window.limit.window,
-            available_at: if window.limit.max_runs == 0 {
-                None
-            } else {
-                window.time_until_available.map(|wait| now.monotonic + wait)
-            },
-            needs_ack_after_repeated_runs,
-        };
+        let to_usage =
+            |subject: FindingSubject, window: SlidingWindow, needs_ack_after_repeated_runs| PlaybookRateLimitUsage {
+                playbook: playbook.to_owned(),
+                subject,
+                run_count: u32::try_from(window.run_count).unwrap_or(u32::MAX),
+                max_runs: window.limit.max_runs,
+                window: window.limit.window,
+                available_at: if window.limit.max_runs == 0 {
+                    None
+                } else {
+                    window.time_until_available.map(|wait| now.monotonic + wait)
+                },
+                needs_ack_after_repeated_runs,
+            };
         let cluster_usage =
             to_usage(FindingSubject::Cluster, self.sliding_window(entries, limits.per_cluster, now), false);
         let node_usage = |node: &NodeName| {

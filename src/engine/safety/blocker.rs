@@ -100,7 +100,7 @@ pub enum UnblockCondition {
     /// When the blocker's reason no longer applies; defib cannot be more specific.
     ClusterStateChange,
     /// When no node shows a sign of manual work. `defib recover` does not wait for that.
-    ManualWorkEnds,
+    ManualMaintenanceEnds,
     /// Never: the playbook has nothing to do on this node.
     NotApplicableToNode,
     /// When an operator allows the playbook.
@@ -129,7 +129,7 @@ impl UnblockCondition {
             }
             UnblockCondition::OperatorApproval => "a proposed repair needs `defib approve`".to_owned(),
             UnblockCondition::OperatorAck => "the playbook is blocked until you run `defib ack`".to_owned(),
-            UnblockCondition::ClusterStateChange | UnblockCondition::ManualWorkEnds => {
+            UnblockCondition::ClusterStateChange | UnblockCondition::ManualMaintenanceEnds => {
                 "the playbook is blocked until this changes".to_owned()
             }
             UnblockCondition::NotApplicableToNode => "the playbook does not apply to this node".to_owned(),

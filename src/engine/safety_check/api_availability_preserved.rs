@@ -114,7 +114,7 @@ fn fails_tls_handshake(ctx: &SafetyCheckContext<'_>) -> bool {
     // That probe needs no credential.
     let presents_no_certificate =
         matches!(view.lookup_node_probe(node, ProbeKind::Certificates), ProbeLookup::Fresh(_))
-            && tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver).is_none();
+            && tls_endpoints::is_served_cert_unexpired(view, node, TlsServer::Apiserver).is_none();
     lookup.is_connection_refused()
         || tls_endpoints::APISERVER.has_expired_certificate(view, node)
         || presents_no_certificate && !lookup.has_target_process_responded()
@@ -130,7 +130,7 @@ fn check_apiserver_not_serving(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
             UnblockCondition::ClusterStateChange,
         );
     }
-    if let Some(cause) = unknown_cause(lookup, ProbeKind::Apiserver)
+    if let Some(cause) = unknown_serving_state_reason(lookup, ProbeKind::Apiserver)
         && !matches!(lookup, ProbeLookup::NotConfigured)
     {
         return CHECK.fail_with_blocker(
@@ -172,7 +172,7 @@ fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blo
             }
         };
     }
-    match (lookup, unknown_cause(lookup, ProbeKind::Vip)) {
+    match (lookup, unknown_serving_state_reason(lookup, ProbeKind::Vip)) {
         (ProbeLookup::NotConfigured, _) => {
             Ok(reason!("no API server is ready and no VIP is configured, so there is no service to disrupt"))
         }
@@ -188,7 +188,7 @@ fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blo
 
 /// Returns why a server's state is unknown. A server that rejects defib, or that defib does not trust, may still serve
 /// other clients.
-fn unknown_cause(lookup: ProbeLookup<'_>, probe: ProbeKind) -> Option<UnknownVerdictReason> {
+fn unknown_serving_state_reason(lookup: ProbeLookup<'_>, probe: ProbeKind) -> Option<UnknownVerdictReason> {
     let is_unreadable = lookup.failure().is_some_and(ProbeFailure::is_unusable_response);
     match lookup.no_usable_result_reason(probe) {
         None if is_unreadable => Some(lookup.missing_data_reason(probe)),

@@ -33,13 +33,13 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
-    if ctx.view.platform() != Platform::Kubeadm && !ctx.view.platform().has_server_service() {
+    if ctx.view.platform() != Platform::Kubeadm && !ctx.view.platform().is_k3s_or_rke2() {
         let reason = reason!("defib renews certificates only on kubeadm, k3s and RKE2");
         return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
     let files = ctx.target_probe_data::<Vec<CertificateFile>>(&CHECK)?;
     // A node may still have the files of a distribution that it used earlier.
-    let is_in_use = |file: &&CertificateFile| file.belongs_to_k3s_or_rke2() == ctx.view.platform().has_server_service();
+    let is_in_use = |file: &&CertificateFile| file.belongs_to_k3s_or_rke2() == ctx.view.platform().is_k3s_or_rke2();
     let due_files =
         || files.iter().filter(is_in_use).filter_map(|file| Some((file, describe_expiry(&ctx.view, file)?)));
     if let Some((ca, expiry)) = due_files().find(|(file, _)| file.is_cluster_ca()) {
@@ -75,7 +75,7 @@ fn check_leader_not_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
         return Ok(());
     }
     let status = ctx.target_probe_data::<EtcdStatus>(&CHECK)?;
-    if status.leader_id != status.member_id || ctx.assumes_follower {
+    if status.leader_id != status.member_id || ctx.assumes_target_is_follower {
         return Ok(());
     }
     let reason = reason!(

@@ -36,7 +36,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     }
-    if view.fleet.has_any_external_target_responded {
+    if view.fleet.has_response_outside_cluster {
         return Ok(reason!("defib can reach an address outside this cluster"));
     }
     let responses = count_recent_probe_responses(view);

@@ -28,7 +28,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const ONSET_TOLERANCE: Duration = Duration::from_secs(30);
 
 /// Whether the playbook restarts an API server for which this check passes. `curable` makes an exception for it.
-pub(super) fn reconnects_apiserver(ctx: &SafetyCheckContext<'_>) -> bool {
+pub(super) fn repairs_stale_etcd_connection(ctx: &SafetyCheckContext<'_>) -> bool {
     let restarts_apiserver = matches!(
         ctx.playbook.mutating_step(),
         Some(Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. })

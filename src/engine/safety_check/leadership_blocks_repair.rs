@@ -15,7 +15,11 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn repair_contexts<'a>(ctx: SafetyCheckContext<'a>) -> impl Iterator<Item = SafetyCheckContext<'a>> {
-    ctx.due_repairs.iter().map(move |&playbook| SafetyCheckContext { playbook, due_repairs: &[], ..ctx })
+    ctx.repairs_awaiting_leader_move.iter().map(move |&playbook| SafetyCheckContext {
+        playbook,
+        repairs_awaiting_leader_move: &[],
+        ..ctx
+    })
 }
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
@@ -28,12 +32,13 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let no_repair = reason!("etcd leadership blocks no repair on {node}", node);
     let mut result = CHECK.fail_with_blocker(no_repair, UnblockCondition::NotApplicableToNode);
     for repair in repair_contexts(*ctx) {
-        let as_follower = SafetyCheckContext { assumes_follower: true, ..repair }.evaluate_all_checks().blockers;
+        let as_follower =
+            SafetyCheckContext { assumes_target_is_follower: true, ..repair }.evaluate_all_checks().blockers;
         if as_follower == repair.evaluate_all_checks().blockers {
             continue;
         }
         let playbook = &repair.playbook.name;
-        let Some(blocker) = as_follower.into_iter().find(|blocker| !is_expected(ctx, blocker)) else {
+        let Some(blocker) = as_follower.into_iter().find(|blocker| !is_inherent_to_transfer(ctx, blocker)) else {
             // `defib recover` reads the value `playbook` to offer the repair together with the transfer.
             return Ok(reason!("{playbook} is blocked only because {node} is the etcd leader", playbook, node));
         };
@@ -44,7 +49,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 }
 
 /// The repair gets its own approval later, and the transfer's reservation starts the node's cooldown.
-fn is_expected(ctx: &SafetyCheckContext<'_>, blocker: &Blocker) -> bool {
+fn is_inherent_to_transfer(ctx: &SafetyCheckContext<'_>, blocker: &Blocker) -> bool {
     blocker.unblock_condition == UnblockCondition::OperatorApproval
         || ctx.has_reservation && blocker.check_name == RATE_LIMIT_CHECK_NAME
 }

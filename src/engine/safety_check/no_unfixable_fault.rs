@@ -32,7 +32,7 @@ pub(crate) mod correlated_faults;
 mod stale_leases;
 
 use super::certificates_renewable::playbook_renews_expired;
-use super::etcd_connection_stale::reconnects_apiserver;
+use super::etcd_connection_stale::repairs_stale_etcd_connection;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
 use crate::diagnosis::etcd::{corrupt, member_unresponsive_since_start, no_space, voter_state};
@@ -75,10 +75,10 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if ctx.playbook.steps.iter().any(causes_disk_io) {
         kinds.push(ProbeKind::KernelLog);
     }
-    if targets_apiserver_pod(ctx) && ctx.view.is_kubelet_log_paused(ctx.target_node) == Some(false) {
+    if repairs_apiserver_fault(ctx) && ctx.view.is_kubelet_log_probe_paused(ctx.target_node) == Some(false) {
         kinds.push(ProbeKind::KubeletLog);
     }
-    if only_speeds_up_apiserver_start(ctx) {
+    if restarts_kubelet_for_apiserver(ctx) {
         kinds.extend([ProbeKind::MachineMetrics, ProbeKind::HypervisorVm]);
     } else if starts_kubeadm_kubelet(ctx) {
         kinds.push(ProbeKind::MachineMetrics);
@@ -100,7 +100,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
     // An expired certificate makes the API server crash or lose etcd, and keeps etcd waiting for its peers.
-    let renews_expired_certificate = playbook_renews_expired(ctx, CertificateFile::is_needed_to_serve);
+    let renews_expired_certificate = playbook_renews_expired(ctx, CertificateFile::is_needed_by_apiserver_or_etcd);
     if !renews_expired_certificate {
         check_crash_not_persistent(ctx)?;
         check_etcd_access(ctx)?;
@@ -119,7 +119,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 }
 
 /// Whether the playbook repairs a fault of the API server or its pod.
-fn targets_apiserver_pod(ctx: &SafetyCheckContext<'_>) -> bool {
+fn repairs_apiserver_fault(ctx: &SafetyCheckContext<'_>) -> bool {
     let finding = ctx.playbook.trigger.rule;
     ctx.playbook.risk_level() > ActionRiskLevel::ReadOnly
         && (finding.layer() == StackLayer::Apiserver
@@ -213,7 +213,7 @@ fn check_kubelet_can_start(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> 
 
 fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
-    if !targets_apiserver_pod(ctx) {
+    if !repairs_apiserver_fault(ctx) {
         return Ok(());
     }
     let Some((failure, ago)) = static_pods_not_written::recent_talos_controller_failure(&ctx.view, node) else {
@@ -229,7 +229,7 @@ fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker
 }
 
 fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    if !targets_apiserver_pod(ctx) {
+    if !repairs_apiserver_fault(ctx) {
         return Ok(());
     }
     let Some((problem, ago)) = ctx.view.apiserver_pod_start_failure(ctx.target_node) else { return Ok(()) };
@@ -248,7 +248,7 @@ fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 }
 
 /// Whether the playbook restarts a kubelet only to make the API server start sooner.
-fn only_speeds_up_apiserver_start(ctx: &SafetyCheckContext<'_>) -> bool {
+fn restarts_kubelet_for_apiserver(ctx: &SafetyCheckContext<'_>) -> bool {
     ctx.playbook.steps.iter().any(|step| matches!(step, Action::RestartService { .. }))
         && ctx.playbook.trigger.rule.layer() == StackLayer::Apiserver
 }
@@ -259,7 +259,7 @@ fn only_speeds_up_apiserver_start(ctx: &SafetyCheckContext<'_>) -> bool {
 fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    if !only_speeds_up_apiserver_start(ctx) || ctx.operator_request.is_some() {
+    if !restarts_kubelet_for_apiserver(ctx) || ctx.operator_request.is_some() {
         return Ok(());
     }
     let is_prioritized = |node: &NodeName| view.node_probe_data::<VirtualMachine>(node).is_ok_and(has_cpu_priority);
@@ -305,7 +305,7 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
     let view = &ctx.view;
     let node = ctx.target_node;
     let playbook = &ctx.playbook.name;
-    if !targets_apiserver_pod(ctx) || view.is_apiserver_running(node) != Some(false) {
+    if !repairs_apiserver_fault(ctx) || view.is_apiserver_running(node) != Some(false) {
         return Ok(());
     }
     let last_exit = view.last_apiserver_exit(node);
@@ -322,11 +322,13 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     let exited_without_etcd = last_exit.is_some_and(|(exit, _)| exit.cause == ExitCause::EtcdUnreachable);
-    if !only_speeds_up_apiserver_start(ctx) || exited_without_etcd || ctx.operator_request.is_some() {
+    if !restarts_kubelet_for_apiserver(ctx) || exited_without_etcd || ctx.operator_request.is_some() {
         return Ok(());
     }
     // A restart that did not help before will not help now.
-    let Some(ago) = ctx.run_history.last_failure_age(view.cluster, node, playbook, ctx.now) else { return Ok(()) };
+    let Some(ago) = ctx.run_history.last_ineffective_run_age(view.cluster, node, playbook, ctx.now) else {
+        return Ok(());
+    };
     let reason = reason!(
         "{playbook} did not fix the problem on {node} {ago} ago, and the cause of the crash is unknown. Check the \
          API server log",
@@ -340,7 +342,7 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
 /// An API server that cannot use etcd fails again, however it is started, unless only its connection is stale.
 fn check_etcd_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
-    if !targets_apiserver_pod(ctx) || reconnects_apiserver(ctx) {
+    if !repairs_apiserver_fault(ctx) || repairs_stale_etcd_connection(ctx) {
         return Ok(());
     }
     match ctx.view.observations.etcd_access_failures.last_failure_age(node, ctx.view.now) {
@@ -359,7 +361,7 @@ fn check_etcd_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 
 /// An API server that cannot write exits during startup, so a running one would not come back.
 fn check_etcd_writable(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    if !targets_apiserver_pod(ctx) {
+    if !repairs_apiserver_fault(ctx) {
         return Ok(());
     }
     let alarms = [("NOSPACE", &no_space::RULE), ("CORRUPT", &corrupt::RULE)];
@@ -397,7 +399,7 @@ fn check_etcd_started(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
     // A manual-only playbook erases the member's data, so interrupting its start loses nothing.
     let stops_etcd = ctx.playbook_disruption().stops_etcd && !ctx.playbook.is_manual_only();
-    if (stops_etcd || targets_apiserver_pod(ctx)) && voter_state::is_member_starting(&ctx.view, node) {
+    if (stops_etcd || repairs_apiserver_fault(ctx)) && voter_state::is_etcd_starting_on_live_node(&ctx.view, node) {
         let reason =
             reason!("etcd on {node} is still starting or waiting for a leader. This repair would not help", node);
         return CHECK.fail_with_blocker(
@@ -491,13 +493,13 @@ fn check_forwarded_disk_errors(ctx: &SafetyCheckContext<'_>, node: &NodeName) ->
 /// Restarting the VIP manager does not help while another machine responds at the VIP. The exception is a node that
 /// itself reports holding the address, because it can release it.
 fn check_no_vip_conflict(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    let is_holder = ctx.view.vip_holder_from_nodes() == Some(ctx.target_node);
+    let is_holder = ctx.view.sole_self_reported_vip_holder() == Some(ctx.target_node);
     if ctx.playbook.trigger.rule.layer() != StackLayer::Vip || is_holder {
         return Ok(());
     }
     match ctx.view.unexpected_vip_server() {
         Some(UnexpectedVipServer { is_cluster_node, description }) => {
-            let is_held_by_node = !ctx.view.has_load_balancer()
+            let is_held_by_node = !ctx.view.endpoint_is_load_balancer()
                 && matches!(ctx.view.lookup_vip_probe().failure(), Some(ProbeFailure::ConnectionRefused));
             let hint = match (is_cluster_node, is_held_by_node) {
                 (true, true) => " while that node holds the VIP",

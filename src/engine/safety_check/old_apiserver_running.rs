@@ -28,7 +28,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
     let holds_vip = view.vip_holder() == Some(node) || view.reports_holding_vip(node) == Some(true);
-    if holds_vip && !view.has_load_balancer() {
+    if holds_vip && !view.endpoint_is_load_balancer() {
         let reason = reason!("the new API server may take minutes to start. Move the VIP away from {node} first", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }

@@ -55,7 +55,7 @@ fn renews_without_credentials(ctx: &SafetyCheckContext<'_>) -> bool {
     let is_usable_or_expired = |credential: &CredentialInfo| {
         credential.unusable_reason.is_none() || credential.not_after.is_some_and(|at| at <= ctx.view.wall_clock_now)
     };
-    playbook_renews_expired(ctx, CertificateFile::is_needed_to_serve)
+    playbook_renews_expired(ctx, CertificateFile::is_needed_by_apiserver_or_etcd)
         && ctx.view.credentials().unwrap_or_default().iter().all(is_usable_or_expired)
 }
 

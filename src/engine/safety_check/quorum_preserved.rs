@@ -73,7 +73,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("this repair only gives the VM more CPU time and does not stop etcd"));
     }
     check_single_cluster(ctx)?;
-    if playbook_renews_expired(ctx, CertificateFile::is_needed_to_serve) && !ctx.playbook_disruption().stops_etcd {
+    if playbook_renews_expired(ctx, CertificateFile::is_needed_by_apiserver_or_etcd)
+        && !ctx.playbook_disruption().stops_etcd
+    {
         return Ok(reason!("a certificate has expired, and renewing certificates does not stop etcd"));
     }
     let view = &ctx.view;

@@ -328,7 +328,7 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
         unreachable.iter().for_each(|node| store.observe(observation(node, ProbeKind::Apiserver, timeout())));
         let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { timeout() }));
-        let fleet = CrossClusterContext { has_any_external_target_responded: true, ..CrossClusterContext::default() };
+        let fleet = CrossClusterContext { has_response_outside_cluster: true, ..CrossClusterContext::default() };
         with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
     };
     let connected = Ok("defib can reach an address outside this cluster".to_owned());

@@ -175,7 +175,7 @@ fn describe_missing_confirmation(
 
 /// Whether a serving member reports a leader that is, or may be, the target node's member.
 fn may_be_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
-    if ctx.assumes_follower || !ctx.view.runs_etcd(ctx.target_node) {
+    if ctx.assumes_target_is_follower || !ctx.view.runs_etcd(ctx.target_node) {
         return false;
     }
     let view = &ctx.view;

@@ -37,7 +37,7 @@ fn evaluate_haproxy(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
     if !view.is_service_running(node, ServiceRole::Haproxy) {
         return not_applicable(reason!("{node} does not report a running HAProxy", node));
     }
-    if view.vip_holder_from_nodes() != Some(node) {
+    if view.sole_self_reported_vip_holder() != Some(node) {
         return not_applicable(reason!("{node} is not known to be the only holder of the VIP", node));
     }
     if !hangs(view.lookup_vip_probe()) {

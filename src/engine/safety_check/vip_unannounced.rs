@@ -20,7 +20,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
     let not_applicable = |reason| CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
-    if ctx.view.vip_holder_from_nodes() != Some(node) {
+    if ctx.view.sole_self_reported_vip_holder() != Some(node) {
         return not_applicable(reason!("{node} is not known to be the only holder of the VIP", node));
     }
     if ctx.view.lookup_vip_probe().failure().is_none_or(ProbeFailure::proves_machine_up) {

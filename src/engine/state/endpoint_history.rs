@@ -15,7 +15,7 @@ use crate::time::MonotonicTime;
 pub(crate) const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
 
 /// The last renewal can precede a fault by the renewal interval of 10 s, plus jitter.
-const MAX_LEASE_AGE: Duration = Duration::from_secs(12);
+const MAX_LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(12);
 
 /// defib can see the last renewal this long after a fault: two intervals of the lease probe.
 const RENEWAL_DETECTION_LAG: Duration = Duration::from_secs(20);
@@ -40,7 +40,7 @@ pub(crate) struct EndpointHistory {
     /// When etcd last showed a renewal, except while most leases had stopped.
     lease_renewed_at: Option<MonotonicTime>,
     /// A lease was certainly renewed after this time. A renewal can be much older than the read that shows it.
-    lease_written_after: Option<MonotonicTime>,
+    renewal_lower_bound: Option<MonotonicTime>,
     /// When defib sent its last successful lease read to each etcd member.
     leases_read_at: NodeMap<Option<MonotonicTime>>,
 }
@@ -85,7 +85,7 @@ impl EndpointHistory {
         self.lease_renewed_at = self.lease_renewed_at.max(Some(read.finished_at - age));
         // The age counts from the first read that showed the renewal.
         if age.is_zero() {
-            self.lease_written_after = self.lease_written_after.max(previous_read_at);
+            self.renewal_lower_bound = self.renewal_lower_bound.max(previous_read_at);
         }
     }
 
@@ -115,9 +115,9 @@ impl EndpointHistory {
     }
 
     /// Returns a recent time after which a lease was certainly renewed.
-    pub(crate) fn lease_recently_written_after(&self, now: MonotonicTime) -> Option<MonotonicTime> {
+    pub(crate) fn recent_renewal_lower_bound(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let max_age = MAX_GAP_BETWEEN_RENEWALS + ProbeKind::EtcdNodeLeases.spec().interval;
-        self.lease_written_after.filter(|at| now.duration_since(*at) < max_age)
+        self.renewal_lower_bound.filter(|at| now.duration_since(*at) < max_age)
     }
 
     /// Whether etcd shows a recent renewal that was probably written after defib last saw a ready API server. After a
@@ -140,12 +140,13 @@ impl EndpointHistory {
     }
 
     /// Whether the leases stopped before the endpoint failed. `false` if it has been failing since defib started.
-    pub(crate) fn did_leases_stop_first(&self) -> bool {
-        self.time_stable_without_renewals() > MAX_LEASE_AGE
+    pub(crate) fn did_leases_stop_before_failure(&self) -> bool {
+        self.time_stable_without_renewals() > MAX_LEASE_RENEWAL_INTERVAL
     }
 
     /// Whether the leases stopped at about this time.
     pub(crate) fn did_leases_stop_at(&self, time: MonotonicTime) -> bool {
-        self.leases_stopped_at.is_some_and(|at| (time - MAX_LEASE_AGE..=time + RENEWAL_DETECTION_LAG).contains(&at))
+        self.leases_stopped_at
+            .is_some_and(|at| (time - MAX_LEASE_RENEWAL_INTERVAL..=time + RENEWAL_DETECTION_LAG).contains(&at))
     }
 }

@@ -45,7 +45,7 @@ pub struct EtcdMembership {
     /// The last list that each node's member returned.
     lists: NodeMap<EtcdMembers>,
     /// The name of the voter that last left a list, and when defib saw that.
-    last_removal: Option<(String, MonotonicTime)>,
+    last_voter_removal: Option<(String, MonotonicTime)>,
 }
 
 impl EtcdMembership {
@@ -105,18 +105,18 @@ impl EtcdMembership {
         let previous = self.lists.insert(node.clone(), list.clone()).map(|old| old.members).unwrap_or_default();
         let mut voters = previous.into_iter().filter(|old| !old.is_learner && !old.name.is_empty());
         if let Some(removed) = voters.find(|old| list.members.iter().all(|member| member.id != old.id)) {
-            self.last_removal = Some((removed.name, at));
+            self.last_voter_removal = Some((removed.name, at));
         }
     }
 
     /// The last member list that a node's member returned, however old it is.
-    pub(crate) fn last_list(&self, node: &NodeName) -> Option<&EtcdMembers> {
+    pub(crate) fn last_member_list(&self, node: &NodeName) -> Option<&EtcdMembers> {
         self.lists.get(node)
     }
 
     /// The name of the voter that was last removed, and when defib saw that.
-    pub(crate) fn last_removal(&self) -> Option<&(String, MonotonicTime)> {
-        self.last_removal.as_ref()
+    pub(crate) fn last_voter_removal(&self) -> Option<&(String, MonotonicTime)> {
+        self.last_voter_removal.as_ref()
     }
 
     /// Whether the last member list consists only of the members of other nodes.

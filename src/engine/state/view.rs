@@ -52,7 +52,7 @@ pub struct CrossClusterContext {
     /// How many of those addresses failed, according to fresh observations.
     pub failed_network_check_count: usize,
     /// A connectivity test address or a target in another cluster responded, according to a fresh observation.
-    pub has_any_external_target_responded: bool,
+    pub has_response_outside_cluster: bool,
     /// When defib sent the newest probe that got a response, from any cluster or connectivity test address.
     pub last_connected_at: MonotonicTime,
     /// How late defib's probes recently started. Zero except in the one cluster that reports it.
@@ -476,7 +476,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether the probe of a node's kubelet log is paused, because the API server runs; `None` if unknown.
-    pub(crate) fn is_kubelet_log_paused(&self, node: &NodeName) -> Option<bool> {
+    pub(crate) fn is_kubelet_log_probe_paused(&self, node: &NodeName) -> Option<bool> {
         self.control_plane_containers(node).ok().map(apiserver_runs_without_port_conflict)
     }
 

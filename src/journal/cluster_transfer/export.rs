@@ -12,7 +12,7 @@ use defib_engine::time::UnixMs;
 use defib_system::clock::BootRelativeTime;
 
 use super::{ClusterExport, ClusterTransferError, ExportedState, staged_imports};
-use crate::engine_output_to_rows::{to_row, unresolved_entry};
+use crate::engine_output_to_rows::{to_row, to_unresolved_findings_entry};
 use crate::high_water_mark::{HighWaterMark, HighWaterMarkFile};
 use crate::record_body::{OperatorCommandKind, OperatorCommandRecordBody, RunEndBody, UnresolvedFindingsEntry};
 use crate::state_transfer_on_rename::KnownNode;
@@ -155,7 +155,7 @@ fn disabled_repair_records(saved: &SavedState, cluster: &str, at: UnixMs) -> Vec
             run_id: String::new(),
             outcome_name: IMPORTED_RUN_OUTCOME.to_owned(),
             text: format!("{} left findings open on {}", unresolved.playbook, unresolved.node),
-            unresolved_findings: Some(unresolved_entry(unresolved)),
+            unresolved_findings: Some(to_unresolved_findings_entry(unresolved)),
         };
         records.push(NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body: RecordBody::RunEnd(body) });
     }

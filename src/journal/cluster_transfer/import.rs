@@ -68,7 +68,7 @@ pub fn is_already_imported(dir: &Path, export: &ClusterExport) -> Result<bool, J
 pub fn stage_import(dir: &Path, export: &ClusterExport) -> Result<(), ClusterTransferError> {
     // Must come first, because only the name of a monitored cluster is safe in a file name.
     map_to_monitored_cluster(export, &JournalReader::open(dir)?.known_machines()?)?;
-    let path = dir.join(format!("{STAGED_FILE_PREFIX}{}{STAGED_FILE_SUFFIX}", export.import_name()));
+    let path = dir.join(format!("{STAGED_FILE_PREFIX}{}{STAGED_FILE_SUFFIX}", export.temporary_cluster_name()));
     let text = export.to_json()?;
     let write = || {
         private_files::chown_to_dir_owner(&private_files::write_atomic(&path, &text)?, &path)?;
@@ -108,7 +108,7 @@ fn apply_file(connection: &mut Connection, dir: &Path, file: &Path, now: UnixMs)
 
 fn has_rename_record(connection: &Connection, export: &ClusterExport) -> rusqlite::Result<bool> {
     let query = "SELECT 1 FROM record WHERE kind = 'heirs' AND json_valid(body) AND body ->> '$.heirs[0].from' = ?1";
-    connection.prepare(query)?.exists([export.import_name()])
+    connection.prepare(query)?.exists([export.temporary_cluster_name()])
 }
 
 /// Matches the exported nodes with those of the monitored cluster that has the same name.
@@ -123,7 +123,7 @@ fn map_to_monitored_cluster(
         return Err(ClusterTransferError::ClusterNotMonitored(cluster.to_owned()));
     }
     let exported_node = |(name, address): (&String, &String)| KnownNode {
-        cluster: export.import_name(),
+        cluster: export.temporary_cluster_name(),
         node_name: name.clone(),
         apiserver_address: Some(address.clone()),
         is_in_current_config: true,
@@ -138,7 +138,7 @@ fn map_to_monitored_cluster(
 
 /// Returns the export's rows under its import name, and the rename that merges them into `saved`.
 fn import_batch(export: &ClusterExport, mapping: ClusterRenameMapping, saved: &SavedState, now: UnixMs) -> WriteBatch {
-    let name = export.import_name();
+    let name = export.temporary_cluster_name();
     // A cluster that was here before already has some of the steps, perhaps under other run IDs.
     let is_new = |intent: &&StepIntentRow| {
         !saved.rate_limit_reservations.iter().any(|known| {

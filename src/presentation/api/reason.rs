@@ -229,7 +229,7 @@ impl UnblockConditionJson {
             }
             UnblockCondition::OperatorApproval => UnblockConditionJson::Approval,
             UnblockCondition::OperatorAck => UnblockConditionJson::Acknowledgement,
-            UnblockCondition::ClusterStateChange | UnblockCondition::ManualWorkEnds => {
+            UnblockCondition::ClusterStateChange | UnblockCondition::ManualMaintenanceEnds => {
                 UnblockConditionJson::NodeChanges
             }
             UnblockCondition::NotApplicableToNode => UnblockConditionJson::RequiresAnotherNode,

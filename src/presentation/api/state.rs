@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use defib_engine::incident::Incident;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, Finding};
-use defib_engine::safety::action_ledger::RateLimitUsage;
+use defib_engine::safety::action_ledger::PlaybookRateLimitUsage;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::record_body::PauseEntry;
@@ -504,7 +504,7 @@ fn repair_regression_to_json(cluster: &str, status: &ClusterStatus) -> Option<Re
 }
 
 fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJson> {
-    let to_json = |usage: &RateLimitUsage| RunLimitJson {
+    let to_json = |usage: &PlaybookRateLimitUsage| RunLimitJson {
         playbook: usage.playbook.clone(),
         scope: usage.subject.to_string(),
         runs_in_window: usage.run_count,

@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         // another reason is enough to rule the condition out.
         let any_failure =
             view.nodes().iter().any(|node| view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some());
-        let renewed = |node| tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
+        let renewed = |node| tls_endpoints::is_served_cert_unexpired(view, node, TlsServer::Apiserver) == Some(true);
         let is_absent = if finding_was_open { view.apiserver_nodes().all(renewed) } else { any_failure };
         return if is_absent {
             RuleVerdict::ConditionAbsent

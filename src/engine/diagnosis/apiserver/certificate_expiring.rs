@@ -46,7 +46,7 @@ pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 3_600.0,
     max: 31_536_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the kubernetes-mixin alert KubeClientCertificateExpiration fires at 7 days",
 };
 

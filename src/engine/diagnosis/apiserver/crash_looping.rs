@@ -53,7 +53,7 @@ pub(crate) static START_COUNT_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 64.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "one start is a normal restart; two may be a rollout and its rollback",
 };
 
@@ -64,7 +64,7 @@ pub(crate) static START_COUNT_WINDOW: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the restart backoff reaches its maximum of 5m after six starts (KEP-4603)",
 };
 

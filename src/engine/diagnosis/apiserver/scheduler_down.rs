@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[
         RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"),
         RuleTag::MayFlap,
-        RuleTag::ReadsLeaderLease,
+        RuleTag::NeedsLeaseToDetectHang,
     ],
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,

@@ -33,7 +33,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     // If defib's own certificate has expired, only the probe without a credential shows a renewal.
     let is_renewed = finding_was_open
         && lookup.failure().is_none()
-        && tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
+        && tls_endpoints::is_served_cert_unexpired(view, node, TlsServer::Apiserver) == Some(true);
     if lookup.has_machine_responded() || is_renewed {
         RuleVerdict::ConditionAbsent
     } else {

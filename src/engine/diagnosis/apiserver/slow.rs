@@ -40,7 +40,7 @@ pub(crate) static READYZ_LATENCY_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.01,
     max: 60.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the SIG Scalability latency SLO for single-object requests",
 };
 
@@ -51,7 +51,7 @@ pub(crate) static READYZ_LATENCY_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 60.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&READYZ_LATENCY_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&READYZ_LATENCY_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 

@@ -51,7 +51,7 @@ pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 3_600.0,
     max: 31_536_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "kubernetes-mixin, KubeClientCertificateExpiration: 7 days",
 };
 
@@ -72,7 +72,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     }
     let undated: Vec<_> = credentials
         .iter()
-        .filter(|credential| is_certificate_unread(credential))
+        .filter(|credential| has_unknown_certificate_expiry(credential))
         .map(|credential| credential.target_service.as_str())
         .collect();
     if undated.is_empty() {
@@ -84,7 +84,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
 
 /// Whether the credential has a certificate that defib has not read. A Kubernetes credential that loads without an
 /// expiry date is a token or an exec plugin, and has no certificate.
-pub(super) fn is_certificate_unread(credential: &CredentialInfo) -> bool {
+pub(super) fn has_unknown_certificate_expiry(credential: &CredentialInfo) -> bool {
     let is_token = credential.target_service == "kubernetes" && credential.unusable_reason.is_none();
     credential.not_after.is_none() && !is_token
 }
@@ -138,8 +138,11 @@ mod tests {
     #[test]
     fn a_token_is_not_an_unread_certificate() {
         let token = CredentialInfo { target_service: "kubernetes".to_owned(), ..CredentialInfo::default() };
-        assert!(!is_certificate_unread(&token));
-        assert!(is_certificate_unread(&CredentialInfo { target_service: "etcd".to_owned(), ..token.clone() }));
-        assert!(is_certificate_unread(&CredentialInfo { unusable_reason: Some("no such file".to_owned()), ..token }));
+        assert!(!has_unknown_certificate_expiry(&token));
+        assert!(has_unknown_certificate_expiry(&CredentialInfo { target_service: "etcd".to_owned(), ..token.clone() }));
+        assert!(has_unknown_certificate_expiry(&CredentialInfo {
+            unusable_reason: Some("no such file".to_owned()),
+            ..token
+        }));
     }
 }

@@ -4,7 +4,7 @@
 //! secrets and upgrade it; an operator supplies such a certificate to replace a member. In Kubernetes defib needs no
 //! permissions, because `/readyz` and `/livez` are public.
 
-use super::credential_expiring::is_certificate_unread;
+use super::credential_expiring::has_unknown_certificate_expiry;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind};
@@ -54,7 +54,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if !found.is_empty() {
         return RuleVerdict::raised(format!("defib's {}", found.join("; its ")));
     }
-    if let Some(unread) = credentials.iter().find(|credential| is_certificate_unread(credential)) {
+    if let Some(unread) = credentials.iter().find(|credential| has_unknown_certificate_expiry(credential)) {
         let reason = reason!("the {name} certificate has not been loaded", name = &unread.target_service);
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason));
     }

@@ -39,7 +39,7 @@ pub(crate) static MAX_AGE_INTERVALS: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 1_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "an outage may postpone one snapshot",
 };
 

@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     // A timeout on an open connection counts as a response here, because a frozen node causes that too.
     let may_be_connected = recent_observations(view).any(|observation| observation.outcome.has_responded());
-    if view.fleet.has_any_external_target_responded || may_be_connected {
+    if view.fleet.has_response_outside_cluster || may_be_connected {
         return RuleVerdict::ConditionAbsent;
     }
     let is_local_failure = |observation: &&Observation| {

@@ -38,7 +38,7 @@ pub(crate) static TIMER_LAG_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.05,
     max: 60.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "a third of the shortest timeout (1.5s)",
 };
 
@@ -49,7 +49,7 @@ pub(crate) static TIMER_LAG_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 60.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&TIMER_LAG_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&TIMER_LAG_OPEN_THRESHOLD)),
     default_value_source: "less than half the firing threshold",
 };
 

@@ -53,7 +53,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     // A member that is waiting for the others presents a certificate only on its peer port.
     let with_peer_certificate = |valid: bool| -> Vec<&str> {
         let matches =
-            |node: &&NodeName| tls_endpoints::is_certificate_valid(view, node, TlsServer::EtcdPeers) == Some(valid);
+            |node: &&NodeName| tls_endpoints::is_served_cert_unexpired(view, node, TlsServer::EtcdPeers) == Some(valid);
         view.etcd_nodes().filter(matches).map(String::as_str).collect()
     };
     let half = view.etcd_nodes().count() / 2;

@@ -43,7 +43,7 @@ pub(crate) static LATE_HEARTBEATS: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 10_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "based on incident A; counted over 1 minute with no peer send failures",
 };
 

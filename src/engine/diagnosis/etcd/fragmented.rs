@@ -43,7 +43,7 @@ pub(crate) static IN_USE_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 99.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio",
 };
 
@@ -54,7 +54,7 @@ pub(crate) static IN_USE_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&IN_USE_PERCENT_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtLeast(&IN_USE_PERCENT_OPEN_THRESHOLD)),
     default_value_source: "one fifth above the threshold that opens the finding",
 };
 
@@ -65,7 +65,7 @@ pub(crate) static MIN_DB_SIZE_MIB: Threshold = Threshold {
     unit: ThresholdUnit::Mebibytes,
     min: 1.0,
     max: 100_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio uses 100 MiB",
 };
 

@@ -42,7 +42,7 @@ pub(crate) static ELECTIONS_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the etcd mixin alert etcdHighNumberOfLeaderChanges fires at 4 in 15 minutes",
 };
 
@@ -53,7 +53,7 @@ pub(crate) static ELECTIONS_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&ELECTIONS_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&ELECTIONS_OPEN_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 

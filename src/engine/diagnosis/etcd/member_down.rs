@@ -13,7 +13,7 @@ use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const REBOOT_WITHOUT_CAUSE_STEP: &str =
+pub(crate) const REBOOT_IF_CAUSE_UNKNOWN_STEP: &str =
     "If the logs show no cause and the other members are healthy, reboot {node}: `talosctl -n {address} reboot`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "etcd on {node} is not running",
     troubleshooting_steps: &[
         "If etcd on {node} does not restart within a minute, check its logs: `talosctl -n {address} logs etcd`.",
-        REBOOT_WITHOUT_CAUSE_STEP,
+        REBOOT_IF_CAUSE_UNKNOWN_STEP,
     ],
     kubeadm_steps_override: &[READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP, END_CRASH_LOOP_BACK_OFF_STEP],
     component: Component::EtcdMember,

@@ -5,7 +5,7 @@
 //! service list then decides, provided that it was read after the member stopped responding.
 
 use super::etcd_service;
-use super::voter_state::{is_awaiting_first_response, proof_etcd_is_not_running};
+use super::voter_state::{is_etcd_unresponsive_since_start, proof_etcd_is_not_running};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -44,7 +44,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {
         // A member that is not running is not hung, although it also times out through Talos.
-        Some(_) if proof_etcd_is_not_running(view, node).is_some() || is_awaiting_first_response(view, node) => {
+        Some(_) if proof_etcd_is_not_running(view, node).is_some() || is_etcd_unresponsive_since_start(view, node) => {
             RuleVerdict::ConditionAbsent
         }
         Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() => assess_via_talos(view, node),

@@ -9,7 +9,7 @@
 //!
 //! In the steps, `{other}` is another node's address.
 
-use super::member_stalling::is_stalled_again;
+use super::member_stalling::has_recurring_read_timeouts;
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
@@ -52,7 +52,7 @@ const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long
     than partitioned. The logs identify the slow requests.";
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
-    if is_stalled_again(view, node) {
+    if has_recurring_read_timeouts(view, node) {
         return RuleVerdict::ConditionAbsent;
     }
     assess_member_out_of_quorum(view, node, finding_was_open)

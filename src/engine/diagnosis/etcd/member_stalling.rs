@@ -37,12 +37,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     match member_partitioned::assess_member_out_of_quorum(view, node, finding_was_open) {
-        RuleVerdict::Raised(_) if !is_stalled_again(view, node) => RuleVerdict::ConditionAbsent,
+        RuleVerdict::Raised(_) if !has_recurring_read_timeouts(view, node) => RuleVerdict::ConditionAbsent,
         verdict => verdict,
     }
 }
 
-pub(super) fn is_stalled_again(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(super) fn has_recurring_read_timeouts(view: &ClusterView<'_>, node: &NodeName) -> bool {
     view.observations.etcd_member_liveness.get(node).read_stalls.is_recurring(view.now)
         && voter_state(view, node) == EtcdVoterState::ReadsTimeOut
 }

@@ -4,7 +4,7 @@
 //! has a leader (measured on 3.6.16). With many gigabytes that takes 15 minutes, and a restart starts over
 //! (rancher/rke2 10424).
 
-use super::voter_state::{is_awaiting_first_response, proof_etcd_is_not_running};
+use super::voter_state::{is_etcd_unresponsive_since_start, proof_etcd_is_not_running};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
-    if is_awaiting_first_response(view, node) {
+    if is_etcd_unresponsive_since_start(view, node) {
         return RuleVerdict::raised("etcd is running but has not responded to defib yet".to_owned());
     }
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);

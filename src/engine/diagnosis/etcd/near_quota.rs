@@ -47,7 +47,7 @@ pub(crate) static QUOTA_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the etcd mixin alert etcdDatabaseQuotaLowSpace is critical at 95%",
 };
 
@@ -58,7 +58,7 @@ pub(crate) static QUOTA_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&QUOTA_USAGE_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&QUOTA_USAGE_OPEN_THRESHOLD)),
     default_value_source: "5 percentage points below the threshold that opens the finding",
 };
 

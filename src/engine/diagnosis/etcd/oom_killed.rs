@@ -44,6 +44,6 @@ pub(crate) static OOM_KILL_WINDOW: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "same as for the API server",
 };

@@ -43,7 +43,7 @@ pub(crate) static FSYNC_LATENCY_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.001,
     max: 60.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "one heartbeat interval; the etcd FAQ recommends 10 ms and the etcd mixin alerts at 500 ms",
 };
 
@@ -54,7 +54,7 @@ pub(crate) static COMMIT_LATENCY_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.001,
     max: 60.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the etcd mixin alert etcdHighCommitDurations; the etcd FAQ recommends 25 ms",
 };
 

@@ -76,12 +76,14 @@ fn state_after_failed_status_probe(view: &ClusterView<'_>, node: &NodeName) -> E
     {
         return EtcdVoterState::ProcessAbsent(evidence);
     }
-    if is_member_starting(view, node) && !view.apiserver_nodes().any(|peer| view.is_apiserver_ready(peer)) {
+    if is_etcd_starting_on_live_node(view, node) && !view.apiserver_nodes().any(|peer| view.is_apiserver_ready(peer)) {
         return EtcdVoterState::Starting;
     }
     let lookup = view.lookup_node_probe(node, status_probe);
     match lookup.failure() {
-        Some(ProbeFailure::ConnectionRefused) if refuses_all_ports(view, node) => EtcdVoterState::Unresponsive,
+        Some(ProbeFailure::ConnectionRefused) if node_api_and_apiserver_refuse(view, node) => {
+            EtcdVoterState::Unresponsive
+        }
         Some(ProbeFailure::ConnectionRefused) => EtcdVoterState::Unknown(port_refused_reason(view, node)),
         Some(failure) if failure.is_process_unresponsive() => EtcdVoterState::Unresponsive,
         // The machine responds but this port does not, so something on the path drops the traffic.
@@ -96,7 +98,7 @@ fn state_after_failed_status_probe(view: &ClusterView<'_>, node: &NodeName) -> E
 }
 
 /// Whether the member is running and has not responded since it started. If that is unknown, it counts as waiting.
-pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(crate) fn is_etcd_unresponsive_since_start(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     if !lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive)
         || proof_etcd_is_not_running(view, node).is_some()
@@ -118,11 +120,11 @@ pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName
     (leaderless || !has_responded) && (etcd.is_some() || !lookup.is_via_talos())
 }
 
-/// Like [`is_awaiting_first_response`], but only on a machine that is not frozen.
-pub(crate) fn is_member_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
+/// Like [`is_etcd_unresponsive_since_start`], but only on a machine that is not frozen.
+pub(crate) fn is_etcd_starting_on_live_node(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let services = view.lookup_node_probe(node, ProbeKind::NodeServices);
     let api = view.lookup_node_probe(node, ProbeKind::Apiserver);
-    is_awaiting_first_response(view, node)
+    is_etcd_unresponsive_since_start(view, node)
         && (services.has_target_process_responded()
             || api.has_target_process_responded()
             || api.is_connection_refused())
@@ -151,7 +153,7 @@ pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &Node
     {
         return None;
     }
-    match absence_seen_by_others(view, node) {
+    match evidence_that_member_is_gone(view, node) {
         None if !view.runs_apiserver(node) => closed_port_on_etcd_machine(view, node),
         None if both_ports_closed(view, node) => Some("the etcd and API server ports are both closed".to_owned()),
         evidence => evidence,
@@ -159,7 +161,7 @@ pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &Node
 }
 
 /// Returns evidence from the API server or the peers that a member with a closed port is gone.
-fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+fn evidence_that_member_is_gone(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if apiserver_failed_etcd_check(view, node) {
         return Some("the etcd port is closed and the local API server failed its etcd check".to_owned());
     }
@@ -238,7 +240,7 @@ pub(crate) fn is_unreachable_only_from_defib(view: &ClusterView<'_>, node: &Node
     match voter_state(view, node) {
         EtcdVoterState::Unresponsive => true,
         EtcdVoterState::ProcessAbsent(_) => {
-            proof_etcd_is_not_running(view, node).is_none() && absence_seen_by_others(view, node).is_none()
+            proof_etcd_is_not_running(view, node).is_none() && evidence_that_member_is_gone(view, node).is_none()
         }
         _ => false,
     }
@@ -263,7 +265,7 @@ pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> Un
 }
 
 /// Whether the node API and the API server refuse connections, which a firewall on etcd's port would not cause.
-pub(crate) fn refuses_all_ports(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(crate) fn node_api_and_apiserver_refuse(view: &ClusterView<'_>, node: &NodeName) -> bool {
     [ProbeKind::NodeServices, ProbeKind::Apiserver]
         .into_iter()
         .all(|kind| view.lookup_node_probe(node, kind).is_connection_refused())

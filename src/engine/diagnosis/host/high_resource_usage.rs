@@ -52,7 +52,7 @@ pub(crate) static CPU_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "host CPU usage; the alert threshold proposed after incident A",
 };
 
@@ -63,7 +63,7 @@ pub(crate) static CPU_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_USAGE_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&CPU_USAGE_OPEN_THRESHOLD)),
     default_value_source: "slightly below the firing threshold",
 };
 
@@ -74,7 +74,7 @@ pub(crate) static MEMORY_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "host memory usage, including the ZFS cache; ballooning targets 80% by design",
 };
 
@@ -85,7 +85,7 @@ pub(crate) static MEMORY_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&MEMORY_USAGE_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&MEMORY_USAGE_OPEN_THRESHOLD)),
     default_value_source: "slightly below the firing threshold",
 };
 

@@ -45,7 +45,7 @@ pub(crate) static ALLOCATED_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 1_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "memory allocated to VMs; 15 to 20% headroom was proposed after incident A",
 };
 
@@ -56,7 +56,7 @@ pub(crate) static ALLOCATED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 1_000.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&ALLOCATED_PERCENT_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&ALLOCATED_PERCENT_OPEN_THRESHOLD)),
     default_value_source: "20% headroom, the upper end of that proposal",
 };
 

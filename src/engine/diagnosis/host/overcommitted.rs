@@ -49,7 +49,7 @@ pub(crate) static MEMORY_OVERCOMMIT_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 1_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the host's total memory",
 };
 
@@ -60,7 +60,7 @@ pub(crate) static MEMORY_OVERCOMMIT_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 1_000.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&MEMORY_OVERCOMMIT_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&MEMORY_OVERCOMMIT_OPEN_THRESHOLD)),
     default_value_source: "slightly below the firing threshold",
 };
 
@@ -71,7 +71,7 @@ pub(crate) static CPU_OVERCOMMIT_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Ratio,
     min: 0.1,
     max: 100.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "vCPUs per hardware thread; based on incident A",
 };
 
@@ -82,7 +82,7 @@ pub(crate) static CPU_OVERCOMMIT_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Ratio,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_OVERCOMMIT_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&CPU_OVERCOMMIT_OPEN_THRESHOLD)),
     default_value_source: "slightly below the firing threshold",
 };
 

@@ -41,7 +41,7 @@ pub(crate) static RECLAIMED_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "share of VM memory; an idle balloon deviates by less",
 };
 
@@ -52,7 +52,7 @@ pub(crate) static RECLAIMED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&RECLAIMED_PERCENT_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&RECLAIMED_PERCENT_OPEN_THRESHOLD)),
     default_value_source: "less than half the firing threshold",
 };
 

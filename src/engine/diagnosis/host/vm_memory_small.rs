@@ -45,7 +45,7 @@ pub(crate) static MIN_MEMORY_MIB: Threshold = Threshold {
     unit: ThresholdUnit::Mebibytes,
     min: 512.0,
     max: 1_048_576.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the Talos recommendation for control plane nodes; 3 GiB was not enough in incident B",
 };
 

@@ -46,7 +46,7 @@ pub(crate) static SKEW_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.05,
     max: 3_600.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the clock drift at which etcd logs a warning (rafthttp)",
 };
 
@@ -57,7 +57,7 @@ pub(crate) static SKEW_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 3_600.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&SKEW_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&SKEW_OPEN_THRESHOLD)),
     default_value_source: "half the firing threshold",
 };
 
@@ -90,7 +90,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         |peer| view.node_probe_data::<MachineMetrics>(peer).ok().and_then(|machine| machine.clock_offset_ms);
     let has_same_offset = |peer| peer_offset(peer).is_some_and(|peer_ms| peer_ms.abs_diff(offset_ms) < limit_ms);
     let all_agree = peers().count() > 0 && peers().all(has_same_offset);
-    let (is_defib_clock_wrong, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };
+    let (is_defib_clock_wrong, explanation) = if all_agree { identify_wrong_clock(view, node) } else { (false, "") };
     let direction = if offset_ms < 0 { "behind" } else { "ahead of" };
     let skew = Duration::from_millis(offset_ms.unsigned_abs());
     RuleVerdict::raised(format!(
@@ -106,7 +106,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
 }
 
 /// For an offset shared by all nodes, returns whether defib's clock is the wrong one, and an explanation.
-fn attribute_skew(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static str) {
+fn identify_wrong_clock(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static str) {
     let jumped_locally = |at: MonotonicTime| {
         view.observations
             .local_clock_jump_detector

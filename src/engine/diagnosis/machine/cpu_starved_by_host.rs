@@ -59,7 +59,7 @@ pub(crate) static CPU_STEAL_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "CPU steal as a share of total CPU time; incident A was far above this value",
 };
 
@@ -70,7 +70,7 @@ pub(crate) static CPU_STEAL_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_STEAL_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&CPU_STEAL_OPEN_THRESHOLD)),
     default_value_source: "half the firing threshold",
 };
 
@@ -81,7 +81,7 @@ pub(crate) static CPU_PRESSURE_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "CPU pressure on the VM; with 4 vCPUs, 50% pressure corresponds to 16% CPU steal",
 };
 
@@ -92,7 +92,7 @@ pub(crate) static CPU_PRESSURE_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_PRESSURE_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&CPU_PRESSURE_OPEN_THRESHOLD)),
     default_value_source: "half the firing threshold; corresponds to 7% CPU steal",
 };
 

@@ -45,7 +45,7 @@ pub(crate) static MAX_BACK_OFF: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 1.0,
     max: 299.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "a restart backoff of up to a minute does not justify a kubelet restart",
 };
 
@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
                 ));
             }
             Ok(_) => {}
-            Err(_) if view.is_kubelet_log_paused(node) == Some(true) => {}
+            Err(_) if view.is_kubelet_log_probe_paused(node) == Some(true) => {}
             Err(reason) => unknown = Some(reason.on_node(node)),
         }
     }

@@ -41,7 +41,7 @@ pub(crate) static FREE_MB_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Megabytes,
     min: 1.0,
     max: 1_000_000.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "four etcd WAL segments (wal.SegmentSizeBytes)",
 };
 
@@ -52,7 +52,7 @@ pub(crate) static FREE_MB_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Megabytes,
     min: 1.0,
     max: 4_000_000.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&FREE_MB_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtLeast(&FREE_MB_OPEN_THRESHOLD)),
     default_value_source: "four times the firing threshold",
 };
 
@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let lacks_space = |fs: &&FilesystemUsage| is_free_space_below_limit(view, fs, finding_was_open);
+    let lacks_space = |fs: &&FilesystemUsage| is_below_full_disk_threshold(view, fs, finding_was_open);
     match filesystems.iter().filter(lacks_space).min_by_key(|fs| fs.available_bytes) {
         Some(full) => RuleVerdict::raised(format!(
             "{} ({} MB)",
@@ -81,10 +81,10 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
 /// Whether the filesystem has almost no free space.
 pub(crate) fn is_filesystem_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -> bool {
     let finding_was_open = false;
-    is_free_space_below_limit(view, fs, finding_was_open)
+    is_below_full_disk_threshold(view, fs, finding_was_open)
 }
 
-fn is_free_space_below_limit(view: &ClusterView<'_>, fs: &FilesystemUsage, finding_was_open: bool) -> bool {
+fn is_below_full_disk_threshold(view: &ClusterView<'_>, fs: &FilesystemUsage, finding_was_open: bool) -> bool {
     let limit = if finding_was_open { &FREE_MB_CLEAR_THRESHOLD } else { &FREE_MB_OPEN_THRESHOLD };
     disk_space_low::is_free_space_low(view, fs, finding_was_open)
         && fs.available_bytes < view.threshold_as_integer(limit).saturating_mul(disk_space_low::MB)

@@ -42,7 +42,7 @@ pub(crate) static FREE_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 99.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the kubelet's eviction threshold (nodefs.available)",
 };
 
@@ -53,7 +53,7 @@ pub(crate) static FREE_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&FREE_PERCENT_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtLeast(&FREE_PERCENT_OPEN_THRESHOLD)),
     default_value_source: "the kubelet's threshold for reclaiming image space (imagefs.available)",
 };
 

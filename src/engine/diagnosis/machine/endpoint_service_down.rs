@@ -57,13 +57,13 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> RuleVer
     match view.node_probe_data::<NodeServices>(node).map(|services| services.with_role(role)) {
         Ok(Some(service)) if !service.is_running() => RuleVerdict::raised(describe_service_fault_and_cause(service))
             .mark_cause_identified_if(!service.has_failed())
-            .mark_not_a_cause_if(is_covered_by_peer(view, node, role)),
+            .mark_not_a_cause_if(is_standby_with_running_peer(view, node, role)),
         Ok(_) => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),
     }
 }
 
 /// Whether the endpoint does not depend on this instance: its node does not hold the VIP, and another instance runs.
-fn is_covered_by_peer(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> bool {
+fn is_standby_with_running_peer(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> bool {
     view.reports_holding_vip(node) == Some(false) && view.nodes().iter().any(|peer| view.is_service_running(peer, role))
 }

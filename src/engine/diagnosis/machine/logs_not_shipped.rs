@@ -41,7 +41,7 @@ pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "two compaction intervals; even on an idle node, etcd logs a compaction every 5 minutes",
 };
 

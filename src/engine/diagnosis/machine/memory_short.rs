@@ -51,7 +51,7 @@ pub(crate) static AVAILABLE_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 99.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "based on MemAvailable; in incident B, all 3 GiB were in use",
 };
 
@@ -62,7 +62,7 @@ pub(crate) static AVAILABLE_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&AVAILABLE_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtLeast(&AVAILABLE_OPEN_THRESHOLD)),
     default_value_source: "1.5 times the firing threshold",
 };
 

@@ -1,6 +1,6 @@
 //! A machine in a reboot loop.
 //!
-//! Raised at [`BOOT_LIMIT`] reboots within [`BOOT_WINDOW`]. defib detects a reboot by the CPU counters restarting from
+//! Raised at [`REBOOT_COUNT_THRESHOLD`] reboots within [`BOOT_WINDOW`]. defib detects a reboot by the CPU counters restarting from
 //! zero, because the reported boot time moves with the machine's clock. Source: incident A (see `docs/incidents`),
 //! whose operators asked for watchdogs; a watchdog reset should be visible.
 
@@ -33,18 +33,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[RuleTag::PluralTitle("{node} rebooted repeatedly in the last hour")],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::IMMEDIATE,
-    thresholds: &[&BOOT_LIMIT, &BOOT_WINDOW],
+    thresholds: &[&REBOOT_COUNT_THRESHOLD, &BOOT_WINDOW],
     assessor: Assessor::Node(assess),
 };
 
-pub(crate) static BOOT_LIMIT: Threshold = Threshold {
+pub(crate) static REBOOT_COUNT_THRESHOLD: Threshold = Threshold {
     finding_name: "machine-flapping",
     name: "boots",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "a second reboot indicates a reboot loop",
 };
 
@@ -55,14 +55,14 @@ pub(crate) static BOOT_WINDOW: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the watchdogs proposed after incident A trigger within minutes",
 };
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let window = view.threshold_duration(&BOOT_WINDOW);
     let boots = view.observations.sample_windows.boot_count_since(node, view.now - window);
-    if boots as u64 >= view.threshold_as_integer(&BOOT_LIMIT) {
+    if boots as u64 >= view.threshold_as_integer(&REBOOT_COUNT_THRESHOLD) {
         let last_boot_age =
             view.observations.sample_windows.last_boot_at(node).map_or(window, |at| view.now.duration_since(at));
         let noun = if boots == 1 { "reboot" } else { "reboots" };

@@ -16,7 +16,7 @@ use crate::time::MonotonicTime;
 /// Talos does not log how much memory its victim used. A whole control plane fits into this amount.
 const AMPLE_FREE_MEMORY_BYTES: u64 = 4 << 30;
 /// An API server that fails may have kept working for this long after its last response to defib.
-const SERVICE_AFTER_LAST_RESPONSE: Duration = Duration::from_secs(4);
+const MAX_SERVING_TIME_AFTER_RESPONSE: Duration = Duration::from_secs(4);
 
 /// A fact about one node. Every node also has the facts about the VIP and the whole API. A port is *down* if its
 /// latest probe was refused, was reset or timed out.
@@ -113,7 +113,7 @@ fn find_working_api_evidence(view: &ClusterView<'_>) -> Option<WorkingApiEvidenc
     let failures = &view.observations.apiserver_failures;
     let last_responded_at = view.apiserver_nodes().filter_map(|node| failures.get(node)?.last_responded_at).max();
     let is_after_last_response =
-        |at: MonotonicTime| last_responded_at.is_none_or(|last| at > last + SERVICE_AFTER_LAST_RESPONSE);
+        |at: MonotonicTime| last_responded_at.is_none_or(|last| at > last + MAX_SERVING_TIME_AFTER_RESPONSE);
     let endpoint = &view.observations.sample_windows.endpoint;
     // The VIP probe can be the last to see a failure, or the first to see the recovery.
     if is_vip_ready(view)
@@ -122,7 +122,7 @@ fn find_working_api_evidence(view: &ClusterView<'_>) -> Option<WorkingApiEvidenc
     {
         return Some(WorkingApiEvidence::VipReady);
     }
-    let is_renewed = endpoint.lease_recently_written_after(view.now).is_some_and(is_after_last_response);
+    let is_renewed = endpoint.recent_renewal_lower_bound(view.now).is_some_and(is_after_last_response);
     is_renewed.then_some(WorkingApiEvidence::NodeLeasesRenewed)
 }
 

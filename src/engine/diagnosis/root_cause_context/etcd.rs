@@ -60,7 +60,7 @@ fn affected_members<'a>(view: &ClusterView<'a>, finding: &RootCauseCandidate<'_>
 /// Uses the last known lists, because a member that waits for its peers returns none.
 fn add_peer_addresses(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, context: &mut FindingContext) {
     let describe = |node| {
-        let list = view.observations.etcd_membership.last_list(node)?;
+        let list = view.observations.etcd_membership.last_member_list(node)?;
         peer_urls_outdated::describe_address_change(view, node, list)
     };
     let Some(example) = affected_members(view, finding).into_iter().find_map(describe) else { return };
@@ -107,7 +107,7 @@ fn add_failed_start(
 }
 
 fn add_membership(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, context: &mut FindingContext) {
-    if let Some((name, at)) = view.observations.etcd_membership.last_removal() {
+    if let Some((name, at)) = view.observations.etcd_membership.last_voter_removal() {
         let age = view.now.duration_since(*at);
         if age <= finding.age + REMOVAL_WINDOW {
             context.add_fact(format!("Member {name} left etcd {} ago", HumanDuration(age)));

@@ -3,7 +3,7 @@
 use crate::diagnosis::apiserver::FIND_BUSIEST_CLIENT_STEP;
 use crate::diagnosis::apiserver::crash_looping::FIND_RBAC_BLOCKING_WEBHOOK_STEP;
 use crate::diagnosis::apiserver::down::CHECK_KUBELET_AND_RUNTIME_STEP;
-use crate::diagnosis::etcd::member_down::REBOOT_WITHOUT_CAUSE_STEP;
+use crate::diagnosis::etcd::member_down::REBOOT_IF_CAUSE_UNKNOWN_STEP;
 use crate::diagnosis::etcd::peer_urls_outdated::RESTORE_PEER_ADDRESSES_STEP;
 use crate::diagnosis::kubeadm_steps::{
     READ_APISERVER_LOG_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP, SET_UP_ETCDCTL_STEP,
@@ -87,7 +87,7 @@ pub fn is_superseded_by_log_quote(template: &str) -> bool {
         APISERVER_EXITS_STEP,
         CONTROLLER_EXITS_STEP,
         FIND_RBAC_BLOCKING_WEBHOOK_STEP,
-        REBOOT_WITHOUT_CAUSE_STEP,
+        REBOOT_IF_CAUSE_UNKNOWN_STEP,
         CHECK_KUBELET_AND_RUNTIME_STEP,
         READ_KUBELET_LOG_STEP,
         INTERPRET_KUBELET_LOG_STEP,

@@ -38,7 +38,7 @@ pub(crate) static VIP_MOVE_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 32.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "same as the etcd mixin's leader change alert, because the VIP follows a leader election",
 };
 
@@ -49,7 +49,7 @@ pub(crate) static VIP_MOVE_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 32.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&VIP_MOVE_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&VIP_MOVE_OPEN_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
@@ -60,7 +60,7 @@ pub(crate) static VIP_MOVE_WINDOW: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 21_600.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "the etcd mixin also uses 15 minutes",
 };
 
@@ -70,7 +70,7 @@ pub(crate) fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime
 }
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
-    if view.has_load_balancer() {
+    if view.endpoint_is_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
     let moves = recent_vip_move_times(view).len();

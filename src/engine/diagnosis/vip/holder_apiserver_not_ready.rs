@@ -43,13 +43,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
-    if view.has_load_balancer() {
+    if view.endpoint_is_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
     let lookup = view.lookup_vip_probe();
     if lookup.is_connection_refused() {
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
-        return match (view.vip_holder_without_apiserver(), view.nodes().iter().find(is_ready)) {
+        return match (view.holder_of_unresponsive_vip(), view.nodes().iter().find(is_ready)) {
             (Some(holder), Some(ready_node)) if !is_ready(&holder) => RuleVerdict::raised(format!(
                 "the API server is down on {holder} (the VIP holder) but ready on {ready_node}"
             )),

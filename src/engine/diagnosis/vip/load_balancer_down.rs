@@ -42,7 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(10);
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
-    if !view.has_load_balancer() {
+    if !view.endpoint_is_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
     let recent_samples = &view.observations.sample_windows;

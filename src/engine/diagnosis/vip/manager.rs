@@ -46,13 +46,13 @@ pub(crate) fn failed_vip_fact(view: &ClusterView<'_>) -> Option<ObservedNodeCond
     let is_refused_by_other_host = failure.is_port_closed() && are_all_ready;
     if matches!(failure, ProbeFailure::Tls { fault: TlsFault::NameMismatch, .. }) {
         Some(ObservedNodeCondition::VipMissingFromCertificate)
-    } else if view.has_load_balancer() {
+    } else if view.endpoint_is_load_balancer() {
         None
     } else if failure.is_unusable_response() || is_refused_by_other_host {
         Some(ObservedNodeCondition::ForeignServerAtVip)
     } else if are_all_ready && *failure == ProbeFailure::Timeout(TimeoutStage::Handshake) {
         Some(ObservedNodeCondition::VipAcceptsButHangs)
-    } else if view.vip_holder_from_nodes().is_some_and(|node| view.is_apiserver_ready(node)) {
+    } else if view.sole_self_reported_vip_holder().is_some_and(|node| view.is_apiserver_ready(node)) {
         Some(ObservedNodeCondition::VipHolderReady)
     } else {
         view.apiserver_nodes().all(lacks_vip).then_some(ObservedNodeCondition::NoVipHolder)
@@ -66,7 +66,7 @@ pub(super) fn describe_failed_vip(view: &ClusterView<'_>) -> Option<String> {
             Some("a host has the address, but nothing listens there".to_owned())
         }
         Some(ObservedNodeCondition::VipHolderReady) => {
-            view.vip_holder_from_nodes().map(|node| format!("{node} holds the VIP"))
+            view.sole_self_reported_vip_holder().map(|node| format!("{node} holds the VIP"))
         }
         Some(ObservedNodeCondition::NoVipHolder) => Some("no control plane node holds the VIP".to_owned()),
         _ => None,

@@ -48,7 +48,7 @@ pub(crate) static CHANGES_OPEN_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 64.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "a failover and a failback count as two switches",
 };
 
@@ -59,7 +59,7 @@ pub(crate) static CHANGES_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CHANGES_OPEN_THRESHOLD)),
+    relative_constraint: Some(ThresholdConstraint::AtMost(&CHANGES_OPEN_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
@@ -70,12 +70,12 @@ pub(crate) static HOLDER_CHANGE_WINDOW: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 5.0,
     max: 3_600.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "long enough to show a pattern at one probe per second",
 };
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
-    if view.has_load_balancer() {
+    if view.endpoint_is_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
     let window = view.threshold_duration(&HOLDER_CHANGE_WINDOW);

@@ -42,7 +42,7 @@ pub(crate) static READINESS_CHANGE_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 256.0,
-    bound_by_other_threshold: None,
+    relative_constraint: None,
     default_value_source: "a single reboot causes two transitions, so four indicate flapping",
 };
 

@@ -80,7 +80,7 @@ fn limit_usages(
     nodes: &[&str],
     playbook: &Playbook,
     at: ClockReading,
-) -> Vec<RateLimitUsage> {
+) -> Vec<PlaybookRateLimitUsage> {
     let nodes: Vec<NodeName> = nodes.iter().map(|&node| node.to_owned()).collect();
     ledger.limit_usages(&cluster.to_owned(), &nodes, &playbook.name, &playbook.limits, at)
 }
@@ -235,14 +235,17 @@ fn acknowledgement_ends_backoff_of_earlier_runs_only() {
         let ledger = ActionLedger::from_saved_reservations(failed(), &saved_acks, clocks(0, 1_200));
         let elsewhere =
             ledger.ineffective_run_backoff(&"c".into(), &"other".into(), "p", None, clocks(0, 1_200)).is_some();
-        assert_eq!(ledger.last_failure_age(&"c".into(), &"n".into(), "p", clocks(0, 1_200)).is_some(), elsewhere);
+        assert_eq!(
+            ledger.last_ineffective_run_age(&"c".into(), &"n".into(), "p", clocks(0, 1_200)).is_some(),
+            elsewhere
+        );
         elsewhere
     };
     assert!(waits(599), "the run came after the acknowledgement");
     assert!(!waits(600) && !waits(601), "the acknowledgement covers the run");
     let late = clocks(0, 600 + i64::try_from(INEFFECTIVE_RUN_BACKOFF.as_secs()).unwrap());
     assert_eq!(
-        ActionLedger::from_saved_reservations(failed(), &[], late).last_failure_age(
+        ActionLedger::from_saved_reservations(failed(), &[], late).last_ineffective_run_age(
             &"c".into(),
             &"n".into(),
             "p",
@@ -262,7 +265,7 @@ fn limit_usages_agree_with_the_rate_limit_check() {
     let nodes = ["n", "other"];
     let used = |at| limit_usages(&ledger, "c", &nodes, &restart_playbook(), at);
     let summaries = |at| -> Vec<_> {
-        let summarize = |usage: RateLimitUsage| {
+        let summarize = |usage: PlaybookRateLimitUsage| {
             (usage.subject.to_string(), usage.run_count, usage.max_runs, usage.remaining_runs(), usage.available_at)
         };
         used(at).into_iter().map(summarize).collect()

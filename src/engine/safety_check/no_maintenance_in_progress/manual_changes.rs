@@ -18,8 +18,9 @@ pub(super) fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget,
 }
 
 pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    let is_exempt =
-        ctx.operator_request.is_some_and(|request| request.exemptions != ManualRunExemptions::AllExceptManualWork);
+    let is_exempt = ctx
+        .operator_request
+        .is_some_and(|request| request.exemptions != ManualRunExemptions::AllExceptMaintenanceCheck);
     if !ctx.view.uses_ssh() || is_exempt {
         return Ok(());
     }
@@ -32,7 +33,7 @@ pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(),
     for node in ctx.view.nodes() {
         if let Some(sign) = find_sign_of_maintenance(&ctx.view, node) {
             let reason = reason!("{node} may be under maintenance ({why})", node, why = sign);
-            return CHECK.fail_with_blocker(reason, UnblockCondition::ManualWorkEnds);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ManualMaintenanceEnds);
         }
     }
     Ok(())

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::{CHECK, only_speeds_up_apiserver_start, reconnects_apiserver, targets_apiserver_pod};
+use super::{CHECK, repairs_apiserver_fault, repairs_stale_etcd_connection, restarts_kubelet_for_apiserver};
 use crate::action::{Action, RestartableContainer};
 use crate::diagnosis::apiserver::{hung, slow, stale_after_etcd_restore};
 use crate::observation::{ApiserverStatus, ExitCause, NodeName, ProbeFailure, ProbeKind};
@@ -31,9 +31,9 @@ pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result
         return Ok(());
     }
     let requires_back_off = ctx.playbook.requires_check(kubelet_back_off_remaining::CHECK.name);
-    let skips_back_off = only_speeds_up_apiserver_start(ctx)
+    let skips_back_off = restarts_kubelet_for_apiserver(ctx)
         && (requires_back_off || ctx.view.apiserver_back_off(ctx.target_node).is_some());
-    let repairs_leftover = skips_back_off || clears_stale_cache(ctx) || reconnects_apiserver(ctx);
+    let repairs_leftover = skips_back_off || clears_stale_cache(ctx) || repairs_stale_etcd_connection(ctx);
     if !ctx.peers_with_simultaneous_finding.is_empty() && !repairs_leftover {
         let reason = reason!(
             "the same fault started on {others} at about the same time, so the cause is not local to {node}. Check \
@@ -95,7 +95,7 @@ fn is_overloaded(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Option<bool> 
 fn check_exit_message_not_repeated(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let node = ctx.target_node;
-    if !targets_apiserver_pod(ctx) {
+    if !repairs_apiserver_fault(ctx) {
         return Ok(());
     }
     let Some((exit, ago)) = view.last_apiserver_exit(node) else { return Ok(()) };

@@ -50,7 +50,7 @@ fn may_repair_cause(ctx: &SafetyCheckContext<'_>) -> bool {
         || ctx.view.holder_responsible_for_lost_vip() == Some(ctx.target_node);
     let endpoint = &ctx.view.observations.sample_windows.endpoint;
     // While the endpoint is down, only an operator can know that an earlier fault has been fixed.
-    let has_earlier_fault = endpoint.did_leases_stop_first() && ctx.operator_request.is_none();
+    let has_earlier_fault = endpoint.did_leases_stop_before_failure() && ctx.operator_request.is_none();
     if repairs_endpoint && endpoint.has_failed_recently(ctx.view.now) && !has_earlier_fault {
         return true;
     }

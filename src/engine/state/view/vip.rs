@@ -23,7 +23,7 @@ pub struct UnexpectedVipServer {
 
 impl<'a> ClusterView<'a> {
     /// Whether the control plane endpoint is a load balancer. Then no node counts as its holder.
-    pub(crate) fn has_load_balancer(&self) -> bool {
+    pub(crate) fn endpoint_is_load_balancer(&self) -> bool {
         self.load_balancer_port().is_some()
     }
 
@@ -53,17 +53,17 @@ impl<'a> ClusterView<'a> {
         if !self.nodes().iter().any(ready_long_enough) {
             return None;
         }
-        self.vip_holder_without_apiserver().or(self.observations.sample_windows.last_vip_holder_by_certificate())
+        self.holder_of_unresponsive_vip().or(self.observations.sample_windows.last_vip_holder_by_certificate())
     }
 
     /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
     /// the only node that refuses connections as the VIP does.
-    pub(crate) fn vip_holder_without_apiserver(&self) -> Option<&'a NodeName> {
-        if self.has_load_balancer() {
+    pub(crate) fn holder_of_unresponsive_vip(&self) -> Option<&'a NodeName> {
+        if self.endpoint_is_load_balancer() {
             return None;
         }
         if self.settings.enabled_probes.contains(&ProbeKind::MachineIdentity) {
-            return self.vip_holder_from_nodes();
+            return self.sole_self_reported_vip_holder();
         }
         let vip = self.lookup_vip_probe();
         if !vip.is_connection_refused() {
@@ -88,13 +88,13 @@ impl<'a> ClusterView<'a> {
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
         match self.lookup_vip_probe().probe_data() {
             Some(_) => self.observations.sample_windows.last_vip_holder_by_certificate(),
-            None if self.has_load_balancer() => None,
-            None => self.vip_holder_from_nodes(),
+            None if self.endpoint_is_load_balancer() => None,
+            None => self.sole_self_reported_vip_holder(),
         }
     }
 
     /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.
-    pub fn vip_holder_from_nodes(&self) -> Option<&'a NodeName> {
+    pub fn sole_self_reported_vip_holder(&self) -> Option<&'a NodeName> {
         self.only_node_where(|node| self.reports_holding_vip(node) == Some(true))
     }
 
@@ -111,7 +111,7 @@ impl<'a> ClusterView<'a> {
         let foreign = |description: String| Some(UnexpectedVipServer { is_cluster_node: false, description });
         match lookup.failure() {
             Some(failure @ (ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset))
-                if self.has_load_balancer() =>
+                if self.endpoint_is_load_balancer() =>
             {
                 cluster_node(format!("the load balancer host is up but is not forwarding traffic ({failure})"))
             }

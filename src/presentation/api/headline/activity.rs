@@ -258,7 +258,7 @@ fn manual_work_hint(status: &ClusterStatus, plan: &PlaybookDecisionJson) -> Opti
     let conditions = decision.check_results.blockers.iter().map(|blocker| &blocker.unblock_condition);
     let is_only_blocker = conditions
         .filter(|condition| **condition != UnblockCondition::OperatorApproval)
-        .eq([&UnblockCondition::ManualWorkEnds]);
+        .eq([&UnblockCondition::ManualMaintenanceEnds]);
     (is_only_blocker && !plan.is_only_tested_in_simulation)
         .then(|| "If nobody is working on the nodes, try `defib recover`.".to_owned())
 }

@@ -24,13 +24,16 @@ fn step_for_quote(quote: &LogQuote, platform: Platform) -> Option<String> {
 /// Whether the best quote names a kind of problem, so that the steps need not list what the logs might say.
 pub(super) fn is_problem_named(status: &ClusterStatus) -> bool {
     let best = status.component_evidence.log_quotes.first();
-    best.is_some_and(|quote| quote.needs_own_step && quote.class.is_specific())
+    best.is_some_and(|quote| quote.needs_troubleshooting_step && quote.class.identifies_cause())
 }
 
 /// Returns the step for the best quote, if that quote reports damaged data.
 pub(super) fn step_for_damaged_data(status: &ClusterStatus, platform: Platform) -> Option<String> {
     let best = status.component_evidence.log_quotes.first();
-    step_for_quote(best.filter(|quote| quote.needs_own_step && quote.class == ErrorClass::DamagedData)?, platform)
+    step_for_quote(
+        best.filter(|quote| quote.needs_troubleshooting_step && quote.class == ErrorClass::DamagedData)?,
+        platform,
+    )
 }
 
 /// Returns the quotes that get a step, in the order of their steps.
@@ -38,8 +41,11 @@ fn select_quotes(quotes: &[LogQuote]) -> Vec<&LogQuote> {
     let mut selected: Vec<&LogQuote> = Vec::new();
     for (rank, quote) in quotes.iter().enumerate() {
         let is_vague = matches!(quote.class, ErrorClass::Other | ErrorClass::LeaseLost);
-        let is_informative = quote.class.is_specific() || rank == 0 && is_vague;
-        if quote.needs_own_step && is_informative && selected.iter().all(|earlier| earlier.class != quote.class) {
+        let is_informative = quote.class.identifies_cause() || rank == 0 && is_vague;
+        if quote.needs_troubleshooting_step
+            && is_informative
+            && selected.iter().all(|earlier| earlier.class != quote.class)
+        {
             selected.push(quote);
         }
     }
@@ -74,7 +80,7 @@ mod tests {
                 program: NodeProgram::Kubelet,
                 text: String::new(),
                 class: *class,
-                needs_own_step: true,
+                needs_troubleshooting_step: true,
             };
             let quotes = Vec::from_iter(classes.iter().map(quote));
             assert_eq!(Vec::from_iter(select_quotes(&quotes).iter().map(|quote| quote.class)), expected);

@@ -59,7 +59,7 @@ fn commands_name_the_cluster_if_several_are_configured() {
         node: "cp1".to_owned(),
         expires_at,
         follow_ups: Vec::new(),
-        can_gain_nodes: false,
+        approval_can_cover_more_nodes: false,
         is_approvable: true,
         risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
     };
@@ -337,7 +337,7 @@ fn approving_a_lab_tested_playbook_is_the_first_step() {
         node,
         expires_at: UnixMs(0),
         follow_ups: Vec::new(),
-        can_gain_nodes: false,
+        approval_can_cover_more_nodes: false,
         is_approvable: true,
         risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
     });

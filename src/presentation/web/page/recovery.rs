@@ -209,7 +209,7 @@ impl RecoveryPage<'_> {
         let text = condition.describe(self.engine_time);
         match condition {
             UnblockCondition::ClusterStateChange
-            | UnblockCondition::ManualWorkEnds
+            | UnblockCondition::ManualMaintenanceEnds
             | UnblockCondition::ProbeReturnsResult(_)
             | UnblockCondition::OperatorIntervention => String::new(),
             _ => format!(" {}", components::to_sentence(&text)),

@@ -15,7 +15,7 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{Finding, FollowUpRun, PlaybookDecision, RunStatus, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownVerdictReason};
-use defib_engine::safety::action_ledger::RateLimitUsage;
+use defib_engine::safety::action_ledger::PlaybookRateLimitUsage;
 use defib_engine::safety::blocker::{Blocker, PassedCheck, SafetyCheckResults, UnblockCondition};
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::{ClockReading, UnixMs};
@@ -643,7 +643,7 @@ fn recovery_page_offers_only_unblocked_plans() {
 #[test]
 fn limits_are_gauges_with_text() {
     let hour = Duration::from_secs(3600);
-    let limit = |subject, run_count, available_at, exhausted| RateLimitUsage {
+    let limit = |subject, run_count, available_at, exhausted| PlaybookRateLimitUsage {
         playbook: "restart-kubelet".to_owned(),
         subject,
         run_count,
