@@ -26,7 +26,8 @@ pub use causal_map::{Component, FailureMode};
 pub use placeholders::TemplateVars;
 pub(crate) use platform_steps::observed_node_conditions;
 pub use platform_steps::{
-    ClusterEnvironment, DatastoreLocation, ObservedNodeCondition, RestoreStep, WorkingApiEvidence, title_on_platform,
+    ClusterEnvironment, DatastoreLocation, ObservedNodeCondition, RestoreStep, WorkingApiEvidence,
+    adapt_title_to_platform,
 };
 pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag};
 pub use workers::worker_placeholder_values;

@@ -37,7 +37,7 @@ use std::time::Duration;
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalGraphNode, ClusterTopology, FindingPresence};
 pub use self::inherited::InheritedFindingState;
-pub use self::messages::UNMONITORED_MESSAGE;
+pub use self::messages::UNCONFIRMED_RECOVERY_MESSAGE;
 use self::messages::{closing_record, describe_changes, incident_record};
 use self::root_cause::{RootRank, find_root, root_rank};
 use crate::diagnosis::{self, Component, FailureMode, causal_map};

@@ -62,7 +62,7 @@ impl ClusterRenames {
     }
 
     /// The names under which the rows of a cluster are stored, the newest first.
-    pub fn stored_names(&self, cluster: &str) -> Vec<StoredClusterName> {
+    pub fn name_history(&self, cluster: &str) -> Vec<StoredClusterName> {
         let mut names = Vec::new();
         let mut name = cluster;
         let mut before_seq = i64::MAX;

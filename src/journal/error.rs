@@ -165,7 +165,7 @@ impl JournalError {
 
     /// Whether no later write can be trusted. After a failed fsync the kernel may have dropped pages that later commits
     /// build upon, and a damaged file only gets worse.
-    pub(super) fn is_fatal(&self) -> bool {
+    pub(super) fn prevents_further_writes(&self) -> bool {
         match self {
             JournalError::Corrupt { .. } => true,
             JournalError::Sqlite { source, .. } => source.sqlite_error_code() == Some(ErrorCode::SystemIoFailure),

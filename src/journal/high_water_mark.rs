@@ -48,7 +48,7 @@ impl HighWaterMark {
     }
 
     /// Gives the journal a new id, so that no copy of it is accepted in its place.
-    pub(super) fn regenerate_id(connection: &Connection) -> rusqlite::Result<()> {
+    pub(super) fn regenerate_journal_id(connection: &Connection) -> rusqlite::Result<()> {
         connection.execute("UPDATE stand SET journal = lower(hex(randomblob(16)))", []).map(drop)
     }
 

@@ -145,11 +145,11 @@ impl MetricHistory {
     /// # Errors
     /// The file cannot be opened, written or read.
     pub fn read(&self, cluster: &str, from_ms: i64, until_ms: i64) -> Result<MetricSeries, MetricHistoryError> {
-        self.flush_then(|database| database.read(cluster, from_ms, until_ms))
+        self.flush_and_use_database(|database| database.read(cluster, from_ms, until_ms))
     }
 
     /// Writes the buffered samples, then calls `use_database`. After an error, the next call opens the file again.
-    fn flush_then<T>(
+    fn flush_and_use_database<T>(
         &self,
         use_database: impl FnOnce(&MetricDatabase) -> Result<T, database::DatabaseError>,
     ) -> Result<T, MetricHistoryError> {
@@ -185,7 +185,7 @@ impl MetricHistoryWriter {
             let mut was_failing = false;
             loop {
                 let is_stopping = stop_rx.recv_timeout(FLUSH_INTERVAL) != Err(RecvTimeoutError::Timeout);
-                let error = history.flush_then(|_| Ok(())).err();
+                let error = history.flush_and_use_database(|_| Ok(())).err();
                 if let Some(error) = error.as_ref().filter(|_| !was_failing) {
                     tracing::warn!("the metric history is not saved: {error}");
                 }

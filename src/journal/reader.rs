@@ -114,8 +114,8 @@ impl RecordFilter<'_> {
         let mut values: Vec<Value> = Vec::new();
         if let Some(cluster) = self.cluster {
             filter.push_str(if self.include_clusterless_records { " AND (cluster = ''" } else { " AND (0" });
-            let stored_names = renames.stored_names(cluster).into_iter().take(MAX_STORED_NAMES);
-            for StoredClusterName { name, after_seq, before_seq } in stored_names {
+            let name_history = renames.name_history(cluster).into_iter().take(MAX_STORED_NAMES);
+            for StoredClusterName { name, after_seq, before_seq } in name_history {
                 filter.push_str(" OR (cluster = ? AND seq > ? AND seq < ?)");
                 values.extend([Value::Text(name), Value::Integer(after_seq), Value::Integer(before_seq)]);
             }
@@ -260,7 +260,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn known_machines(&self) -> Result<Vec<KnownNode>, JournalError> {
+    pub fn known_nodes(&self) -> Result<Vec<KnownNode>, JournalError> {
         if self.schema_version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }
@@ -346,19 +346,19 @@ fn open_beside_writer(file: &Path) -> rusqlite::Result<Connection> {
     connection.busy_timeout(BUSY_TIMEOUT)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     connection.pragma_update(None, "query_only", true)?;
-    test_read(&connection)?;
+    check_readable(&connection)?;
     Ok(connection)
 }
 
 fn open_immutable(file: &Path) -> rusqlite::Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX | OpenFlags::SQLITE_OPEN_URI;
     let connection = Connection::open_with_flags(immutable_uri(file), flags)?;
-    test_read(&connection)?;
+    check_readable(&connection)?;
     Ok(connection)
 }
 
 /// SQLite opens files lazily, so only a read shows whether it works.
-fn test_read(connection: &Connection) -> rusqlite::Result<()> {
+fn check_readable(connection: &Connection) -> rusqlite::Result<()> {
     connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get::<_, i64>(0)).map(|_| ())
 }
 

@@ -159,7 +159,7 @@ pub struct RecordedBatch {
     /// The records, as the journal stores them.
     pub records: Vec<RecordedRow>,
     /// The playbook steps that the engine was about to run.
-    pub intents: Vec<RecordedAction>,
+    pub intents: Vec<RecordedStepIntent>,
 }
 
 /// One record as the journal stores it, including keys that this version does not know.
@@ -180,7 +180,7 @@ impl RecordedBatch {
     /// Converts a batch that the engine wrote in the iteration that started at `now`.
     pub fn from_engine_output(batch: &JournalBatch, now: ClockReading) -> RecordedBatch {
         let rows = engine_output_to_rows::to_write_batch(batch, None);
-        let intents = rows.step_intents.into_iter().map(|row| RecordedAction {
+        let intents = rows.step_intents.into_iter().map(|row| RecordedStepIntent {
             step_id: row.step_id,
             run_id: row.run_id,
             playbook: row.playbook,
@@ -194,7 +194,7 @@ impl RecordedBatch {
 
 /// A playbook step that the engine was about to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecordedAction {
+pub struct RecordedStepIntent {
     pub step_id: String,
     pub run_id: String,
     pub playbook: String,
@@ -221,7 +221,7 @@ fields! {
     RecordedEngineInput { now: "now", events: "events" }
     RecordedBatch { now: "now", batch_number: "batch", records: "records", intents: "steps" }
     RecordedRow { kind: "kind", body: "body" }
-    RecordedAction {
+    RecordedStepIntent {
         step_id: "step",
         run_id: "run",
         playbook: "playbook",

@@ -175,7 +175,7 @@ impl WriteBatch {
 
 /// The columns of an intent, in the order of writing. `class` is the risk level. `boot` and `boot_ms` are the boot ID
 /// and the uptime of defib's host.
-pub(super) const INTENT_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, reserved_at_ms, outcome, detail, ended_at_ms, \
+pub(super) const INTENT_INSERT_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, reserved_at_ms, outcome, detail, ended_at_ms, \
      boot, boot_ms";
 
 /// The columns that [`read_intent`] reads: the intent's own, their checksum, and the row's number.

@@ -55,7 +55,7 @@ pub struct JournalStartupState {
     /// The newest route of each cluster.
     pub latest_api_routes: BTreeMap<String, ApiRouteRecordBody>,
     /// The nodes that are or were monitored.
-    pub known_machines: Vec<KnownNode>,
+    pub known_nodes: Vec<KnownNode>,
     /// Every regression, command and rename record, and the newest 10,000 other rows that show which incidents are open
     /// and which findings each run left open. Oldest first.
     pub records_to_replay: Vec<NewRecord>,
@@ -92,7 +92,7 @@ impl JournalStartupState {
             finished_runs,
             last_incident_numbers: highest_id_numbers(connection, INCIDENT_IDS_QUERY)?,
             latest_api_routes: load_routes(connection)?,
-            known_machines: state_transfer_on_rename::machine_table::load_known_nodes(connection)?,
+            known_nodes: state_transfer_on_rename::machine_table::load_known_nodes(connection)?,
             records_to_replay: load_records_to_replay(connection)?,
             damaged_step_intents,
             damaged_records: find_damaged_records(connection)?,

@@ -148,7 +148,7 @@ impl RenamesRecordBody {
 
 impl ClusterRenameMapping {
     /// Whether the cluster and all its nodes keep their names.
-    fn is_identity(&self) -> bool {
+    fn keeps_all_names(&self) -> bool {
         self.old_cluster == self.new_cluster
             && self.node_successors.iter().all(|(old_name, new_names)| new_names.iter().eq([old_name]))
     }
@@ -216,7 +216,7 @@ pub fn detect_renames(
         };
         let mappings: Vec<ClusterRenameMapping> =
             certain_successors.iter().copied().chain(possible_successors).map(successor_in).collect();
-        if !mappings.iter().all(ClusterRenameMapping::is_identity) {
+        if !mappings.iter().all(ClusterRenameMapping::keeps_all_names) {
             successors.extend(mappings);
         }
         let cluster =

@@ -130,7 +130,7 @@ impl Journal {
         schema::migrate(&mut connection, &file)?;
         let read_error = JournalError::sqlite("read", &file);
         if loss_acknowledged {
-            HighWaterMark::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
+            HighWaterMark::regenerate_journal_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
         }
         check_loss(Some(&HighWaterMark::load(&connection).map_err(&read_error)?))?;
         cluster_transfer::apply_staged_imports(&mut connection, dir, now)?;

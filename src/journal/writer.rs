@@ -17,7 +17,7 @@ use super::error::JournalError;
 use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
 use super::open_file_identity_check::OpenFileIdentities;
 use super::prune::{self, RetentionLimits};
-use super::row::{INTENT_COLUMNS, NewRecord, RECORD_VERSION, StepIntentRow, StepOutcomeRow, WriteBatch};
+use super::row::{INTENT_INSERT_COLUMNS, NewRecord, RECORD_VERSION, StepIntentRow, StepOutcomeRow, WriteBatch};
 use super::{RecordBody, daily_cluster_uptime, engine_output_to_rows, state_transfer_on_rename};
 
 /// The maximum number of batches per commit. Bounds the latency of the first batch.
@@ -101,8 +101,8 @@ impl JournalWriter {
                 reply_to_all(group, || Ok(()));
                 None
             }
-            Err(error) if is_single || error.is_fatal() => {
-                let fatal = if error.is_fatal() { Some(error.clone()) } else { None };
+            Err(error) if is_single || error.prevents_further_writes() => {
+                let fatal = if error.prevents_further_writes() { Some(error.clone()) } else { None };
                 reply_to_all(group, || Err(error.clone()));
                 fatal
             }
@@ -130,12 +130,12 @@ impl JournalWriter {
     fn commit_durably(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
         // Also check before the commit: the write-ahead log of a replaced file would be applied to the new file.
         self.open_files.check_not_replaced()?;
-        let new_mark = self.commit_all(batches)?;
+        let new_mark = self.commit_in_one_transaction(batches)?;
         self.make_durable(new_mark)
     }
 
     /// Commits the batches in one transaction. Returns the new high-water mark if they contain a safety record.
-    fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<HighWaterMark>, JournalError> {
+    fn commit_in_one_transaction(&mut self, batches: &[&WriteBatch]) -> Result<Option<HighWaterMark>, JournalError> {
         let to_error = JournalError::sqlite("write to", &self.database_path);
         let transaction =
             self.connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(&to_error)?;
@@ -237,7 +237,7 @@ pub(super) fn insert_batch(
 fn insert_intents(transaction: &Transaction<'_>, intents: &[StepIntentRow]) -> rusqlite::Result<()> {
     let mut checksums = ChecksumWriter::for_intent_table(transaction)?;
     let mut statement = transaction.prepare(&format!(
-        "INSERT INTO intent ({INTENT_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
+        "INSERT INTO intent ({INTENT_INSERT_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
     ))?;
     for intent in intents {
         statement.execute(params![

@@ -241,9 +241,10 @@ impl LogReceiver {
             while tasks.try_join_next().is_some() {}
             connections.retain(|connection| !connection.task.is_finished());
             let from = from.ip().to_canonical();
-            let node = self.senders.node_at(from);
-            let same_sender: Vec<usize> =
-                (0..connections.len()).filter(|index| self.senders.node_at(connections[*index].from) == node).collect();
+            let node = self.senders.node_for_address(from);
+            let same_sender: Vec<usize> = (0..connections.len())
+                .filter(|index| self.senders.node_for_address(connections[*index].from) == node)
+                .collect();
             if same_sender.len() >= SenderLimits::for_node(node.as_ref()).max_connections
                 && let Some(oldest) = same_sender.first()
             {
@@ -338,7 +339,7 @@ impl LogReceiver {
         bytes: u64,
         bucket: fn(&mut SenderState) -> &mut LeakyBucket,
     ) -> Duration {
-        let node = self.senders.node_at(from);
+        let node = self.senders.node_for_address(from);
         let limits = SenderLimits::for_node(node.as_ref());
         bucket(self.lock_state().sender_states.entry(node).or_default()).add(bytes, limits, self.clock.monotonic_now())
     }

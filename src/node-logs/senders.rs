@@ -51,7 +51,7 @@ impl SenderAddressMap {
     }
 
     /// Returns the node that owns the address, or `None` for an unknown sender.
-    pub(super) fn node_at(&self, address: IpAddr) -> Option<ClusterAndNodeName> {
+    pub(super) fn node_for_address(&self, address: IpAddr) -> Option<ClusterAndNodeName> {
         let (node, _is_vip) = self.resolve_sender(address);
         node
     }

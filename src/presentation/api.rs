@@ -16,6 +16,7 @@ use serde_json::Value;
 mod audit;
 mod blockers;
 mod check_report;
+mod cluster_info;
 mod command_request;
 mod command_response;
 mod headline;
@@ -28,7 +29,6 @@ mod restore_plan;
 mod runs;
 mod state;
 mod status_cell;
-mod text_context;
 mod topology;
 mod workers;
 
@@ -37,8 +37,10 @@ pub use blockers::{
     count_blockers_by_category, distinct_blockers, is_playbook_inapplicable, main_blocker_per_playbook,
 };
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
+pub(crate) use cluster_info::ClusterWithOperatingMode;
+pub use cluster_info::MonitoredClusterInfo;
 pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
-pub use command_response::{CommandOutcome, CommandResponse, OnDemandPlanJson, recovery_preview_to_json};
+pub use command_response::{CommandOutcome, CommandResponse, RecoverPlanJson, recovery_preview_to_json};
 pub use headline::{
     CauseConfidence, ClusterHeadline, MANUAL_ALTERNATIVE_SUFFIX, OutagePeriodJson, RECOVER_SUGGESTION_PREFIX,
     build_headline, next_steps_for_finding,
@@ -46,7 +48,7 @@ pub use headline::{
 pub(crate) use headline::{
     UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay,
 };
-pub(crate) use headline::{follow_up_note, working_api_evidence};
+pub(crate) use headline::{describe_approved_follow_ups, working_api_evidence};
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};
 pub use node_metrics::NodeMetricsJson;
@@ -60,8 +62,6 @@ pub use state::{
     OpenFindingJson, RepairRegressionJson, RunLimitJson, build_cluster_state, record_to_json,
 };
 pub(crate) use status_cell::{StatusCell, is_finding_in_layer, unconfigured_probe};
-pub(crate) use text_context::ClusterWithOperatingMode;
-pub use text_context::MonitoredClusterInfo;
 pub use topology::ClusterTopologyJson;
 pub use workers::WorkersJson;
 

@@ -114,13 +114,13 @@ pub(crate) fn summarize_changes(
 }
 
 /// Describes the last change of a configuration or version that may have caused the fault.
-pub(crate) fn describe_config_trigger(
+pub(crate) fn describe_suspect_config_change(
     status: &ClusterStatus,
     root: Option<&FindingKey>,
     since_ms: Option<i64>,
 ) -> Option<String> {
     let (fault, mut changes) = find_preceding_changes(status, root?, UnixMs(since_ms?));
-    changes.retain(|change| is_config_trigger(change, &fault));
+    changes.retain(|change| is_suspect_config_change(change, &fault));
     let change = fault.most_relevant_change(&changes, |change| *change)?;
     Some(format!("{} {} (possible trigger)", change.description, fault.format_time_before_fault(change)))
 }
@@ -139,7 +139,7 @@ pub(crate) fn find_reconfigured_nodes(
         }
     }
     let (fault, changes) = find_preceding_changes(status, root, UnixMs(since_ms));
-    for change in changes.into_iter().filter(|change| is_config_trigger(change, &fault)) {
+    for change in changes.into_iter().filter(|change| is_suspect_config_change(change, &fault)) {
         match &change.node {
             Some(node) => nodes.push(node.clone()),
             None => nodes.extend(fault.nodes.iter().map(ToString::to_string)),
@@ -150,7 +150,7 @@ pub(crate) fn find_reconfigured_nodes(
     nodes
 }
 
-fn is_config_trigger(change: &ClusterChange, fault: &FaultOnset<'_>) -> bool {
+fn is_suspect_config_change(change: &ClusterChange, fault: &FaultOnset<'_>) -> bool {
     matches!(change.kind, ClusterChangeKind::MachineConfig | ClusterChangeKind::SoftwareVersion)
         && fault.may_be_caused_by(change)
 }

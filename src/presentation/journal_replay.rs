@@ -114,23 +114,23 @@ pub struct ClusterHistory {
 #[derive(Debug)]
 pub struct RunHistory {
     /// The record that started the run.
-    pub decision: WithSeqAndTime<RunStartingBody>,
+    pub start_record: WithSeqAndTime<RunStartingBody>,
     /// Its actions and their outcomes.
     pub step_outcomes: Vec<WithSeqAndTime<StepOutcomeBody>>,
     /// `None` if the run is in progress or was interrupted.
-    pub result: Option<WithSeqAndTime<record_body::RunEndBody>>,
+    pub end_record: Option<WithSeqAndTime<record_body::RunEndBody>>,
     pub(crate) repair_regression: Option<WithSeqAndTime<RegressionBody>>,
 }
 
 impl RunHistory {
     /// Returns the record that started the run.
     pub fn start(&self) -> &RunStartingBody {
-        let (_, start) = &self.decision;
+        let (_, start) = &self.start_record;
         start
     }
 
     pub(crate) fn start_position(&self) -> RecordSeqAndTime {
-        let (position, _) = &self.decision;
+        let (position, _) = &self.start_record;
         *position
     }
 }
@@ -378,9 +378,9 @@ impl ClusterHistory {
             }
             RecordBody::OperatorCommand(command) => self.apply_command(position, command),
             RecordBody::RunStarting(decision) => self.runs.push(RunHistory {
-                decision: (position, decision.clone()),
+                start_record: (position, decision.clone()),
                 step_outcomes: Vec::new(),
-                result: None,
+                end_record: None,
                 repair_regression: None,
             }),
             RecordBody::StepOutcome(outcome) => {
@@ -390,7 +390,7 @@ impl ClusterHistory {
             }
             RecordBody::RunEnd(result) => {
                 if let Some(run) = self.run_mut(&result.run_id) {
-                    run.result = Some((position, result.clone()));
+                    run.end_record = Some((position, result.clone()));
                 }
             }
             RecordBody::PostRepairRegression(regression) => {

@@ -114,7 +114,7 @@ async fn send_notifications(
 ) {
     // Everything up to now is read from the journal, together with the messages about it.
     let mut last_revision = hub.latest_status_revision(ALL_CLUSTERS);
-    let journal_rows = load_rows(journal, journal_dir).await;
+    let journal_rows = flush_and_read_rows(journal, journal_dir).await;
     let now = hub.clock().now();
     let mut threads = NotificationThreads::default();
     journal_rows.iter().for_each(|row| threads.apply_row(row.into(), &row.cluster, &row.body, now));
@@ -149,7 +149,7 @@ async fn send_notifications(
             let journal_rows = if let Some(journal_rows) = journal_rows.take() {
                 journal_rows
             } else {
-                load_rows(journal, journal_dir).await
+                flush_and_read_rows(journal, journal_dir).await
             };
             outbox.start_missing_receivers(&configured, &journal_rows, &unresolved, hub).await;
         }
@@ -238,7 +238,7 @@ fn due_notifications(
 }
 
 /// Flushes pending journal writes and reads the rows.
-async fn load_rows(journal: &Weak<Journal>, journal_dir: &Path) -> Vec<RecordRow> {
+async fn flush_and_read_rows(journal: &Weak<Journal>, journal_dir: &Path) -> Vec<RecordRow> {
     append_records(journal, Vec::new()).await;
     let journal_dir = journal_dir.to_owned();
     tokio::task::spawn_blocking(move || read_rows(&journal_dir)).await.unwrap_or_default()

@@ -252,7 +252,7 @@ impl StatusHub {
         let settings = self.settings();
         let evaluation_age_ms = u64::try_from(loop_lag.as_millis()).unwrap_or(u64::MAX);
         let state_context = api::ClusterStateContext {
-            process_id: self.process_instance_id.clone(),
+            process_instance_id: self.process_instance_id.clone(),
             cluster: cluster.clone(),
             simulated: settings.simulated,
             mode: settings.mode,

@@ -43,7 +43,7 @@ use defib_engine::platform::talos;
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_node_logs::parsers::image_pull;
-use defib_node_logs::parsers::secrets::sanitize_error_text;
+use defib_node_logs::parsers::secrets::mask_secrets_and_shorten;
 use defib_system::timeout_clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
@@ -556,7 +556,7 @@ fn parse_service(info: wire::ServiceInfo) -> NodeService {
     let started_at = event_times(true).max();
     let stopped_at = event_times(false).filter(|at| started_at.is_some_and(|started_at| *at >= started_at)).min();
     let newest = events.iter().max_by_key(|event| event.ts.and_then(timestamp_to_unix_ms));
-    let last_event_message = newest.map(|event| sanitize_error_text(&event.msg)).unwrap_or_default();
+    let last_event_message = newest.map(|event| mask_secrets_and_shorten(&event.msg)).unwrap_or_default();
     let mut this_run = events.iter().rev().take_while(|event| event.state == "Running");
     let was_healthy_since_start = this_run.any(|event| event.msg == "Health check successful");
     talos::with_derived_role_and_state(NodeService {

@@ -177,7 +177,7 @@ fn collect_evidence(incident: &LoadedIncident, journal_dir: &Path) -> Vec<Eviden
     };
     let history = JournalHistory::from_rows(&incident.rows);
     for run in &history.cluster(&incident.cluster).runs {
-        let (_, run_start) = &run.decision;
+        let (_, run_start) = &run.start_record;
         if run_start.incident.as_ref() != Some(&incident.id) {
             continue;
         }

@@ -10,7 +10,7 @@ use defib_config::Config;
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml::suggest_or_list_candidates;
 use defib_presentation::api::{
-    ClusterStateJson, HealthLevel, OnDemandPlanJson, OperatorCommandRequest, PlaybookDecisionJson,
+    ClusterStateJson, HealthLevel, OperatorCommandRequest, PlaybookDecisionJson, RecoverPlanJson,
 };
 use defib_presentation::report::blocked_playbooks::{render_lines_by_blocker, render_lines_by_playbook};
 use defib_presentation::report::status_screen;
@@ -72,10 +72,10 @@ struct ClusterExplanation {
     #[serde(flatten)]
     state: ClusterStateJson,
     /// What defib would do if an operator asked for it.
-    plans: Vec<OnDemandPlanJson>,
+    plans: Vec<RecoverPlanJson>,
     /// Shown only with `--all`.
     #[serde(skip)]
-    hidden_plans: Vec<OnDemandPlanJson>,
+    hidden_plans: Vec<RecoverPlanJson>,
 }
 
 pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>) -> CliExit {

@@ -26,7 +26,7 @@ use defib_engine::playbook::Playbook;
 use defib_journal::{JournalError, NewRecord, RecordBody};
 use defib_presentation::api;
 use defib_presentation::api::{
-    ClusterStateJson, OnDemandPlanJson, OperatorCommandRequest, RELOAD_CONFIG_HINT, UnblockCategory,
+    ClusterStateJson, OperatorCommandRequest, RELOAD_CONFIG_HINT, RecoverPlanJson, UnblockCategory,
 };
 use defib_presentation::report::status_screen;
 use plan_display::PlanFilter;
@@ -70,9 +70,9 @@ struct RecoverResultJson {
     #[serde(rename = "root")]
     root_cause: Option<api::FindingKeyJson>,
     /// The plan that was chosen.
-    plan: Option<OnDemandPlanJson>,
+    plan: Option<RecoverPlanJson>,
     /// Every plan that matches the arguments.
-    plans: Vec<OnDemandPlanJson>,
+    plans: Vec<RecoverPlanJson>,
     /// The last run.
     run: Option<String>,
     /// Every run, oldest first.
@@ -250,9 +250,9 @@ struct RecoverSession<'a> {
 #[derive(Clone)]
 struct DiagnosisWithPlans {
     cluster_state: ClusterStateJson,
-    plans: Vec<OnDemandPlanJson>,
+    plans: Vec<RecoverPlanJson>,
     /// Plans that no open finding calls for, and that the operator did not name.
-    untriggered_plans: Vec<OnDemandPlanJson>,
+    untriggered_plans: Vec<RecoverPlanJson>,
 }
 
 impl<'a> RecoverSession<'a> {
@@ -288,7 +288,7 @@ impl<'a> RecoverSession<'a> {
                     let elapsed = started.elapsed();
                     let is_warmed_up = !self.in_process || elapsed >= WARMUP_TIME;
                     let wait_requested = self.args.wait.is_some();
-                    let may_unblock = |plan: &OnDemandPlanJson| {
+                    let may_unblock = |plan: &RecoverPlanJson| {
                         plan.blockers
                             .iter()
                             .all(|blocker| should_wait_for_blocker(blocker.unblock_category, wait_requested))
@@ -350,17 +350,14 @@ impl<'a> RecoverSession<'a> {
 
     /// Splits plans into those that match the arguments and the rest. Without arguments, a plan matches if an open
     /// finding calls for it.
-    fn split_off_untriggered_plans(
-        &self,
-        plans: Vec<OnDemandPlanJson>,
-    ) -> (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>) {
+    fn split_off_untriggered_plans(&self, plans: Vec<RecoverPlanJson>) -> (Vec<RecoverPlanJson>, Vec<RecoverPlanJson>) {
         let args = self.args;
         PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), include_untriggered: args.all }
             .split_shown_and_hidden_plans(plans)
     }
 
     /// Builds the request to run `plan`, or to preview all plans if it is `None`.
-    fn build_recover_request(&self, plan: Option<&OnDemandPlanJson>) -> OperatorCommandRequest {
+    fn build_recover_request(&self, plan: Option<&RecoverPlanJson>) -> OperatorCommandRequest {
         OperatorCommandRequest {
             cluster: Some(self.cluster.name.clone()),
             playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.args.playbook.clone()),
@@ -375,7 +372,7 @@ impl<'a> RecoverSession<'a> {
     }
 
     /// Prints the cluster state and the plan. With `changed`, prints only the changed plan.
-    fn print_plan(&self, diagnosis: &DiagnosisWithPlans, chosen: Option<&OnDemandPlanJson>, changed: bool) {
+    fn print_plan(&self, diagnosis: &DiagnosisWithPlans, chosen: Option<&RecoverPlanJson>, changed: bool) {
         if self.args.output != OutputFormat::Text {
             return;
         }
@@ -441,7 +438,7 @@ impl<'a> RecoverSession<'a> {
         &self,
         outcome: RecoverOutcome,
         diagnosis: &DiagnosisWithPlans,
-        plan: Option<OnDemandPlanJson>,
+        plan: Option<RecoverPlanJson>,
         runs: Vec<String>,
     ) -> CliExit {
         if self.args.output == OutputFormat::Json {

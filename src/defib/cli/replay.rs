@@ -14,7 +14,7 @@ use defib_engine::playbook::Playbook;
 use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
 use defib_engine::time::{ClockReading, HumanDuration};
 use defib_formats::yaml::did_you_mean;
-use defib_journal::recording::{RecordedAction, Recording, RecordingHeader};
+use defib_journal::recording::{RecordedStepIntent, Recording, RecordingHeader};
 use defib_presentation::api::SIMULATION_NOTICE;
 use defib_presentation::plural::pluralize;
 use defib_presentation::report::wrap_words;
@@ -335,7 +335,7 @@ fn explain_unexpected_difference(header: &RecordingHeader) -> &'static str {
     }
 }
 
-fn describe_action(action: &RecordedAction) -> String {
+fn describe_action(action: &RecordedStepIntent) -> String {
     format!("{} {}: {}", action.playbook, action.node, action.action)
 }
 
@@ -397,7 +397,7 @@ fn terminal_columns() -> usize {
 /// the recording, `now` is the replay, and `model` means simulated.
 fn replay_json(recording: &Recording, changes: &[String], replay_result: &ReplayResult) -> Value {
     let header = &recording.header;
-    let action_json = |action: &RecordedAction| {
+    let action_json = |action: &RecordedStepIntent| {
         json!({
             "run": action.run_id, "step": action.step_id, "playbook": action.playbook, "node": action.node,
             "action": action.action,
@@ -453,7 +453,7 @@ mod tests {
             reason: "apiserver-down has been open for 1s, 20s is needed".to_owned(),
             unblock_condition: "in 19s".to_owned(),
         };
-        let action = RecordedAction {
+        let action = RecordedStepIntent {
             step_id: "prod/R-1/1".to_owned(),
             run_id: "R-1".to_owned(),
             playbook: "restart-kubelet".to_owned(),

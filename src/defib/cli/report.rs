@@ -47,12 +47,12 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
     let environment =
         if incident.is_simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { cluster_info.environment };
     let cluster_info = MonitoredClusterInfo { environment, ..cluster_info };
-    let context = cluster_info.with_operating_mode(config.mode);
+    let cluster_and_mode = cluster_info.with_operating_mode(config.mode);
     let read_only_playbooks = engine_settings_from_config::read_only_playbook_names(playbooks);
     // A running daemon is the journal's only writer.
     let daemon_running = !incident.is_simulated && writer_pid(&config.journal_dir).is_some();
     let postmortem = build_postmortem(PostmortemInput {
-        context,
+        cluster_and_mode,
         incident: &incident.id,
         rows: &incident.rows,
         unreadable_journal_row_ids: &incident.unreadable_rows.newest_row_ids,

@@ -306,11 +306,11 @@ fn render_clusters(
 fn last_action_line(history: &JournalHistory) -> Option<String> {
     let (cluster, (row, body)) = history.last_action.as_ref()?;
     let summary = if let Some(run) = history.cluster(cluster).runs.last()
-        && let Some((end, result)) = &run.result
+        && let Some((end, result)) = &run.end_record
         && end.seq == row.seq
         && result.outcome() == Some(RunOutcome::Recovered)
     {
-        let (_, run_start) = &run.decision;
+        let (_, run_start) = &run.start_record;
         format!("{} on {} succeeded", run_start.playbook, run_start.node)
     } else {
         journal_record_line::render_record_line(body)?.text

@@ -29,8 +29,8 @@ pub(super) struct PauseAndLimitStore {
     saved: SavedState,
     /// Each entry in `saved` has an age (the time since its event), which was last updated at this time.
     ages_computed_at: ClockReading,
-    known_machines: Vec<KnownNode>,
-    /// Whether `known_machines` has a host name or UUID that the journal lacks.
+    known_nodes: Vec<KnownNode>,
+    /// Whether `known_nodes` has a host name or UUID that the journal lacks.
     has_unsaved_machine_identities: bool,
     /// When the current iteration of the engine's main loop began.
     pub(super) iteration_started_at: ClockReading,
@@ -38,7 +38,7 @@ pub(super) struct PauseAndLimitStore {
 
 impl PauseAndLimitStore {
     /// Starts from the state restored from the journal.
-    pub(super) fn new(mut saved: SavedState, known_machines: Vec<KnownNode>, now: ClockReading) -> PauseAndLimitStore {
+    pub(super) fn new(mut saved: SavedState, known_nodes: Vec<KnownNode>, now: ClockReading) -> PauseAndLimitStore {
         // Compute the ages once, so that later wall clock changes do not affect them.
         for (age, at) in restore::ages_with_timestamps_mut(&mut saved) {
             age.get_or_insert_with(|| now.wall.duration_since(at));
@@ -46,7 +46,7 @@ impl PauseAndLimitStore {
         PauseAndLimitStore {
             saved,
             ages_computed_at: now,
-            known_machines,
+            known_nodes,
             has_unsaved_machine_identities: false,
             iteration_started_at: now,
         }
@@ -76,9 +76,9 @@ impl PauseAndLimitStore {
     /// Switches to the machines of this configuration. Returns the detected renames and the journal batch.
     pub(super) fn apply_config(&mut self, config: &Config, now: ClockReading) -> (RenamesRecordBody, WriteBatch) {
         let configured: Vec<KnownNode> = config.clusters.iter().flat_map(configured_machines).collect();
-        let (renames, known_machines) =
-            state_transfer_on_rename::detect_renames(&self.known_machines, &configured, self.last_run_number());
-        self.known_machines = known_machines;
+        let (renames, known_nodes) =
+            state_transfer_on_rename::detect_renames(&self.known_nodes, &configured, self.last_run_number());
+        self.known_nodes = known_nodes;
         let batch = self.transfer_pauses_and_limits(&renames, now);
         (renames, batch)
     }
@@ -121,7 +121,7 @@ impl PauseAndLimitStore {
     }
 
     fn timestamp_and_configured_machines(&self, now: ClockReading) -> (i64, Vec<KnownNode>) {
-        (now.wall.0, self.known_machines.iter().filter(|machine| machine.is_in_current_config).cloned().collect())
+        (now.wall.0, self.known_nodes.iter().filter(|machine| machine.is_in_current_config).cloned().collect())
     }
 }
 

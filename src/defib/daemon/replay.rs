@@ -27,7 +27,7 @@ use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::ClockReading;
 use defib_journal::RecordBody;
 use defib_journal::recording::{
-    RecordedAction, RecordedBatch, RecordedEngineInput, RecordedRow, Recording, RecordingHeader, RecordingLine,
+    RecordedBatch, RecordedEngineInput, RecordedRow, RecordedStepIntent, Recording, RecordingHeader, RecordingLine,
 };
 
 use crate::engine_driver::{EngineDriver, EngineIo};
@@ -39,7 +39,7 @@ pub struct ReplayResult {
     /// The time of the last iteration.
     pub last_iteration_at: ClockReading,
     /// Actions since the incident opened that are the same as in the recording, each with its time.
-    pub actions_matching_recording: Vec<(ClockReading, RecordedAction)>,
+    pub actions_matching_recording: Vec<(ClockReading, RecordedStepIntent)>,
     /// The first difference. The replay ended there.
     pub first_action_diff: Option<DecisionDiff>,
     /// The number of records that were compared: from the opening of the incident to the first difference.
@@ -60,7 +60,7 @@ pub struct DecisionDiff {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplayDecision {
-    Acted(RecordedAction, Vec<PassedCheck>),
+    Acted(RecordedStepIntent, Vec<PassedCheck>),
     Blocked(Vec<FailedCheck>),
     /// There is no playbook with this name.
     NoSuchPlaybook(String),
@@ -220,7 +220,7 @@ impl<'a> ReplayEngine<'a> {
     fn decision(
         &mut self,
         taken: Option<ReplayDecision>,
-        other_action: Option<&RecordedAction>,
+        other_action: Option<&RecordedStepIntent>,
         at: ClockReading,
     ) -> ReplayDecision {
         match (taken, other_action) {
@@ -232,7 +232,7 @@ impl<'a> ReplayEngine<'a> {
 
     /// Returns what blocks this action. The engine's records show only blockers of playbooks that would otherwise run,
     /// and its status only those that an open finding calls for. A preview shows all of them.
-    fn find_blockers(&mut self, action: &RecordedAction, at: ClockReading) -> ReplayDecision {
+    fn find_blockers(&mut self, action: &RecordedStepIntent, at: ClockReading) -> ReplayDecision {
         let request = RecoveryRequest::for_playbook(self.cluster, &action.playbook, &action.node);
         let event = EngineEvent::CommandReceived(OperatorCommand {
             request_id: 0,
@@ -356,7 +356,7 @@ struct EngineOutputLog {
     step_ids: Vec<String>,
     /// The records and steps of this iteration.
     rows: Vec<RecordedRow>,
-    actions: Vec<RecordedAction>,
+    actions: Vec<RecordedStepIntent>,
     passed_checks_by_run: BTreeMap<String, Vec<PassedCheck>>,
 }
 
@@ -366,7 +366,7 @@ impl EngineOutputLog {
         self.unacked_batch_ids.insert(batch_id);
     }
 
-    fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedAction>) {
+    fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedStepIntent>) {
         for row in rows {
             if let RecordBody::RunStarting(run_start) = RecordBody::from_kind_and_json(&row.kind, &row.body) {
                 let checks = run_start.passed_checks.into_iter();
@@ -388,7 +388,7 @@ impl EngineOutputLog {
     }
 
     /// The action, with the checks that its run passed.
-    fn decision_for(&self, action: &RecordedAction) -> ReplayDecision {
+    fn decision_for(&self, action: &RecordedStepIntent) -> ReplayDecision {
         ReplayDecision::Acted(
             action.clone(),
             self.passed_checks_by_run.get(&action.run_id).cloned().unwrap_or_default(),
@@ -400,13 +400,13 @@ impl EngineOutputLog {
 fn compare_actions(
     result: &mut ReplayResult,
     at: ClockReading,
-    recorded: &[RecordedAction],
-    replayed: &[RecordedAction],
-) -> Option<(Option<RecordedAction>, Option<RecordedAction>)> {
+    recorded: &[RecordedStepIntent],
+    replayed: &[RecordedStepIntent],
+) -> Option<(Option<RecordedStepIntent>, Option<RecordedStepIntent>)> {
     for index in 0..recorded.len().max(replayed.len()) {
         let expected = recorded.get(index);
         let actual = replayed.get(index);
-        let key = |action: &RecordedAction| (action.playbook.clone(), action.node.clone(), action.action.clone());
+        let key = |action: &RecordedStepIntent| (action.playbook.clone(), action.node.clone(), action.action.clone());
         if expected.map(key) != actual.map(key) {
             return Some((expected.cloned(), actual.cloned()));
         }

@@ -112,7 +112,7 @@ impl DaemonStartupState {
                 .collect(),
             journal_damage_summary,
             last_heartbeat_at_ms,
-            ..DaemonStartupState::new(Ok(journal), saved, startup_state.known_machines, config, clock)
+            ..DaemonStartupState::new(Ok(journal), saved, startup_state.known_nodes, config, clock)
         }
     }
 }

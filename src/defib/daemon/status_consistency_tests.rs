@@ -216,7 +216,7 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
     let unsplit_sentence = HeadlineTextParts::from_statement(sentence.trim_end_matches('.'));
-    let parts = live.headline.displayed_sentence_and_notes().unwrap_or(&unsplit_sentence);
+    let parts = live.headline.displayed_text_parts().unwrap_or(&unsplit_sentence);
     let headline_text = format!("{} {title} {}.", shown_level.symbol(), parts.full_sentence);
     for text in [&headline_text].into_iter().chain(&parts.notes) {
         assert!(page.contains(&collapse_whitespace(text)), "{context}: {text}\n{page}");
@@ -272,7 +272,7 @@ fn assert_report_agrees(
     let monitored_cluster = test_cluster();
     let read_only_playbooks = BTreeSet::new();
     let source = postmortem::PostmortemInput {
-        context: monitored_cluster.with_operating_mode(mode),
+        cluster_and_mode: monitored_cluster.with_operating_mode(mode),
         incident: &incident.id,
         rows,
         unreadable_journal_row_ids: &[],

@@ -171,7 +171,7 @@ fn distribution_steps(platform: Platform) -> Option<&'static DistributionSteps> 
 }
 
 /// Names the service in the title of `kubelet-down` on k3s and RKE2, where one service runs much more than the kubelet.
-pub fn title_on_platform(title: String, rule_name: &str, platform: Option<Platform>) -> String {
+pub fn adapt_title_to_platform(title: String, rule_name: &str, platform: Option<Platform>) -> String {
     match platform.and_then(Platform::kubelet_unit).and_then(|unit| unit.strip_suffix(".service")) {
         Some(unit) if platform != Some(Platform::Kubeadm) && rule_name == super::machine::kubelet_down::RULE.name => {
             title.replacen("kubelet", &format!("{unit} service"), 1)

@@ -9,7 +9,7 @@ use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord
 use crate::time::{HumanDuration, MonotonicTime};
 
 /// Explains [`IncidentCloseReason::Unmonitored`].
-pub const UNMONITORED_MESSAGE: &str = "defib cannot confirm the recovery with the current configuration";
+pub const UNCONFIRMED_RECOVERY_MESSAGE: &str = "defib cannot confirm the recovery with the current configuration";
 
 impl Incident {
     /// Returns a text such as `12th occurrence in 7m`, or `None` for the first occurrence.
@@ -144,7 +144,7 @@ pub(super) fn incident_record(incident: &Incident, text: String) -> JournalRecor
 pub(super) fn closing_record(incident_id: &str, reason: IncidentCloseReason, when: &str) -> JournalRecord {
     let text = match &reason {
         IncidentCloseReason::Resolved => format!("resolved {when}"),
-        IncidentCloseReason::Unmonitored => UNMONITORED_MESSAGE.to_owned(),
+        IncidentCloseReason::Unmonitored => UNCONFIRMED_RECOVERY_MESSAGE.to_owned(),
         IncidentCloseReason::MergedInto(other_id) => format!("merged into {other_id} {when}"),
     };
     JournalRecord::IncidentChanged {

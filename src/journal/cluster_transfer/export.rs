@@ -41,7 +41,7 @@ pub fn export_cluster(
     let reader = JournalReader::open(dir)?;
     let read_error = JournalError::sqlite("read", &reader.file);
     let snapshot = reader.connection.unchecked_transaction().map_err(&read_error)?;
-    let nodes = node_addresses(&reader.known_machines()?, cluster);
+    let nodes = node_addresses(&reader.known_nodes()?, cluster);
     if nodes.is_empty() {
         return Err(ClusterTransferError::ClusterNotMonitored(cluster.to_owned()));
     }

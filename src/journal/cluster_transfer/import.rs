@@ -67,7 +67,7 @@ pub fn is_already_imported(dir: &Path, export: &ClusterExport) -> Result<bool, J
 /// The cluster is not monitored with this journal, or the file cannot be written.
 pub fn stage_import(dir: &Path, export: &ClusterExport) -> Result<(), ClusterTransferError> {
     // Must come first, because only the name of a monitored cluster is safe in a file name.
-    map_to_monitored_cluster(export, &JournalReader::open(dir)?.known_machines()?)?;
+    map_to_monitored_cluster(export, &JournalReader::open(dir)?.known_nodes()?)?;
     let path = dir.join(format!("{STAGED_FILE_PREFIX}{}{STAGED_FILE_SUFFIX}", export.temporary_cluster_name()));
     let text = export.to_json()?;
     let write = || {
@@ -97,7 +97,7 @@ fn apply_file(connection: &mut Connection, dir: &Path, file: &Path, now: UnixMs)
     // The file outlives its import if a process ends between the commit and the removal.
     if !has_rename_record(&transaction, &export).map_err(&to_error)? {
         let rows = JournalStartupState::load(&transaction, Vec::new()).map_err(&to_error)?;
-        let mapping = map_to_monitored_cluster(&export, &rows.known_machines)?;
+        let mapping = map_to_monitored_cluster(&export, &rows.known_nodes)?;
         let batch = import_batch(&export, mapping, &restore::saved_state_from_rows(&rows, now, None), now);
         writer::insert_batch(&transaction, &batch, &to_error)?;
         HighWaterMark::increment(&transaction).map_err(&to_error)?;

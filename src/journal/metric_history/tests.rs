@@ -39,7 +39,7 @@ fn record(history: &MetricHistory, status: &ClusterStatus, times_ms: std::ops::R
     for at_ms in times_ms.step_by(usize::try_from(step_ms).unwrap()) {
         history.add_sample("prod", status, at_ms);
     }
-    history.flush_then(|_| Ok(())).unwrap();
+    history.flush_and_use_database(|_| Ok(())).unwrap();
 }
 
 fn cpu_values(series: &MetricSeries) -> Vec<Option<f64>> {
@@ -107,7 +107,7 @@ fn wrong_clock_deletes_only_removed_clusters_and_displaces_no_new_samples() {
     let history = MetricHistory::in_journal_dir(dir.path());
     history.add_sample("removed", &status_with_cpu(Some(1.0)), START_MS);
     history.add_sample("prod", &status_with_cpu(Some(1.0)), START_MS);
-    history.flush_then(|_| Ok(())).unwrap();
+    history.flush_and_use_database(|_| Ok(())).unwrap();
     let future_ms = START_MS + 400 * DAY_MS;
     record(&history, &status_with_cpu(Some(2.0)), future_ms..future_ms + MINUTE_MS, SAMPLE_INTERVAL_MS);
     let read_start = |cluster| cpu_values(&history.read(cluster, START_MS, START_MS).unwrap());

@@ -302,13 +302,13 @@ fn a_host_name_stays_with_the_address_or_else_with_the_name() {
     for (new_config, is_retained) in [("a/x@1", true), ("b/n@1", true), ("a/x@2", true), ("a/n@2", false)] {
         let mut fixture = JournalFixture::new("a/x@1");
         fixture.restart();
-        let known = fixture.opened.as_ref().unwrap().startup_state.known_machines[0].clone();
+        let known = fixture.opened.as_ref().unwrap().startup_state.known_nodes[0].clone();
         let named = KnownNode { host_name: Some("talos-7f1".to_owned()), ..known };
         fixture
             .write(WriteBatch { timestamp_and_configured_nodes: Some((NOW.0, vec![named])), ..WriteBatch::default() })
             .configure(new_config);
         fixture.restart();
-        let host_name = fixture.opened.unwrap().startup_state.known_machines.remove(0).host_name;
+        let host_name = fixture.opened.unwrap().startup_state.known_nodes.remove(0).host_name;
         assert_eq!(host_name.as_deref(), is_retained.then_some("talos-7f1"), "{new_config}");
     }
 }
@@ -355,11 +355,11 @@ fn a_journal_of_format_4_without_uuids_opens() {
     fixture.opened = None;
     let file = fixture.dir.path().join("journal.sqlite");
     rusqlite::Connection::open(file).unwrap().execute_batch("ALTER TABLE machine DROP COLUMN uuids").unwrap();
-    assert_eq!(JournalReader::open(fixture.dir.path()).unwrap().known_machines().unwrap().len(), 1);
+    assert_eq!(JournalReader::open(fixture.dir.path()).unwrap().known_nodes().unwrap().len(), 1);
     fixture.restart();
     fixture.configure("a/x@1#1").configure("b/x@1");
     assert_eq!(fixture.restrictions_after_restart(), "b paused 2");
-    assert_eq!(fixture.opened.unwrap().startup_state.known_machines[0].firmware_uuids.len(), 1);
+    assert_eq!(fixture.opened.unwrap().startup_state.known_nodes[0].firmware_uuids.len(), 1);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::apiserver_pod_errors::unquote_go_string;
 use super::log_time::{age_at, parse_rfc3339_ms};
-use super::secrets::sanitize_error_text;
+use super::secrets::mask_secrets_and_shorten;
 
 /// Longer lines are ignored. The runtime splits lines at 16 KiB.
 const MAX_LINE_BYTES: usize = 20 * 1024;
@@ -65,14 +65,14 @@ pub fn parse_container_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit
     // If several connections failed, prefer the one to etcd: no API server runs without etcd.
     let etcd_failure =
         failures.iter().find(|(cause, _)| matches!(cause, ExitCause::EtcdUnreachable | ExitCause::CertificateError));
-    let (cause, message) = match newest_first().find_map(parse_fatal_error) {
+    let (cause, message) = match newest_first().find_map(parse_kubernetes_fatal_error) {
         Some(error) => match classify_error(&error) {
             Some(cause) => (cause, error),
             None => etcd_failure.or(failures.first()).cloned().unwrap_or_else(|| (timeout_cause(&error), error)),
         },
         None => etcd_failure.cloned().unwrap_or((ExitCause::Undetermined, String::new())),
     };
-    Some(ContainerExit { cause, log_line: sanitize_error_text(&message), age: age_at(exited_ms, now_unix_ms) })
+    Some(ContainerExit { cause, log_line: mask_secrets_and_shorten(&message), age: age_at(exited_ms, now_unix_ms) })
 }
 
 /// Corrects the exit cause with the exit code in the runtime's log. Talos's pod status also has the code, but is not
@@ -112,7 +112,7 @@ pub(super) fn parse_cri_line(line: &str) -> Option<(i64, &str)> {
 }
 
 /// Returns the fatal error in a message, if any.
-pub(super) fn parse_fatal_error(message: &str) -> Option<String> {
+pub(super) fn parse_kubernetes_fatal_error(message: &str) -> Option<String> {
     if message.starts_with('{') {
         let json: Value = serde_json::from_str(message).ok()?;
         if json.get("msg")?.as_str()? != "command failed" {

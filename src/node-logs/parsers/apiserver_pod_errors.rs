@@ -8,7 +8,7 @@
 use defib_engine::observation::{APISERVER_POD_NAME, PodStartFailureKind};
 use serde_json::Value;
 
-use super::secrets::sanitize_error_text;
+use super::secrets::mask_secrets_and_shorten;
 
 /// What one log line reports about the API server's pod.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ const REASONS: [(PodStartFailureKind, &[&str]); 4] = [
 
 /// Parses the text after the klog header: `"MESSAGE" key="value" …`, or unstructured text up to Kubernetes 1.20.
 pub(super) fn parse_klog_text_line(text: &str) -> Option<PodLogEvent> {
-    let Some((message, mut rest)) = split_quoted(text) else { return parse_unstructured_line(text) };
+    let Some((message, mut rest)) = split_leading_quoted_string(text) else { return parse_unstructured_line(text) };
     if MANIFEST_ERROR_MESSAGES.contains(&message.as_str()) {
         return parse_manifest_error(rest);
     }
@@ -62,7 +62,7 @@ pub(super) fn parse_klog_text_line(text: &str) -> Option<PodLogEvent> {
     let mut pod = String::new();
     let mut details = Vec::new();
     while let Some((key, after)) = rest.trim_start().split_once('=') {
-        let (value, after) = split_quoted(after).unwrap_or_else(|| {
+        let (value, after) = split_leading_quoted_string(after).unwrap_or_else(|| {
             let end = after.find(' ').unwrap_or(after.len());
             (after[..end].to_owned(), &after[end..])
         });
@@ -116,14 +116,14 @@ fn parse_unstructured_line(text: &str) -> Option<PodLogEvent> {
     if !is_apiserver_pod(pod) {
         return None;
     }
-    Some(PodLogEvent::CannotRun(PodStartFailureKind::AdmissionRejected, sanitize_error_text(reason)))
+    Some(PodLogEvent::CannotRun(PodStartFailureKind::AdmissionRejected, mask_secrets_and_shorten(reason)))
 }
 
 /// Parses ` err="…/kube-apiserver.yaml: couldn't parse as pod(ERROR), please check config file"`.
 fn parse_manifest_error(fields: &str) -> Option<PodLogEvent> {
     let error = unquote_go_string(fields.split_once("err=")?.1);
     let (_, error) = error.split_once("/kube-apiserver.yaml: ")?;
-    Some(PodLogEvent::CannotRun(PodStartFailureKind::InvalidManifest, sanitize_error_text(error)))
+    Some(PodLogEvent::CannotRun(PodStartFailureKind::InvalidManifest, mask_secrets_and_shorten(error)))
 }
 
 fn is_relevant_message(message: &str) -> bool {
@@ -139,10 +139,10 @@ fn is_apiserver(namespace: &str, name: &str) -> bool {
 
 fn classify_message(message: &str, details: &str) -> PodLogEvent {
     if SANDBOX_ERROR_MESSAGES.contains(&message) {
-        return PodLogEvent::CannotRun(PodStartFailureKind::SandboxCreationFailed, sanitize_error_text(details));
+        return PodLogEvent::CannotRun(PodStartFailureKind::SandboxCreationFailed, mask_secrets_and_shorten(details));
     }
     if message != SYNC_ERROR_MESSAGE {
-        return PodLogEvent::CannotRun(PodStartFailureKind::AdmissionRejected, sanitize_error_text(details));
+        return PodLogEvent::CannotRun(PodStartFailureKind::AdmissionRejected, mask_secrets_and_shorten(details));
     }
     // One error may be about several containers.
     details.split("failed to \"").skip(1).find_map(parse_sync_failure).unwrap_or(PodLogEvent::OtherError)
@@ -159,19 +159,19 @@ fn parse_sync_failure(text: &str) -> Option<PodLogEvent> {
         return None;
     }
     let (kind, _) = REASONS.iter().find(|(_, reasons)| reasons.contains(&reason))?;
-    Some(PodLogEvent::CannotRun(*kind, sanitize_error_text(&unquote_go_string(error_text))))
+    Some(PodLogEvent::CannotRun(*kind, mask_secrets_and_shorten(&unquote_go_string(error_text))))
 }
 
 /// Returns the leading Go-quoted string without its quotes, or the whole text if it starts with none.
 pub(super) fn unquote_go_string(text: &str) -> String {
-    match split_quoted(text) {
+    match split_leading_quoted_string(text) {
         Some((unquoted, _)) => unquoted,
         None => text.to_owned(),
     }
 }
 
 /// Parses a leading Go-quoted string. Returns the unquoted string and the remaining text.
-pub(super) fn split_quoted(text: &str) -> Option<(String, &str)> {
+pub(super) fn split_leading_quoted_string(text: &str) -> Option<(String, &str)> {
     let inner = text.strip_prefix('"')?;
     let mut unquoted = String::new();
     let mut escaped = false;

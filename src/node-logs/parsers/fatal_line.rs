@@ -2,19 +2,19 @@
 
 use serde_json::Value;
 
-use super::apiserver_exit_reason::{parse_cri_line, parse_fatal_error};
+use super::apiserver_exit_reason::{parse_cri_line, parse_kubernetes_fatal_error};
 use super::apiserver_pod_errors::unquote_go_string;
-use super::secrets::sanitize_error_text;
+use super::secrets::mask_secrets_and_shorten;
 
 /// Returns the fatal error of the last failed run in a log, with or without the container runtime's line prefix.
 pub fn find_fatal_error(log: &str) -> Option<String> {
     // systemd logs this text after each failed run.
     let last_run = log.rmatch_indices(" process exited, code=").nth(1).map_or(log, |(start, _)| &log[start..]);
     let mut messages = last_run.lines().rev().map(|line| parse_cri_line(line).map_or(line, |(_, message)| message));
-    messages.find_map(parse_fatal_message).map(|error| sanitize_error_text(&error))
+    messages.find_map(parse_any_fatal_error).map(|error| mask_secrets_and_shorten(&error))
 }
 
-pub(super) fn parse_fatal_message(message: &str) -> Option<String> {
+pub(super) fn parse_any_fatal_error(message: &str) -> Option<String> {
     if let Some((_, error)) = message.split_once("level=fatal msg=") {
         return Some(unquote_go_string(error));
     }
@@ -24,10 +24,10 @@ pub(super) fn parse_fatal_message(message: &str) -> Option<String> {
         return message.split_once(" : ").map(|(_, error)| error.to_owned());
     }
     let containerd_error = message.strip_prefix("containerd: ").map(str::to_owned);
-    containerd_error.or_else(|| parse_etcd_message(message)).or_else(|| parse_fatal_error(message))
+    containerd_error.or_else(|| parse_etcd_fatal_error(message)).or_else(|| parse_kubernetes_fatal_error(message))
 }
 
-fn parse_etcd_message(message: &str) -> Option<String> {
+fn parse_etcd_fatal_error(message: &str) -> Option<String> {
     let json: Value = serde_json::from_str(message).ok()?;
     let field = |name| json.get(name).and_then(Value::as_str);
     if !matches!(field("level")?, "fatal" | "panic") {

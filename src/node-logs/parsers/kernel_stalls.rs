@@ -11,7 +11,7 @@ use defib_engine::observation::{KernelLogFault, KernelLogFaultKind};
 use defib_formats::sanitize::sanitize_server_text;
 
 use super::log_time::{age_at, parse_dmesg_line, parse_rfc3339_ms};
-use super::secrets::sanitize_error_text;
+use super::secrets::mask_secrets_and_shorten;
 
 /// The substrings that identify each kind of stall. A TSC that is unsynchronized between CPUs at boot is excluded,
 /// because the kernel then uses another clock source from the start.
@@ -63,7 +63,7 @@ pub struct KernelStallCollector(BTreeMap<KernelLogFaultKind, (String, i64)>);
 impl KernelStallCollector {
     pub fn push_line(&mut self, line: &str) {
         if let Some((at_ms, error)) = parse_static_pod_failure(line) {
-            self.0.insert(KernelLogFaultKind::StaticPodController, (sanitize_error_text(error), at_ms));
+            self.0.insert(KernelLogFaultKind::StaticPodController, (mask_secrets_and_shorten(error), at_ms));
         }
         let Some((at_ms, message)) = parse_dmesg_line(line) else { return };
         let matched =

@@ -124,7 +124,7 @@ impl KubeletLogLine {
                 pod_event,
             });
         }
-        let at_ms = parse_header_time(line, now_unix_ms)?;
+        let at_ms = parse_klog_header_time(line, now_unix_ms)?;
         // Only the kubelet controls the start of the message, so text that it quotes later cannot fake a restart.
         let (_, message) = line.split_once("] ")?;
         let is_kubelet_start =
@@ -178,7 +178,7 @@ fn parse_go_duration(text: &str) -> Option<Duration> {
 
 /// The time in klog's header, `E1123 01:02:03.123456`, in UTC as milliseconds since 1970. The header has no year, so
 /// the year nearest to `now_unix_ms` is used.
-pub(super) fn parse_header_time(line: &str, now_unix_ms: i64) -> Option<i64> {
+pub(super) fn parse_klog_header_time(line: &str, now_unix_ms: i64) -> Option<i64> {
     let line = line.as_bytes();
     let two_digits = |offset: usize| match line.get(offset..offset + 2)? {
         [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(i64::from(tens - b'0') * 10 + i64::from(ones - b'0')),

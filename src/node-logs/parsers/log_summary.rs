@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use defib_engine::observation::{ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram};
 
-use self::line_formats::{ParsedLine, parse_line, strip_prefix};
+use self::line_formats::{ParsedLine, parse_line, split_timestamp_prefix};
 use super::log_time::age_at;
-use super::secrets::sanitize_error_text;
+use super::secrets::mask_secrets_and_shorten;
 
 const MAX_LINES: usize = 2_000;
 const MAX_LINE_BYTES: usize = 20 * 1024;
@@ -95,7 +95,8 @@ pub fn summarize_log(program: NodeProgram, log: &str, clock: NodeClock) -> Optio
     });
     messages.truncate(MAX_MESSAGES);
     messages.sort_by_key(|(position, _)| *position);
-    let finish = |(_, message): (_, LogMessage)| LogMessage { text: sanitize_error_text(&message.text), ..message };
+    let finish =
+        |(_, message): (_, LogMessage)| LogMessage { text: mask_secrets_and_shorten(&message.text), ..message };
     Some(LogSummary { program, last_line_age, messages: messages.into_iter().map(finish).collect() })
 }
 
@@ -109,7 +110,7 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<(Durati
     let mut follows_plain_text = false;
     let last_lines = log.lines().skip(log.lines().count().saturating_sub(MAX_LINES));
     for line in last_lines.filter(|line| !line.is_empty() && line.len() <= MAX_LINE_BYTES) {
-        let (prefix_ms, content) = strip_prefix(line);
+        let (prefix_ms, content) = split_timestamp_prefix(line);
         let ParsedLine { at_ms: line_ms, level, text } = parse_line(content, clock);
         at_ms = prefix_ms.or(line_ms).or(at_ms);
         // The other programs bypass their logger only if they cannot start or continue.

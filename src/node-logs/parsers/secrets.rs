@@ -40,11 +40,11 @@ const SECRET_PATTERNS: [&str; 10] = [
     r"([A-Za-z0-9+/]{40,}=+|[A-Za-z0-9+]{56,}|\b[0-9a-f]{32,})",
 ];
 
-static SECRETS: LazyLock<Result<Vec<Regex>, regex_lite::Error>> =
+static SECRET_REGEXES: LazyLock<Result<Vec<Regex>, regex_lite::Error>> =
     LazyLock::new(|| SECRET_PATTERNS.into_iter().map(Regex::new).collect());
 
 /// Masks the secrets in an error message, and makes it one short printable line.
-pub fn sanitize_error_text(text: &str) -> String {
+pub fn mask_secrets_and_shorten(text: &str) -> String {
     shorten(&mask_secrets(text))
 }
 
@@ -64,7 +64,7 @@ fn shorten(text: &str) -> String {
 }
 
 pub(super) fn mask_secrets(line: &str) -> String {
-    let Ok(patterns) = &*SECRETS else { return MASK.to_owned() };
+    let Ok(patterns) = &*SECRET_REGEXES else { return MASK.to_owned() };
     let mut masked = truncate_at_word(line).to_owned();
     for pattern in patterns {
         let replace = |captures: &Captures<'_>| match (captures.get(0), captures.get(1)) {

@@ -10,7 +10,7 @@ use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use serde::Serialize;
 
-use super::headline::{finding_title, outstanding_next_steps};
+use super::headline::{finding_title, next_steps_with_templates};
 use super::{ClusterWithOperatingMode, group_by_key};
 
 /// One recommendation.
@@ -123,7 +123,7 @@ fn advice_for_rule(
     evidence.dedup();
     let mut next_steps: Vec<String> = Vec::new();
     // A step that names no node is the same for all nodes.
-    for (_, step) in keys.iter().flat_map(|key| outstanding_next_steps(context, status, key)) {
+    for (_, step) in keys.iter().flat_map(|key| next_steps_with_templates(context, status, key)) {
         if !next_steps.contains(&step) {
             next_steps.push(step);
         }

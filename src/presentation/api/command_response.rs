@@ -27,7 +27,7 @@ pub struct CommandResponse {
     #[serde(rename = "run")]
     pub started_run_id: Option<String>,
     /// The plans, closest to running first; empty if the command did not request plans.
-    pub plans: Vec<OnDemandPlanJson>,
+    pub plans: Vec<RecoverPlanJson>,
 }
 
 /// The kind of a command response.
@@ -60,7 +60,7 @@ pub enum CommandOutcome {
 /// What one playbook would do on one node, or what blocks it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Offer")]
-pub struct OnDemandPlanJson {
+pub struct RecoverPlanJson {
     /// The playbook.
     pub playbook: String,
     /// The node.
@@ -131,11 +131,11 @@ impl CommandResponse {
 }
 
 /// Converts all plans of a preview, in order.
-pub fn recovery_preview_to_json(preview: &RecoveryPreview, now: MonotonicTime) -> Vec<OnDemandPlanJson> {
+pub fn recovery_preview_to_json(preview: &RecoveryPreview, now: MonotonicTime) -> Vec<RecoverPlanJson> {
     preview.plans.iter().map(|plan| plan_to_json(plan, now)).collect()
 }
 
-fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OnDemandPlanJson {
+fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> RecoverPlanJson {
     let RecoveryPlan {
         playbook,
         node,
@@ -148,7 +148,7 @@ fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OnDemandPlanJson {
         verification_text,
         fingerprint,
     } = plan;
-    OnDemandPlanJson {
+    RecoverPlanJson {
         playbook: playbook.clone(),
         node: node.clone(),
         trigger_finding: trigger_finding.as_ref().map(FindingKeyJson::from),

@@ -10,8 +10,8 @@ mod log_quote_step;
 mod next_steps;
 mod state_sentence;
 
+pub(crate) use activity::describe_approved_follow_ups;
 use activity::describe_defib_activity;
-pub(crate) use activity::follow_up_note;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
 pub(crate) use cause::{cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay};
@@ -27,14 +27,14 @@ pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
 use next_steps::build_next_steps;
 pub use next_steps::{MANUAL_ALTERNATIVE_SUFFIX, RECOVER_SUGGESTION_PREFIX, next_steps_for_finding};
-pub(super) use next_steps::{next_steps_unless_risk_has_cleared, outstanding_next_steps};
+pub(super) use next_steps::{next_steps_unless_risk_has_cleared, next_steps_with_templates};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use state_sentence::describe_state;
 
 use super::health_level::{self, HealthLevel};
 use super::{ClusterWithOperatingMode, group_by_key};
-use crate::changes_before_fault::{describe_config_trigger, find_reconfigured_nodes, summarize_changes};
+use crate::changes_before_fault::{describe_suspect_config_change, find_reconfigured_nodes, summarize_changes};
 
 /// The summary at the top of a cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -137,7 +137,7 @@ impl ClusterHeadline {
     }
 
     /// Returns the parts of the [displayed sentence](Self::level_title_and_sentence), if they are known.
-    pub fn displayed_sentence_and_notes(&self) -> Option<&HeadlineTextParts> {
+    pub fn displayed_text_parts(&self) -> Option<&HeadlineTextParts> {
         let is_confirming = self.health_level == HealthLevel::Healthy && self.unconfirmed_fault.is_some();
         if is_confirming { None } else { self.headline_text_parts.as_ref() }
     }
@@ -197,8 +197,8 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
     } else {
         status.latest_outage.and_then(|outage| outage.ended_at)
     };
-    let config_trigger = describe_config_trigger(status, root, problem_started_ms);
-    let follows_config_change = config_trigger.is_some() || component_evidence::runs_other_version(status);
+    let config_trigger = describe_suspect_config_change(status, root, problem_started_ms);
+    let follows_config_change = config_trigger.is_some() || component_evidence::failing_node_version_differs(status);
     let description = describe_state(context, health_level, status, &risks);
     let (current_activity_text, activity_sentences) = describe_defib_activity(context, status);
     ClusterHeadline {
@@ -274,7 +274,7 @@ pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
 /// Like [`finding_title`], with the names of the cluster's distribution.
 fn finding_title_on_platform(keys: &[&FindingKey], status: &ClusterStatus) -> String {
     let rule_name = keys.first().map_or("", |key| key.rule_name);
-    diagnosis::title_on_platform(finding_title(keys), rule_name, status.topology.distribution)
+    diagnosis::adapt_title_to_platform(finding_title(keys), rule_name, status.topology.distribution)
 }
 
 /// Describes the unconfirmed fault that is lowest in the stack, on all nodes that have it.

@@ -125,11 +125,11 @@ impl HealthLevel {
 
 /// Returns whether no node has a working API server.
 pub(super) fn all_apiservers_down(status: &ClusterStatus) -> bool {
-    working_apiserver_count(status) == Some(0)
+    surviving_apiserver_count(status) == Some(0)
 }
 
 /// Returns the number of working API servers, or `None` if none has failed.
-pub(super) fn working_apiserver_count(status: &ClusterStatus) -> Option<usize> {
+pub(super) fn surviving_apiserver_count(status: &ClusterStatus) -> Option<usize> {
     let nodes = failed_apiserver_nodes(status);
     if nodes.is_empty() {
         return None;
@@ -149,7 +149,7 @@ pub(super) fn failed_apiserver_nodes(status: &ClusterStatus) -> BTreeSet<&NodeNa
 }
 
 /// Whether an API server is in an unknown state, and so may be down.
-pub(super) fn has_unknown_apiserver(status: &ClusterStatus) -> bool {
+pub(super) fn has_apiserver_in_unknown_state(status: &ClusterStatus) -> bool {
     let failed = failed_apiserver_nodes(status);
     let unknown = status
         .unevaluated_findings

@@ -354,7 +354,7 @@ pub struct EventRecordJson {
 #[derive(Clone, Debug, Default)]
 pub struct ClusterStateContext {
     /// The ID of the process that evaluated the cluster.
-    pub process_id: String,
+    pub process_instance_id: String,
     /// The cluster's configuration.
     pub cluster: MonitoredClusterInfo,
     /// Whether the cluster is simulated.
@@ -417,7 +417,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
     let run_limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
     ClusterStateJson {
         version: API_VERSION,
-        daemon_instance_id: state_context.process_id,
+        daemon_instance_id: state_context.process_instance_id,
         headline,
         cluster: state_context.cluster.name,
         simulated: state_context.simulated,

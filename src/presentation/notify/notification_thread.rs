@@ -369,7 +369,7 @@ impl ClusterNotificationState {
             health_level: level.name().to_owned(),
             root_cause: self.root_cause.clone(),
             proposed_run,
-            title: format!("{}: {status}{cause}", text::title_subject(state)),
+            title: format!("{}: {status}{cause}", text::title_cluster_label(state)),
             title_cause,
             is_critical,
             ack_token: previous_with_token.map_or_else(new_ack_token, |open| open.ack_token.clone()),

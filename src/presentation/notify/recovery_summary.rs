@@ -1,6 +1,6 @@
 //! Remembers an outage's root cause and repairs for the recovery notification. The cluster's state no longer has them.
 
-use defib_engine::incident::UNMONITORED_MESSAGE;
+use defib_engine::incident::UNCONFIRMED_RECOVERY_MESSAGE;
 use defib_engine::interface::record::RunOutcome;
 use defib_journal::RecordBody;
 
@@ -107,7 +107,7 @@ impl RecoverySummary {
             matches!(run.outcome, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
         };
         let fix = if is_recovery_unconfirmed {
-            format!("Resolution: unknown. {UNMONITORED_MESSAGE}.")
+            format!("Resolution: unknown. {UNCONFIRMED_RECOVERY_MESSAGE}.")
         } else if let Some(runs) = self.describe_runs(verified) {
             format!("Resolution: defib fixed the problem by running {runs}.")
         } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {

@@ -1,12 +1,12 @@
 //! Notification text: the impact, the evidence, one next step and what defib is doing.
 //!
 //! Each line is a paragraph, and has a kind. Text that may come from a cluster passes through
-//! [`defang`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
+//! [`neutralize_links_and_mentions`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
 //!
 //! The *headline* summarizes a cluster. Its `*_text_parts` fields split the description of the state and of the root
 //! cause into separate facts. A finding's `scope` is its node's name, or `cluster`.
 
-use defib_engine::diagnosis::title_on_platform;
+use defib_engine::diagnosis::adapt_title_to_platform;
 use defib_engine::platform::Platform;
 use defib_engine::reason::join_with_and;
 use defib_formats::sanitize::escape_invisible_chars;
@@ -56,7 +56,7 @@ pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
         scopes.push(&root.scope);
     }
     let platform = Platform::from_keyword(&state.topology.distribution);
-    Some(title_on_platform(finding_title_for_scopes(&root.finding, scopes), &root.finding, platform))
+    Some(adapt_title_to_platform(finding_title_for_scopes(&root.finding, scopes), &root.finding, platform))
 }
 
 /// Returns the start of the title, after the cluster's name.
@@ -80,7 +80,7 @@ pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
 }
 
 /// Returns the start of a title: the cluster's name, with a label if the cluster is simulated.
-pub(super) fn title_subject(state: &ClusterStateJson) -> String {
+pub(super) fn title_cluster_label(state: &ClusterStateJson) -> String {
     if state.simulated { format!("REHEARSAL for cluster \"{}\"", state.cluster) } else { state.cluster.clone() }
 }
 
@@ -121,14 +121,20 @@ pub(super) fn state_lines(
             .first()
             .map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step, state.proposed_run.as_ref()));
         lines.push(trusted_line(NotificationLineKind::NextStep, &step));
-        lines.push(defanged_line(NotificationLineKind::DefibActivity, &headline.activity_sentences));
+        lines.push(line_from_untrusted_text(NotificationLineKind::DefibActivity, &headline.activity_sentences));
     }
     lines.extend_from_slice(updates);
     for problem in &headline.other_problems {
-        lines.push(defanged_line(NotificationLineKind::OtherProblem, &[format!("Other problem: {problem}.")]));
+        lines.push(line_from_untrusted_text(
+            NotificationLineKind::OtherProblem,
+            &[format!("Other problem: {problem}.")],
+        ));
     }
     if let Some(changes) = &headline.recent_changes {
-        lines.push(defanged_line(NotificationLineKind::RecentChanges, &[format!("Recent changes: {changes}")]));
+        lines.push(line_from_untrusted_text(
+            NotificationLineKind::RecentChanges,
+            &[format!("Recent changes: {changes}")],
+        ));
     }
     if headline.health_level != HealthLevel::Healthy {
         let owner = headline.owner_contact.iter().map(|owner| format!("Owner: {owner}"));
@@ -157,7 +163,7 @@ fn summary_lines(state: &ClusterStateJson) -> Vec<NotificationLine> {
         Some(parts) => parts.sentences(),
         None => vec![state.headline.state_description.clone()],
     };
-    simulation.into_iter().chain([defanged_line(NotificationLineKind::Summary, &sentences)]).collect()
+    simulation.into_iter().chain([line_from_untrusted_text(NotificationLineKind::Summary, &sentences)]).collect()
 }
 
 /// Builds a line from defib's own text or the configuration.
@@ -166,8 +172,11 @@ fn trusted_line(kind: NotificationLineKind, text: &str) -> NotificationLine {
 }
 
 /// Builds a line from sentences that may contain text from a cluster.
-fn defanged_line(kind: NotificationLineKind, sentences: &[String]) -> NotificationLine {
-    NotificationLine { kind, sentences: sentences.iter().map(|sentence| single_line(&defang(sentence))).collect() }
+fn line_from_untrusted_text(kind: NotificationLineKind, sentences: &[String]) -> NotificationLine {
+    NotificationLine {
+        kind,
+        sentences: sentences.iter().map(|sentence| single_line(&neutralize_links_and_mentions(sentence))).collect(),
+    }
 }
 
 /// Gives each fact of the cause its own sentence, so that a long line can lose its last facts. Omits the root cause's
@@ -179,7 +188,7 @@ fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
         title.chain(&cause.evidence).chain(&cause.notes).map(|fact| to_sentence(fact)).collect();
     let label = if facts.len() > cause.notes.len() { "Evidence: " } else { "Note: " };
     facts.first_mut()?.insert_str(0, label);
-    Some(defanged_line(NotificationLineKind::Evidence, &facts))
+    Some(line_from_untrusted_text(NotificationLineKind::Evidence, &facts))
 }
 
 /// Labels a step. The step that starts a playbook is reduced to its command, because its text also refers to the
@@ -208,10 +217,10 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
             // Omits the target's response, because Talos responds `stopped` to a container restart.
             let action = format!("{} (run {}).", describe_action(&outcome.action), outcome.run_id);
             return Some(if outcome.outcome() == Some(StepIntentOutcome::Done) {
-                defanged_line(NotificationLineKind::CompletedAction, &[format!("Action: defib {action}")])
+                line_from_untrusted_text(NotificationLineKind::CompletedAction, &[format!("Action: defib {action}")])
             } else {
                 let sentences = [format!("Unconfirmed: defib may have {action}"), to_sentence(&outcome.text)];
-                defanged_line(NotificationLineKind::Failure, &sentences)
+                line_from_untrusted_text(NotificationLineKind::Failure, &sentences)
             });
         }
         RecordBody::RunEnd(run_end) => format!("Failed: {} (run {}).", run_end.text, run_end.run_id),
@@ -221,11 +230,11 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
         RecordBody::Incident(incident) => format!("Stopped: {} (incident {}).", incident.text, incident.incident),
         _ => format!("Stopped: {}", journal_record_line::render_record_line(body)?.text),
     };
-    Some(defanged_line(NotificationLineKind::Failure, &[text]))
+    Some(line_from_untrusted_text(NotificationLineKind::Failure, &[text]))
 }
 
 /// Defangs URLs and mentions, so that no client turns them into links or pings. `root@ops1` is unchanged.
-fn defang(text: &str) -> String {
+fn neutralize_links_and_mentions(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for (index, ch) in text.char_indices() {
         let before = &text[..index];

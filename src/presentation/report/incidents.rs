@@ -66,11 +66,11 @@ pub fn list_incidents(
     let mut incidents: Vec<IncidentListEntry> = Vec::new();
     for (name, history) in JournalHistory::from_rows(page.rows.iter().rev()).clusters {
         let cluster_info = find_cluster_info(&name);
-        let stored_names = renames.stored_names(&name);
+        let name_history = renames.name_history(&name);
         for (id, rows) in &history.incident_rows {
             let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { continue };
             let during =
-                stored_names.iter().rev().filter(|stored| stored.after_seq < last.seq && first.seq < stored.before_seq);
+                name_history.iter().rev().filter(|stored| stored.after_seq < last.seq && first.seq < stored.before_seq);
             incidents.push(IncidentListEntry {
                 cluster: name.clone(),
                 cluster_names_during_incident: during.map(|stored| stored.name.clone()).collect(),

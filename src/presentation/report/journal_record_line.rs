@@ -70,7 +70,9 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
             ("announced", format!("{} {} on {}: {}", record.run_id, record.playbook, record.node, record.text))
         }
         RecordBody::RunStarting(record) => ("decision", describe_run_start(record)),
-        RecordBody::StepOutcome(record) => ("action", format!("{} {}", record.run_id, describe_step(record))),
+        RecordBody::StepOutcome(record) => {
+            ("action", format!("{} {}", record.run_id, describe_step_with_response(record)))
+        }
         RecordBody::RunEnd(record) => {
             ("run", format!("{} {}: {}", record.run_id, describe_run_outcome(record), record.text))
         }
@@ -104,7 +106,7 @@ fn describe_reload(reload: &ConfigReloadBody) -> String {
 }
 
 fn describe_finding(record: &FindingBody) -> String {
-    let finding = finding_label(&record.finding, &record.node_or_cluster);
+    let finding = finding_name_with_scope(&record.finding, &record.node_or_cluster);
     let evidence = &record.evidence;
     match &record.change {
         ConditionChange::Raised => format!("{finding} detected: {evidence}"),
@@ -133,7 +135,7 @@ pub(crate) fn describe_step_outcome(step: &StepOutcomeBody) -> String {
 }
 
 /// `failed to restart the kubelet on cp1: connection refused`.
-pub(super) fn describe_step(step: &StepOutcomeBody) -> String {
+pub(super) fn describe_step_with_response(step: &StepOutcomeBody) -> String {
     let outcome = describe_step_outcome(step);
     // A single word, such as "reset", only repeats the action.
     let is_single_word = step.text.chars().all(|letter| letter.is_ascii_lowercase());
@@ -285,7 +287,7 @@ pub fn cluster_state_line(headline: &ClusterHeadline) -> String {
 }
 
 /// `apiserver-down on cp1`, or `vip-lost` for a finding about the cluster.
-pub fn finding_label(finding: &str, scope: &str) -> String {
+pub fn finding_name_with_scope(finding: &str, scope: &str) -> String {
     if scope == CLUSTER_SCOPE { finding.to_owned() } else { format!("{finding} on {scope}") }
 }
 

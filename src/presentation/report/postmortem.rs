@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actions::IncidentRun;
 use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::FindingKey;
-use defib_engine::incident::{self, UNMONITORED_MESSAGE};
+use defib_engine::incident::{self, UNCONFIRMED_RECOVERY_MESSAGE};
 use defib_engine::interface::record::{IncidentCloseReason, IncidentState};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
@@ -49,7 +49,7 @@ const AVAILABILITY_UNKNOWN: &str = "defib could not determine whether the cluste
 #[derive(Clone, Copy, Debug)]
 pub struct PostmortemInput<'a> {
     /// The cluster's configuration.
-    pub context: ClusterWithOperatingMode<'a>,
+    pub cluster_and_mode: ClusterWithOperatingMode<'a>,
     pub incident: &'a str,
     /// The records of the cluster and of defib itself, oldest first: all records from one hour before the incident
     /// onwards, and only findings from before that.
@@ -88,7 +88,7 @@ struct PostmortemBuilder<'a> {
 /// Builds the postmortem. `None` if no record mentions the incident.
 pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let replayed = JournalHistory::from_rows(input.rows);
-    let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.context.cluster.name))?;
+    let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.cluster_and_mode.cluster.name))?;
     let periods = state_periods::build_state_periods(input);
     // An outage begins with its first evidence, before any finding opens.
     let first_period = periods.iter().rfind(|period| period.from_ms <= builder.incident_began_at_ms);
@@ -106,7 +106,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     Some(IncidentReport {
         api_version: api::API_VERSION,
         simulated: input.simulated,
-        cluster: input.context.cluster.name.clone(),
+        cluster: input.cluster_and_mode.cluster.name.clone(),
         incident: input.incident.to_owned(),
         worst_level: worst.unwrap_or(HealthLevel::Unknown),
         began_at_ms: builder.incident_began_at_ms,
@@ -182,7 +182,7 @@ impl<'a> PostmortemBuilder<'a> {
         };
         for row in input.rows {
             replayed.apply_row(row);
-            let open = || replayed.cluster(&input.context.cluster.name).open_findings();
+            let open = || replayed.cluster(&input.cluster_and_mode.cluster.name).open_findings();
             match &row.body {
                 RecordBody::Finding(record) if record.change == record_body::ConditionChange::Raised => {
                     let Some(key) = restore::parse_finding_key(&record.finding, &record.node_or_cluster) else {
@@ -327,7 +327,7 @@ impl<'a> PostmortemBuilder<'a> {
             let text = match reason {
                 IncidentCloseReason::Resolved => format!("The incident was resolved by {time} UTC"),
                 IncidentCloseReason::Unmonitored => {
-                    format!("The incident was closed at {time} UTC, but {UNMONITORED_MESSAGE}")
+                    format!("The incident was closed at {time} UTC, but {UNCONFIRMED_RECOVERY_MESSAGE}")
                 }
                 IncidentCloseReason::MergedInto(id) => {
                     format!("The incident was merged into {id} at {time} UTC. See that report for the outcome")
@@ -410,7 +410,7 @@ impl<'a> PostmortemBuilder<'a> {
 
     /// Builds a state with all the incident's findings, each with the causes that were open at the same time.
     fn state_with_all_findings(&self) -> ClusterStateJson {
-        let graph = journal_replay::causal_graph(&self.findings, self.input.context);
+        let graph = journal_replay::causal_graph(&self.findings, self.input.cluster_and_mode);
         let were_concurrent = |key: &FindingKey, cause: &FindingKey| {
             self.concurrent_finding_pairs.contains(&(key.clone(), cause.clone()))
         };
@@ -426,10 +426,10 @@ impl<'a> PostmortemBuilder<'a> {
                 .map(|root| synthetic_incident(root, self.findings.keys().cloned().collect()))
                 .into_iter()
                 .collect(),
-            ..self.history.status_without_findings(self.input.context, self.incident_began_at_ms)
+            ..self.history.status_without_findings(self.input.cluster_and_mode, self.incident_began_at_ms)
         };
         api::build_cluster_state(
-            ClusterStateContext::without_daemon(self.input.context, status.evaluated_at),
+            ClusterStateContext::without_daemon(self.input.cluster_and_mode, status.evaluated_at),
             Some(&status),
         )
     }
@@ -495,7 +495,8 @@ fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
     let mut roots: Vec<(FindingKeyJson, Option<HealthLevel>, i64)> = Vec::new();
     let mut changes = Vec::new();
     JournalHistory::replay(input.rows, |replayed, at_ms, _| {
-        changes.push((at_ms, replayed.cluster(&input.context.cluster.name).root_cause_and_level(input.incident)));
+        changes
+            .push((at_ms, replayed.cluster(&input.cluster_and_mode.cluster.name).root_cause_and_level(input.incident)));
     });
     let ends = changes.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([input.journal_end_ms]);
     for ((from_ms, root), until_ms) in changes.iter().zip(ends) {

@@ -54,7 +54,7 @@ impl ClusterStateJson {
                 TEXT_COLUMN,
             );
         }
-        self.push_context(page);
+        self.push_workers_changes_and_owner(page);
     }
 
     /// Adds the cluster's state, who is affected, the cause, and the operator's steps.
@@ -113,7 +113,7 @@ impl ClusterStateJson {
     }
 
     /// Adds the workers, recent changes, the owner and the runbook.
-    fn push_context(&self, page: &mut TerminalPage) {
+    fn push_workers_changes_and_owner(&self, page: &mut TerminalPage) {
         if let Some(workers) = self.lost_workers_summary() {
             page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN);
         }
@@ -273,7 +273,7 @@ impl ClusterStateJson {
         names.into_iter().filter(|name| !indirect.contains(name)).collect()
     }
 
-    fn unchecked_list(&self) -> TitledList {
+    fn skipped_checks_list(&self) -> TitledList {
         let mut list = TitledList::without_entry_count("", "skipped checks");
         self.outages_not_ruled_out().iter().for_each(|text| list.push(&format!("  ? {text}")));
         list
@@ -294,7 +294,7 @@ impl ClusterStateJson {
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
-            let failure = describe_failure_to_run(&scopes);
+            let failure = describe_skipped_check_scopes(&scopes);
             match (findings.len(), findings.first()) {
                 (1, Some(finding)) => format!("the {finding} check {failure}: {}", group[0].message),
                 (count, _) => format!("{count} checks {failure}: {reason}"),
@@ -351,9 +351,9 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     if let Some(reason) = &state.observe_only_reason {
         page.push_line(&format!("  defib is only observing ({reason})"));
     }
-    page.push_list(state.causes_and_effects(invocation));
+    page.push_list(state.causal_chain_list(invocation));
     state.push_layer_table(&mut page);
-    page.push_list(state.unchecked_list());
+    page.push_list(state.skipped_checks_list());
     if unhealthy {
         state.push_monitoring_gaps(&mut page);
     }
@@ -407,7 +407,7 @@ pub fn render_status_screen(
     }
     if !matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
         state.push_layer_table(&mut page);
-        page.push_list(state.unchecked_list());
+        page.push_list(state.skipped_checks_list());
         page.push_list(state.playbook_list());
     }
     page.push_omission_note("");
@@ -428,11 +428,11 @@ pub fn render_explain_screen(
     if let Some(plan) = &state.etcd_restore_plan {
         push_restore_plan(plan, &mut page);
     }
-    page.push_list(state.causes_and_effects(invocation));
+    page.push_list(state.causal_chain_list(invocation));
     if !matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
         state.push_layer_table(&mut page);
     }
-    page.push_list(state.unchecked_list());
+    page.push_list(state.skipped_checks_list());
     let mut lines = page.into_lines();
     // The omission note needs one line.
     let mut rest = TerminalPage::new(max_lines.saturating_sub(lines.len()).max(1));
@@ -454,7 +454,7 @@ pub fn render_status_header(
     if !omit_activity {
         state.push_activity(invocation, &mut page);
     }
-    state.push_context(&mut page);
+    state.push_workers_changes_and_owner(&mut page);
     push_notices(notices, invocation, &mut page);
     if let Some(plan) = &state.etcd_restore_plan {
         push_restore_plan(plan, &mut page);
@@ -481,7 +481,7 @@ fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
 }
 
 impl ClusterStateJson {
-    fn causes_and_effects(&self, invocation: &str) -> TitledList {
+    fn causal_chain_list(&self, invocation: &str) -> TitledList {
         let is_relevant =
             |finding: &OpenFindingJson| finding.is_outage_or_degraded() || self.causes_degradation_or_outage(finding);
         self.findings_list(invocation, "CAUSAL CHAIN (causes before effects)", "findings", is_relevant)
@@ -558,7 +558,7 @@ pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
     let nodes: Vec<&str> = nodes.iter().copied().filter(|node| !node.is_empty()).collect();
     match diagnosis::find_rule(finding) {
         Some(rule) => rule.render_title(&nodes),
-        None => journal_record_line::finding_label(
+        None => journal_record_line::finding_name_with_scope(
             finding,
             if nodes.is_empty() { CLUSTER_SCOPE.to_owned() } else { nodes.join(" ") }.as_str(),
         ),
@@ -576,7 +576,7 @@ pub fn substitute_cli_invocation(text: &str, invocation: &str) -> String {
 }
 
 /// Says where checks could not run. Follows "3 checks".
-fn describe_failure_to_run(scopes: &BTreeSet<&str>) -> String {
+fn describe_skipped_check_scopes(scopes: &BTreeSet<&str>) -> String {
     let nodes: Vec<&str> = scopes.iter().copied().filter(|scope| *scope != CLUSTER_SCOPE).collect();
     if nodes.is_empty() {
         "could not run".to_owned()

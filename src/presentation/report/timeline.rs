@@ -226,7 +226,7 @@ impl TimelineBuilder {
             RecordBody::ClusterChange(change) if change.kind == "workloads" && self.current_seq.is_none() => {
                 self.push_defib_entry(at, format!("detected a change: {}", change.text))
             }
-            RecordBody::PlaybookBlocker(blocker) if self.on_permission_blocker(at, cluster, blocker) => {}
+            RecordBody::PlaybookBlocker(blocker) if self.try_report_would_run(at, cluster, blocker) => {}
             RecordBody::PlaybookBlocker(blocker) if blocker.change == ConditionChange::Raised => {
                 let text = if self.show_blockers {
                     format!("cannot run {} on {} because {}", blocker.playbook, blocker.node, blocker.text)
@@ -362,7 +362,7 @@ impl TimelineBuilder {
 
     /// Whether a playbook lacks only a permission and would otherwise run now. The timeline reports that once. The
     /// entry stays pending, because another record with the same time may add a blocker.
-    fn on_permission_blocker(&mut self, at: UnixMs, cluster: &str, blocker: &BlockerRecordBody) -> bool {
+    fn try_report_would_run(&mut self, at: UnixMs, cluster: &str, blocker: &BlockerRecordBody) -> bool {
         let BlockerRecordBody { playbook, node, .. } = blocker;
         if self.read_only_playbooks.contains(playbook) {
             return false;

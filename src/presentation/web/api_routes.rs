@@ -232,7 +232,7 @@ fn describe_approved_plan(hub: &StatusHub, cluster: &str, reply: &CommandReply) 
     let CommandReply::RunStarted { run_id } = reply else { return None };
     let status = hub.latest_status(cluster).1?;
     let run = status.active_run.as_ref().filter(|run| run.id == *run_id)?;
-    let note = api::follow_up_note(&status).map(|note| format!(". {note}")).unwrap_or_default();
+    let note = api::describe_approved_follow_ups(&status).map(|note| format!(". {note}")).unwrap_or_default();
     Some(format!("run {run_id} is in progress ({} on {} in cluster \"{cluster}\"){note}", run.playbook, run.node))
 }
 

@@ -52,7 +52,7 @@ use crate::status_hub::{StatusHub, StatusHubSettings};
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 /// The query parameter with the nonce of a submitted form, whose result the page then shows.
-const RESULT_PARAMETER: &str = "said";
+const FORM_RESULT_QUERY_PARAM: &str = "said";
 /// The message for a form whose result is no longer kept.
 const RESULT_EXPIRED_TEXT: &str = "The request was submitted. See Events below for the result.";
 
@@ -149,10 +149,10 @@ impl DashboardSite {
             return self.plain_error(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST are allowed");
         }
         match path.split('/').collect::<Vec<_>>().as_slice() {
-            ["", ""] => self.render_on_worker(DashboardSite::index_page).await,
+            ["", ""] => self.render_on_blocking_pool(DashboardSite::index_page).await,
             ["", "findings"] => html_response(
                 StatusCode::OK,
-                page::render_reference_page(&self.cluster_summaries(), self.page_timestamps()),
+                page::render_findings_reference(&self.cluster_summaries(), self.page_timestamps()),
             ),
             ["", "open"] => self.redeem_login_link(query.get_or_empty("key")),
             ["", "events"] => {
@@ -184,22 +184,25 @@ impl DashboardSite {
                 let name = url_decode(name);
                 let id = url_decode(id);
                 let as_markdown = query.get_or_empty("as") == "markdown";
-                self.render_on_worker(move |site| site.incident_page(&name, &id, as_markdown)).await
+                self.render_on_blocking_pool(move |site| site.incident_page(&name, &id, as_markdown)).await
             }
             ["", "clusters", name] => {
                 let window = HistoryWindow::from_name(query.get_or_empty("window"));
-                let result_nonce = query.get_or_empty(RESULT_PARAMETER).to_owned();
+                let result_nonce = query.get_or_empty(FORM_RESULT_QUERY_PARAM).to_owned();
                 let token = self.form_token(headers);
                 let subscription =
                     PageSubscription { cluster: url_decode(name), window, can_submit_commands: token.is_some() };
-                self.render_on_worker(move |site| site.cluster_page(&subscription, &result_nonce, token.as_ref())).await
+                self.render_on_blocking_pool(move |site| {
+                    site.cluster_page(&subscription, &result_nonce, token.as_ref())
+                })
+                .await
             }
             _ => self.not_found(),
         }
     }
 
     /// Renders a page that reads the journal, off the server thread.
-    async fn render_on_worker(
+    async fn render_on_blocking_pool(
         self: &Arc<Self>,
         render: impl FnOnce(&DashboardSite) -> HttpResponse + Send + 'static,
     ) -> HttpResponse {
@@ -437,7 +440,7 @@ impl DashboardSite {
             &state.headline,
             layer_history_rows.unwrap_or_default(),
         );
-        let link = |node: &str| page::logs::log_url_and_time(&self.journal_dir, &cluster.name, node);
+        let link = |node: &str| page::logs::log_page_url_and_last_line_ms(&self.journal_dir, &cluster.name, node);
         let logs: Vec<_> = cluster.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
         Some(render(ClusterPageContext {
             cluster,
@@ -474,7 +477,7 @@ impl DashboardSite {
             ..RecordFilter::default()
         };
         let read = || {
-            let layer_history_rows = layer_health_history::read_rows(&reader, cluster, since_ms, None)?;
+            let layer_history_rows = layer_health_history::read_layer_history_rows(&reader, cluster, since_ms, None)?;
             Ok((layer_history_rows, reader.query_records(MAX_TIMELINE_ROWS, &timeline_filter)?.rows))
         };
         read().map_err(|error: JournalError| error.to_string())

@@ -80,7 +80,7 @@ pub(super) struct HealthLevelPeriod {
 }
 
 /// Reads a cluster's rows between two times, newest first, and the last row before them, which has the initial state.
-pub(super) fn read_rows(
+pub(super) fn read_layer_history_rows(
     reader: &JournalReader,
     cluster: &str,
     from_ms: i64,

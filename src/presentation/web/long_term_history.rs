@@ -48,7 +48,7 @@ pub(super) fn build_incident_report(
 ) -> Result<Option<IncidentReport>, JournalError> {
     let records = incidents::read_incident_records(reader, incident)?;
     Ok(postmortem::build_postmortem(PostmortemInput {
-        context: cluster.with_operating_mode(daemon_settings.mode),
+        cluster_and_mode: cluster.with_operating_mode(daemon_settings.mode),
         incident: &incident.id,
         rows: &records.rows,
         unreadable_journal_row_ids: &records.unreadable_rows.newest_row_ids,

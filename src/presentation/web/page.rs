@@ -41,12 +41,12 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_journal::{DailyUptime, RecordRow};
-pub(super) use findings_reference::render_reference_page;
+pub(super) use findings_reference::render_findings_reference;
 pub(super) use forms::FormToken;
 pub(super) use incident::render_incident_page;
 pub(super) use layout::render_message_page;
 use maud::{Markup, html};
-pub(super) use metric_graphs::{LegendValue, MetricGraphs, MetricGraphsResult};
+pub(super) use metric_graphs::{LegendStatistic, MetricGraphs, MetricGraphsResult};
 pub(super) use overview::{DailyUptimeByCluster, render_overview_page, render_overview_update};
 pub(super) use recovery::render_recovery_page;
 

@@ -8,7 +8,7 @@ use defib_engine::observation::{
     APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, MirrorPod, PodExit, SCHEDULER_POD_NAME,
 };
 use defib_formats::sanitize::sanitize_server_text;
-use defib_node_logs::parsers::secrets::sanitize_error_text;
+use defib_node_logs::parsers::secrets::mask_secrets_and_shorten;
 use serde::Deserialize;
 
 const CONTROL_PLANE_CONTAINERS: [&str; 4] =
@@ -137,7 +137,7 @@ impl Node {
     /// Only the kubelet sets the condition to False. The controller manager sets it to Unknown.
     pub(super) fn not_ready_message(&self) -> Option<String> {
         let condition = self.ready_condition().filter(|condition| condition.status == "False")?;
-        Some(sanitize_error_text(&condition.message))
+        Some(mask_secrets_and_shorten(&condition.message))
     }
 }
 
@@ -242,5 +242,5 @@ pub(super) fn newest_warning(events: &[Event], node_time: SystemTime, max_age: D
         events.iter().filter(is_recent).max_by_key(|event| (event.reason != "BackOff", event.last_timestamp.0))?;
     // The kubelet appends the pod's name and UID to a BackOff message.
     let message = newest.message.split(" in pod ").next().unwrap_or_default();
-    Some(sanitize_error_text(message))
+    Some(mask_secrets_and_shorten(message))
 }

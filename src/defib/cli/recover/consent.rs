@@ -10,7 +10,7 @@ use std::time::Duration;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::safety::blocker::LEADERSHIP_CHECK_NAME;
 use defib_journal::record_body::PauseEntry;
-use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OnDemandPlanJson, UnblockConditionJson};
+use defib_presentation::api::{ClusterStateJson, FindingKeyJson, RecoverPlanJson, UnblockConditionJson};
 use defib_presentation::report::finding_title;
 use tokio::time::Instant;
 
@@ -41,7 +41,7 @@ impl LocalAndDaemonInstant {
 #[derive(Debug)]
 pub(super) struct OperatorConsent {
     /// The plans that were printed and have not run yet.
-    remaining: Vec<OnDemandPlanJson>,
+    remaining: Vec<RecoverPlanJson>,
     printed_at: LocalAndDaemonInstant,
     daemon_instance_id: String,
     pauses: Vec<PauseEntry>,
@@ -81,7 +81,7 @@ impl fmt::Display for ConsentRevocation {
 
 impl OperatorConsent {
     /// Records consent to `plans`, which have just been printed together with `state`.
-    pub(super) fn new(plans: Vec<OnDemandPlanJson>, state: &ClusterStateJson) -> OperatorConsent {
+    pub(super) fn new(plans: Vec<RecoverPlanJson>, state: &ClusterStateJson) -> OperatorConsent {
         OperatorConsent {
             remaining: plans,
             printed_at: LocalAndDaemonInstant::from_cluster_state(state),
@@ -93,16 +93,16 @@ impl OperatorConsent {
     }
 
     /// Whether this plan was printed, with the same actions, and has not run yet.
-    pub(super) fn covers_plan(&self, plan: &OnDemandPlanJson) -> bool {
+    pub(super) fn covers_plan(&self, plan: &RecoverPlanJson) -> bool {
         self.remaining.iter().any(|covered| is_same_plan(covered, plan) && covered.steps == plan.steps)
     }
 
-    pub(super) fn mark_plan_used(&mut self, plan: &OnDemandPlanJson) {
+    pub(super) fn mark_plan_used(&mut self, plan: &RecoverPlanJson) {
         self.remaining.retain(|covered| !is_same_plan(covered, plan));
     }
 
     /// Returns whether a covered plan has only time-based blockers that clear before the consent expires.
-    pub(super) fn should_wait_for_plan(&self, plan: &OnDemandPlanJson, state: &ClusterStateJson) -> bool {
+    pub(super) fn should_wait_for_plan(&self, plan: &RecoverPlanJson, state: &ClusterStateJson) -> bool {
         let time_left = CONSENT_TTL.saturating_sub(self.printed_at.elapsed(state));
         let clears_in_time = |condition: &UnblockConditionJson| match condition {
             UnblockConditionJson::TimePasses { remaining_ms } => Duration::from_millis(*remaining_ms) < time_left,
@@ -149,16 +149,16 @@ fn is_unexplained(state: &ClusterStateJson, key: &FindingKeyJson) -> bool {
 }
 
 /// Returns whether both plans run the same playbook on the same node.
-pub(super) fn is_same_plan(left: &OnDemandPlanJson, right: &OnDemandPlanJson) -> bool {
+pub(super) fn is_same_plan(left: &RecoverPlanJson, right: &RecoverPlanJson) -> bool {
     (&left.playbook, &left.node) == (&right.playbook, &right.node)
 }
 
-pub(super) fn is_read_only(plan: &OnDemandPlanJson) -> bool {
+pub(super) fn is_read_only(plan: &RecoverPlanJson) -> bool {
     plan.risk_level == ActionRiskLevel::ReadOnly.name()
 }
 
 /// Returns whether the operator must type the node name. Unknown risk levels require it too.
-fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
+fn requires_node_name(args: &RecoverArgs, plan: &RecoverPlanJson) -> bool {
     let is_low_risk_repair =
         ActionRiskLevel::from_name(&plan.risk_level).is_some_and(ActionRiskLevel::is_low_risk_repair);
     args.ignore_limits || !(is_low_risk_repair || is_read_only(plan))
@@ -166,9 +166,9 @@ fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
 
 /// Returns the reboot that only etcd leadership blocks, if `transfer` moves that leadership away.
 fn find_reboot_awaiting_leader_move<'a>(
-    transfer: &OnDemandPlanJson,
-    plans: &'a [OnDemandPlanJson],
-) -> Option<&'a OnDemandPlanJson> {
+    transfer: &RecoverPlanJson,
+    plans: &'a [RecoverPlanJson],
+) -> Option<&'a RecoverPlanJson> {
     let check = transfer.passed_checks.iter().find(|passed| passed.check == LEADERSHIP_CHECK_NAME)?;
     let playbook = check.message_values.get("playbook")?.as_str()?;
     let repair = plans.iter().find(|plan| plan.playbook == playbook && plan.node == transfer.node)?;
@@ -179,10 +179,10 @@ fn find_reboot_awaiting_leader_move<'a>(
 /// leadership transfer that it needs.
 pub(super) fn follow_up_plans(
     args: &RecoverArgs,
-    first_plan: &OnDemandPlanJson,
-    plans: &[OnDemandPlanJson],
-) -> Vec<OnDemandPlanJson> {
-    let is_low_risk_repair = |plan: &OnDemandPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
+    first_plan: &RecoverPlanJson,
+    plans: &[RecoverPlanJson],
+) -> Vec<RecoverPlanJson> {
+    let is_low_risk_repair = |plan: &RecoverPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
     let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_low_risk_repair(first_plan);
     if !continues {
         return Vec::new();
@@ -200,7 +200,7 @@ pub(super) fn follow_up_plans(
 }
 
 /// Renders the follow-up plans and the terms of the consent.
-pub(super) fn render_follow_up_plans(follow_ups: &[OnDemandPlanJson]) -> Vec<String> {
+pub(super) fn render_follow_up_plans(follow_ups: &[RecoverPlanJson]) -> Vec<String> {
     let mut lines = Vec::new();
     for plan in follow_ups {
         lines.push(format!("THEN  {} on {}: {}", plan.playbook, plan.node, plan.steps.join(", ")));
@@ -224,8 +224,8 @@ impl RecoverSession<'_> {
     /// Obtains consent to `plan` and its follow-up plans, or returns why it was not given.
     pub(super) async fn obtain_consent(
         &self,
-        plan: &OnDemandPlanJson,
-        follow_ups: &[OnDemandPlanJson],
+        plan: &RecoverPlanJson,
+        follow_ups: &[RecoverPlanJson],
     ) -> Result<(), String> {
         let args = self.args;
         if let Some(node) = &args.confirm
@@ -275,7 +275,7 @@ mod tests {
 
     use super::*;
 
-    fn runnable_plan(playbook: &str, node: &str, risk_level: &str) -> OnDemandPlanJson {
+    fn runnable_plan(playbook: &str, node: &str, risk_level: &str) -> RecoverPlanJson {
         // The API's keys: `called_for` is the trigger, `would` means runnable, and `holds` lists the blockers.
         let fields = json!({
             "playbook": playbook, "node": node, "called_for": null, "steps": ["restart"], "class": risk_level,
@@ -316,7 +316,7 @@ mod tests {
         let blocked_plan = |node, unblocked_by| {
             // `lifts` and `lifted_by` describe what clears the blocker.
             let blocker = json!({"check": "when", "text": "", "lifts": "", "lifted_by": unblocked_by});
-            OnDemandPlanJson {
+            RecoverPlanJson {
                 blockers: vec![serde_json::from_value(blocker).unwrap()],
                 ..runnable_plan("a", node, "service")
             }
@@ -364,7 +364,7 @@ mod tests {
         let follow_ups = |line, repair: &str| {
             let check = json!({"check": LEADERSHIP_CHECK_NAME, "text": "", "figures": {"playbook": repair}});
             let passed_checks = vec![serde_json::from_value(check).unwrap()];
-            let transfer = OnDemandPlanJson { passed_checks, ..runnable_plan("transfer", "cp1", "data") };
+            let transfer = RecoverPlanJson { passed_checks, ..runnable_plan("transfer", "cp1", "data") };
             let covered = follow_up_plans(&parse_args(line), &transfer, &plans);
             Vec::from_iter(covered.iter().map(|plan| format!("{} {}", plan.playbook, plan.node)))
         };
@@ -381,7 +381,7 @@ mod tests {
             { "check": "fresh", "text": "recent" },
             { "check": "undisturbed", "text": "overridden", "overridden": true },
         ]);
-        let plan = OnDemandPlanJson {
+        let plan = RecoverPlanJson {
             passed_checks: serde_json::from_value(checks).unwrap(),
             ..runnable_plan("restart-kubelet", "cp1", "service")
         };
@@ -398,7 +398,7 @@ mod tests {
             consent.covers_plan(&printed) && !consent.covers_plan(&runnable_plan("restart-kubelet", "cp2", "service"))
         );
         assert!(
-            !consent.covers_plan(&OnDemandPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
+            !consent.covers_plan(&RecoverPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
             "a reload changed the steps, so the consent no longer applies"
         );
         consent.mark_plan_used(&printed);

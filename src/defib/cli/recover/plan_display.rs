@@ -10,7 +10,7 @@ use defib_engine::safety::blocker::{
     FAULT_CONFIRMATION_CHECK_NAME, LEADERSHIP_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME,
 };
 use defib_presentation::api::{
-    ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, count_blockers_by_category,
+    ClusterStateJson, FindingKeyJson, HealthLevel, RecoverPlanJson, UnblockCategory, count_blockers_by_category,
     distinct_blockers, is_playbook_inapplicable,
 };
 use defib_presentation::plural::pluralize;
@@ -110,9 +110,9 @@ pub(crate) fn describe_risk_level(name: &str) -> &str {
 }
 
 /// Renders a plan with every check.
-pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
+pub(crate) fn render_plan(plan: &RecoverPlanJson) -> Vec<String> {
     let trigger = match &plan.trigger_finding {
-        Some(finding) => format!("triggered by {}", finding_label(finding)),
+        Some(finding) => format!("triggered by {}", finding_name_with_scope(finding)),
         None => "not triggered by any open finding".to_owned(),
     };
     let label = if plan.is_runnable { "PLAN" } else { "BLOCKED" };
@@ -137,7 +137,7 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
 }
 
 /// Renders a warning for each check that would block an automatic run.
-pub(super) fn render_overridden_checks(plan: &OnDemandPlanJson) -> impl Iterator<Item = String> {
+pub(super) fn render_overridden_checks(plan: &RecoverPlanJson) -> impl Iterator<Item = String> {
     let overridden = plan.passed_checks.iter().filter(|passed| passed.is_overridden);
     overridden.map(|passed| format!("    ! {}: {}", passed.check, passed.text))
 }
@@ -155,10 +155,10 @@ impl PlanFilter<'_> {
     /// shown in full. With `include_untriggered`, or without a name, only triggered plans are shown in full.
     pub(crate) fn split_shown_and_hidden_plans(
         &self,
-        plans: Vec<OnDemandPlanJson>,
-    ) -> (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>) {
+        plans: Vec<RecoverPlanJson>,
+    ) -> (Vec<RecoverPlanJson>, Vec<RecoverPlanJson>) {
         let has_filter = !self.include_untriggered && (self.playbook.is_some() || self.node.is_some());
-        let matches = |plan: &OnDemandPlanJson| {
+        let matches = |plan: &RecoverPlanJson| {
             self.playbook.is_none_or(|name| plan.playbook == name) && self.node.is_none_or(|name| plan.node == name)
         };
         plans.into_iter().filter(matches).partition(|plan| has_filter || plan.trigger_finding.is_some())
@@ -166,7 +166,7 @@ impl PlanFilter<'_> {
 }
 
 /// Renders one line per plan, in the daemon's order: whether it would run, or its first blocker.
-pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a OnDemandPlanJson>) -> Vec<String> {
+pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a RecoverPlanJson>) -> Vec<String> {
     let mut lines = vec!["All playbooks on all nodes, if run manually:".to_owned()];
     let mut heading = "";
     for plan in plans {
@@ -195,8 +195,8 @@ pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a OnDemand
 
 /// Renders the blockers of the plans that an open finding calls for, closest to running first. Omits read-only
 /// playbooks, because they repair nothing.
-pub(crate) fn render_blocked_plans(plans: &[OnDemandPlanJson]) -> Vec<String> {
-    let mut relevant: Vec<&OnDemandPlanJson> =
+pub(crate) fn render_blocked_plans(plans: &[RecoverPlanJson]) -> Vec<String> {
+    let mut relevant: Vec<&RecoverPlanJson> =
         plans.iter().filter(|plan| !plan.is_runnable && would_help_if_unblocked(plan)).collect();
     relevant.sort_by_key(|plan| count_blockers_by_category(&plan.blockers));
     let blocked_plans =
@@ -212,20 +212,20 @@ pub(crate) fn render_blocked_plans(plans: &[OnDemandPlanJson]) -> Vec<String> {
 }
 
 /// Returns whether the plan would change something here if it were not blocked.
-pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
+pub(crate) fn would_help_if_unblocked(plan: &RecoverPlanJson) -> bool {
     !is_playbook_inapplicable(&plan.blockers) && plan.risk_level != ActionRiskLevel::ReadOnly.name()
 }
 
 /// Returns whether the check of two sources is the plan's only blocker that does not clear with time.
-pub(super) fn needs_only_failure_confirmation(plan: &OnDemandPlanJson) -> bool {
+pub(super) fn needs_only_failure_confirmation(plan: &RecoverPlanJson) -> bool {
     let lasting = plan.blockers.iter().filter(|blocker| blocker.unblock_category != UnblockCategory::TimePasses);
     let checks = Vec::from_iter(lasting.map(|blocker| blocker.safety_check_name.as_str()));
     // A leadership transfer is blocked while the reboot that it prepares lacks a source.
     matches!(checks[..], [FAULT_CONFIRMATION_CHECK_NAME | LEADERSHIP_CHECK_NAME])
 }
 
-pub(super) fn failure_declaration_hint(plan: &OnDemandPlanJson) -> String {
-    let OnDemandPlanJson { playbook, node, .. } = plan;
+pub(super) fn failure_declaration_hint(plan: &RecoverPlanJson) -> String {
+    let RecoverPlanJson { playbook, node, .. } = plan;
     format!(
         "Playbook {playbook} needs a second source to confirm that {node} has failed. If you have verified the \
          failure yourself, add --declare-failed {node} (requires a terminal)."
@@ -237,12 +237,12 @@ pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
     (count > 0).then(|| "Use --all to list all playbooks.".to_owned())
 }
 
-fn finding_label(key: &FindingKeyJson) -> String {
-    journal_record_line::finding_label(&key.finding, &key.scope)
+fn finding_name_with_scope(key: &FindingKeyJson) -> String {
+    journal_record_line::finding_name_with_scope(&key.finding, &key.scope)
 }
 
 /// The result if no plan can run: nothing is wrong, or everything is blocked.
-pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDemandPlanJson]) -> RecoverOutcome {
+pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[RecoverPlanJson]) -> RecoverOutcome {
     match (plans, state.headline.health_level) {
         ([], HealthLevel::Healthy | HealthLevel::Risk) => {
             let text = match &state.active_run {
@@ -283,7 +283,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
 }
 
 /// Describes the plan that is closest to running, its blocker, and the option that overrides the blocker.
-fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
+fn blocked_message(plans: &[RecoverPlanJson]) -> String {
     let nearest =
         plans.iter().min_by_key(|plan| (!would_help_if_unblocked(plan), count_blockers_by_category(&plan.blockers)));
     let Some(plan) = nearest else { return "no changes were made".to_owned() };
@@ -305,7 +305,7 @@ fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
 
 /// Returns the progress message. It has no countdown, so that it does not change every second. `is_warmed_up` is false
 /// during the first seconds of probing.
-pub(super) fn progress_message(plans: &[OnDemandPlanJson], is_warmed_up: bool) -> String {
+pub(super) fn progress_message(plans: &[RecoverPlanJson], is_warmed_up: bool) -> String {
     let next = plans
         .iter()
         .find(|plan| plan.blockers.iter().all(|blocker| blocker.unblock_category == UnblockCategory::TimePasses));
@@ -315,7 +315,7 @@ pub(super) fn progress_message(plans: &[OnDemandPlanJson], is_warmed_up: bool) -
     }
 }
 
-pub(super) fn waiting_for_plan_message(plan: &OnDemandPlanJson) -> String {
+pub(super) fn waiting_for_plan_message(plan: &RecoverPlanJson) -> String {
     format!("waiting until {} can run on {} (press Ctrl-C to cancel)", plan.playbook, plan.node)
 }
 

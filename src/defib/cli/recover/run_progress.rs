@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_engine::interface::record::RunOutcome;
 use defib_journal::{JournalReader, RecordBody, StepIntentOutcome};
-use defib_presentation::api::{EventRecordJson, OnDemandPlanJson};
+use defib_presentation::api::{EventRecordJson, RecoverPlanJson};
 use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
@@ -168,7 +168,7 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
     })
 }
 
-fn describe_blockers(plan: &OnDemandPlanJson) -> String {
+fn describe_blockers(plan: &RecoverPlanJson) -> String {
     let blockers: Vec<_> =
         plan.blockers.iter().map(|blocker| format!("{}: {}", blocker.safety_check_name, blocker.text)).collect();
     blockers.join("; ")

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OnDemandPlanJson, UnblockCategory};
+use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, RecoverPlanJson, UnblockCategory};
 
 use super::consent::{self, LocalAndDaemonInstant, OperatorConsent, is_read_only, is_same_plan};
 use super::{DAEMON_POLL_INTERVAL, DiagnosisWithPlans, RecoverOutcome, RecoverSession, is_interactive, plan_display};
@@ -27,9 +27,9 @@ pub(super) const RESULT_READ_ONLY_STEPS_RAN: &str = "told";
 #[derive(Default)]
 struct RecoverProgress {
     /// The plan that was chosen last.
-    plan: Option<OnDemandPlanJson>,
+    plan: Option<RecoverPlanJson>,
     /// The plans that were started. None is offered twice.
-    started: Vec<OnDemandPlanJson>,
+    started: Vec<RecoverPlanJson>,
     run_ids: Vec<String>,
     /// How the last run ended.
     last_outcome: Option<RecoverOutcome>,
@@ -45,14 +45,14 @@ enum RunRequestResult {
     /// `helped` is set if the cluster recovered fully or partially.
     Finished { outcome: RecoverOutcome, helped: bool },
     /// Nothing was started, and these are the plans now.
-    PlanChanged(Vec<OnDemandPlanJson>),
+    PlanChanged(Vec<RecoverPlanJson>),
     /// The daemon refused the run or found nothing to do, and these are the plans now.
-    NotStarted(RecoverOutcome, Vec<OnDemandPlanJson>),
+    NotStarted(RecoverOutcome, Vec<RecoverPlanJson>),
 }
 
 impl RecoverProgress {
     /// Returns the first runnable plan. In multi-step mode, repairs come before read-only plans.
-    fn choose_plan<'a>(&self, plans: &'a [OnDemandPlanJson], multi_step: bool) -> Option<&'a OnDemandPlanJson> {
+    fn choose_plan<'a>(&self, plans: &'a [RecoverPlanJson], multi_step: bool) -> Option<&'a RecoverPlanJson> {
         let ready = plans
             .iter()
             .filter(|plan| plan.is_runnable && !self.started.iter().any(|started| is_same_plan(started, plan)));
@@ -126,7 +126,7 @@ impl RecoverSession<'_> {
             print_wrapped_lines(consent::render_follow_up_plans(&consented_plans).into_iter());
         }
         if self.args.dry_run {
-            let OnDemandPlanJson { playbook, node, .. } = &plan;
+            let RecoverPlanJson { playbook, node, .. } = &plan;
             let text = format!(
                 "no safety check blocks the repair, so defib would run the {playbook} playbook on {node} (dry run)"
             );
@@ -175,7 +175,7 @@ impl RecoverSession<'_> {
     }
 
     /// Suggests `--declare-failed` for the plans that it would unblock, according to a preview with that flag.
-    async fn suggest_failure_declarations(&self, plans: &[OnDemandPlanJson]) {
+    async fn suggest_failure_declarations(&self, plans: &[RecoverPlanJson]) {
         let blocked_plans: Vec<_> =
             plans.iter().filter(|plan| plan_display::needs_only_failure_confirmation(plan)).collect();
         if blocked_plans.is_empty() || self.args.output != OutputFormat::Text {
@@ -192,7 +192,7 @@ impl RecoverSession<'_> {
         print_wrapped_lines(unblocked_plans.map(plan_display::failure_declaration_hint));
     }
 
-    fn replace_plans(&self, diagnosis: DiagnosisWithPlans, plans: Vec<OnDemandPlanJson>) -> DiagnosisWithPlans {
+    fn replace_plans(&self, diagnosis: DiagnosisWithPlans, plans: Vec<RecoverPlanJson>) -> DiagnosisWithPlans {
         let (plans, untriggered_plans) = self.split_off_untriggered_plans(plans);
         DiagnosisWithPlans { plans, untriggered_plans, ..diagnosis }
     }
@@ -272,7 +272,7 @@ impl RecoverSession<'_> {
     /// Requests one run and follows it. The daemon evaluates every safety check again.
     async fn request_run(
         &self,
-        plan: &OnDemandPlanJson,
+        plan: &RecoverPlanJson,
         state: &ClusterStateJson,
         progress: &mut RecoverProgress,
     ) -> Result<RunRequestResult, DaemonClientError> {

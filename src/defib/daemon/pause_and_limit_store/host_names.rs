@@ -18,10 +18,10 @@ impl PauseAndLimitStore {
     /// Replaces the host name in an identity observation with the node name.
     pub(in crate::daemon) fn replace_hostname_with_node_name(&mut self, event: &mut EngineEvent) {
         let EngineEvent::ProbeCompleted(observation) = event else { return };
-        let Some(index) = apply_node_name(&mut self.known_machines, observation) else { return };
+        let Some(index) = apply_node_name(&mut self.known_nodes, observation) else { return };
         self.has_unsaved_machine_identities = true;
         if let Some(KnownNode { cluster, node_name: node, host_name: Some(host_name), .. }) =
-            self.known_machines.get(index)
+            self.known_nodes.get(index)
             && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() })
                 .has_hostname_of_node(node)
         {
@@ -37,28 +37,28 @@ impl PauseAndLimitStore {
         let is_target = |machine: &&KnownNode| {
             machine.is_in_current_config && machine.cluster == cluster && machine.node_name == node
         };
-        self.known_machines.iter().find(is_target)?.host_name.as_deref()
+        self.known_nodes.iter().find(is_target)?.host_name.as_deref()
     }
 }
 
 /// Maps host names in observations to node names as a daemon would, using the journal read-only. If the journal cannot
 /// be read, every host name counts as the first one reported.
 pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
-    let known_machines =
-        JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_machines()).unwrap_or_default();
+    let known_nodes =
+        JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_nodes()).unwrap_or_default();
     let configured_nodes: Vec<KnownNode> = config.clusters.iter().flat_map(configured_machines).collect();
     let highest_run_number = 0;
-    let (_, mut known_machines) =
-        state_transfer_on_rename::detect_renames(&known_machines, &configured_nodes, highest_run_number);
+    let (_, mut known_nodes) =
+        state_transfer_on_rename::detect_renames(&known_nodes, &configured_nodes, highest_run_number);
     let mut observations = observations.to_vec();
     for observation in &mut observations {
-        apply_node_name(&mut known_machines, observation);
+        apply_node_name(&mut known_nodes, observation);
     }
     observations
 }
 
 /// Replaces the reported host name with the node name. Returns the node's index if its host name is new.
-fn apply_node_name(known_machines: &mut [KnownNode], observation: &mut Observation) -> Option<usize> {
+fn apply_node_name(known_nodes: &mut [KnownNode], observation: &mut Observation) -> Option<usize> {
     let Observation {
         target: ProbeTarget::Node(cluster, node),
         outcome: ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity)),
@@ -68,15 +68,12 @@ fn apply_node_name(known_machines: &mut [KnownNode], observation: &mut Observati
         return None;
     };
     let in_cluster = |entry: &KnownNode| entry.is_in_current_config && entry.cluster == *cluster;
-    let is_new_name = pin_and_replace_host_name(
-        known_machines.iter_mut().filter(|entry| in_cluster(entry)).collect(),
-        node,
-        identity,
-    );
+    let is_new_name =
+        pin_and_replace_host_name(known_nodes.iter_mut().filter(|entry| in_cluster(entry)).collect(), node, identity);
     if !is_new_name {
         return None;
     }
-    known_machines.iter().position(|entry| in_cluster(entry) && entry.node_name == *node)
+    known_nodes.iter().position(|entry| in_cluster(entry) && entry.node_name == *node)
 }
 
 /// Finds the node that `identity` belongs to and replaces its host name with the node name. Returns true if this stored

@@ -39,11 +39,10 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
                 && machine.node_name == *node
                 && machine.is_new_uuid(&uuid)
         };
-        let Some(index) = pauses_and_limits.known_machines.iter().position(is_new_uuid) else { return };
+        let Some(index) = pauses_and_limits.known_nodes.iter().position(is_new_uuid) else { return };
         // The engine cannot switch limits during a run. Withholding the observation keeps defib from acting on the
         // node.
-        if has_active_run
-            && pauses_and_limits.known_machines.iter().any(|machine| machine.firmware_uuids.contains(&uuid))
+        if has_active_run && pauses_and_limits.known_nodes.iter().any(|machine| machine.firmware_uuids.contains(&uuid))
         {
             let reason =
                 format!("{node} was renamed; its rate limits will be transferred when the current run finishes");
@@ -52,7 +51,7 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
         }
         let last_run = pauses_and_limits.last_run_number();
         let renames = state_transfer_on_rename::detect_renames_by_uuid(
-            &mut pauses_and_limits.known_machines,
+            &mut pauses_and_limits.known_nodes,
             index,
             &uuid,
             last_run,

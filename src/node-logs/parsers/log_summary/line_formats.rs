@@ -5,9 +5,9 @@ use serde_json::{Map, Value};
 
 use super::NodeClock;
 use crate::parsers::apiserver_exit_reason::parse_cri_line;
-use crate::parsers::apiserver_pod_errors::split_quoted;
-use crate::parsers::fatal_line::parse_fatal_message;
-use crate::parsers::klog::parse_header_time;
+use crate::parsers::apiserver_pod_errors::split_leading_quoted_string;
+use crate::parsers::fatal_line::parse_any_fatal_error;
+use crate::parsers::klog::parse_klog_header_time;
 use crate::parsers::log_time::parse_rfc3339_ms;
 
 /// The JSON fields that add nothing to a quote.
@@ -21,7 +21,7 @@ pub(super) struct ParsedLine {
 }
 
 /// Removes the prefix of the container runtime, the journal or Talos's `Dmesg`, and returns its time.
-pub(super) fn strip_prefix(line: &str) -> (Option<i64>, &str) {
+pub(super) fn split_timestamp_prefix(line: &str) -> (Option<i64>, &str) {
     let dmesg = || {
         let (head, message) = line.split_once("]: ")?;
         Some((parse_rfc3339_ms(head.split_once(": [")?.1)?, message))
@@ -42,7 +42,7 @@ pub(super) fn parse_line(line: &str, clock: NodeClock) -> ParsedLine {
         return parsed;
     }
     let parsed = parse_klog(line, clock).or_else(|| parse_logfmt(line)).unwrap_or_else(|| parse_text(line));
-    match parse_fatal_message(line) {
+    match parse_any_fatal_error(line) {
         Some(text) if parsed.level != Some(LogLevel::Fatal) => {
             let text = if parsed.level.is_none() { parsed.text } else { text };
             ParsedLine { at_ms: parsed.at_ms, level: Some(LogLevel::Fatal), text }
@@ -91,7 +91,7 @@ fn join_fields(message: &str, fields: &Map<String, Value>) -> String {
 }
 
 fn parse_klog(line: &str, clock: NodeClock) -> Option<ParsedLine> {
-    let at_ms = parse_header_time(line, clock.now_ms)? - clock.utc_offset_ms;
+    let at_ms = parse_klog_header_time(line, clock.now_ms)? - clock.utc_offset_ms;
     let text = unquote_message(line.split_once("] ")?.1);
     Some(ParsedLine { at_ms: Some(at_ms), level: parse_level(line.get(..1)?), text })
 }
@@ -105,8 +105,8 @@ fn parse_logfmt(line: &str) -> Option<ParsedLine> {
 
 /// Turns `"MESSAGE" err="ERROR" …` into `MESSAGE: ERROR`.
 fn unquote_message(text: &str) -> String {
-    let Some((message, fields)) = split_quoted(text) else { return text.to_owned() };
-    match [" err=", " error="].into_iter().find_map(|key| split_quoted(fields.split_once(key)?.1)) {
+    let Some((message, fields)) = split_leading_quoted_string(text) else { return text.to_owned() };
+    match [" err=", " error="].into_iter().find_map(|key| split_leading_quoted_string(fields.split_once(key)?.1)) {
         Some((error, _)) => format!("{message}: {error}"),
         None => message + fields,
     }

@@ -52,7 +52,10 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
     if let Some(run) = &status.active_run {
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
-            return (format!("{phase} ({} on {}, run ID {}).", run.playbook, run.node, run.id), follow_up_note(status));
+            return (
+                format!("{phase} ({} on {}, run ID {}).", run.playbook, run.node, run.id),
+                describe_approved_follow_ups(status),
+            );
         }
         let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
         return (format!("has scheduled {label}, which {phase}."), run.effect_description.map(str::to_owned));
@@ -72,7 +75,7 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
         return ("cannot act without network connectivity.".to_owned(), Some(warning.to_owned()));
     }
     if !status.approved_follow_ups.is_empty() {
-        return ("is waiting until the next approved repair can run.".to_owned(), follow_up_note(status));
+        return ("is waiting until the next approved repair can run.".to_owned(), describe_approved_follow_ups(status));
     }
     let mut check_results = status.playbook_decisions.iter().map(|decision| &decision.check_results);
     if check_results.all(|results| results.is_not_applicable()) {
@@ -84,7 +87,7 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
 }
 
 /// Names the approved runs that have not begun.
-pub(crate) fn follow_up_note(status: &ClusterStatus) -> Option<String> {
+pub(crate) fn describe_approved_follow_ups(status: &ClusterStatus) -> Option<String> {
     let runs = &status.approved_follow_ups;
     (!runs.is_empty()).then(|| format!("Next, if still needed: {}.", describe_follow_ups(runs)))
 }

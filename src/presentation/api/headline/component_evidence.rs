@@ -23,7 +23,7 @@ pub(super) fn describe_log_quotes(status: &ClusterStatus, cause: &str) -> Vec<St
 }
 
 /// Whether the failing node runs another version or image than all healthy nodes.
-pub(super) fn runs_other_version(status: &ClusterStatus) -> bool {
+pub(super) fn failing_node_version_differs(status: &ClusterStatus) -> bool {
     status.component_evidence.differences.iter().any(|difference| {
         matches!(
             difference.kind,

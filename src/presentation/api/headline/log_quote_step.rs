@@ -22,7 +22,7 @@ fn step_for_quote(quote: &LogQuote, platform: Platform) -> Option<String> {
 }
 
 /// Whether the best quote names a kind of problem, so that the steps need not list what the logs might say.
-pub(super) fn is_problem_named(status: &ClusterStatus) -> bool {
+pub(super) fn top_log_quote_names_cause(status: &ClusterStatus) -> bool {
     let best = status.component_evidence.log_quotes.first();
     best.is_some_and(|quote| quote.needs_troubleshooting_step && quote.class.identifies_cause())
 }

@@ -9,7 +9,7 @@ use defib_engine::interface::status::{ClusterStatus, Finding};
 
 use super::activity::playbook_awaiting_recover_command;
 use super::down_ports::{PortAvailability, commands_in, has_command};
-use super::log_quote_step::{is_problem_named, step_for_damaged_data, steps_for_quotes};
+use super::log_quote_step::{step_for_damaged_data, steps_for_quotes, top_log_quote_names_cause};
 use crate::api::{ClusterWithOperatingMode, HealthLevel, blockers};
 
 /// The first step if the root cause began on most nodes at once, and no log shows why.
@@ -46,15 +46,15 @@ pub(super) fn build_next_steps(
     follows_config_change: bool,
 ) -> Vec<String> {
     let node_under_repair = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
-    let can_quote_explain_root = root_cause.is_some_and(leaves_cause_open);
+    let can_quote_explain_root = root_cause.is_some_and(has_unspecified_cause);
     let root_node = root_cause.and_then(|root| root.subject.node());
     let has_several_nodes = other_problems.iter().flatten().any(|key| key.subject.node() != root_node);
     let steps_for = |key: &FindingKey| {
         if node_under_repair.is_some() && key.subject.node() == node_under_repair {
             return Vec::new();
         }
-        let mut steps = outstanding_next_steps(cluster_and_mode, status, key);
-        if Some(key) == root_cause && can_quote_explain_root && is_problem_named(status) {
+        let mut steps = next_steps_with_templates(cluster_and_mode, status, key);
+        if Some(key) == root_cause && can_quote_explain_root && top_log_quote_names_cause(status) {
             steps.retain(|(template, _)| !is_superseded_by_log_quote(template));
         }
         label_with_node(steps, key.subject.node().filter(|_| has_several_nodes))
@@ -112,7 +112,7 @@ fn log_quote_steps(
     is_root_open: bool,
 ) -> Vec<String> {
     let platform = cluster_and_mode.cluster.detected_environment(status).platform;
-    if root_cause.is_some_and(leaves_cause_open) {
+    if root_cause.is_some_and(has_unspecified_cause) {
         steps_for_quotes(status, platform)
     } else if is_root_open {
         Vec::new()
@@ -190,7 +190,7 @@ fn is_failover_overdue(status: &ClusterStatus, limit: Duration) -> bool {
 }
 
 /// Whether the finding says that a node or program fails, but not why. The other findings have more specific steps.
-fn leaves_cause_open(key: &FindingKey) -> bool {
+fn has_unspecified_cause(key: &FindingKey) -> bool {
     let is_resource = |component| {
         component < Component::Machine
             || matches!(component, Component::EtcdMemory | Component::EtcdWal | Component::ApiserverMemory)
@@ -277,14 +277,14 @@ pub fn next_steps_for_finding(
     status: &ClusterStatus,
     key: &FindingKey,
 ) -> Vec<String> {
-    outstanding_next_steps(cluster_and_mode, status, key)
+    next_steps_with_templates(cluster_and_mode, status, key)
         .iter()
         .map(|(_, step)| cluster_and_mode.add_cluster_flag_to_commands(step))
         .collect()
 }
 
 /// Returns a finding's outstanding steps, each as the rule's template and as rendered text.
-pub(in crate::api) fn outstanding_next_steps(
+pub(in crate::api) fn next_steps_with_templates(
     cluster_and_mode: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     key: &FindingKey,

@@ -61,10 +61,10 @@ pub(super) fn describe_state(
         }
         HealthLevel::Risk => {
             let (top_risk, other_risks_note) = describe_risks(status, risks).unzip();
-            api_is_up(top_risk, [other_risks_note.flatten(), instability_note])
+            api_up_text_parts(top_risk, [other_risks_note.flatten(), instability_note])
         }
         HealthLevel::Degraded => {
-            api_is_up(describe_degradation(status), [describe_redundancy(status), instability_note])
+            api_up_text_parts(describe_degradation(status), [describe_redundancy(status), instability_note])
         }
         HealthLevel::Outage if super::working_api_evidence(status).is_some() => {
             HeadlineTextParts::from_statement("defib cannot reach any API server directly")
@@ -77,7 +77,7 @@ fn with_notes(statement: &str, notes: impl IntoIterator<Item = String>) -> Headl
     HeadlineTextParts { notes: notes.into_iter().collect(), ..HeadlineTextParts::from_statement(statement) }
 }
 
-fn api_is_up(problem: Option<String>, notes: [Option<String>; 2]) -> HeadlineTextParts {
+fn api_up_text_parts(problem: Option<String>, notes: [Option<String>; 2]) -> HeadlineTextParts {
     let mut parts = with_notes("The API is up", notes.into_iter().flatten());
     parts.full_sentence.extend(problem.iter().map(|problem| format!(", but {problem}")));
     HeadlineTextParts { problem, ..parts }
@@ -117,11 +117,11 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     }
     let has_outage_or_degradation =
         status.currently_occurring_findings().any(|finding| finding.severity.is_outage_or_degraded());
-    if !has_outage_or_degradation || health_level::has_unknown_apiserver(status) {
+    if !has_outage_or_degradation || health_level::has_apiserver_in_unknown_state(status) {
         return None;
     }
     let total = status.apiserver_nodes().count();
-    Some(match health_level::working_apiserver_count(status) {
+    Some(match health_level::surviving_apiserver_count(status) {
         Some(1) if total > 1 => match status.api_route.ready_apiserver_nodes.as_slice() {
             [only] => format!("Only the API server on {only} is healthy, so do not restart {only}."),
             _ => "Only one API server is healthy. If it fails, the API goes down.".to_owned(),

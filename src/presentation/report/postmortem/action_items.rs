@@ -15,12 +15,12 @@ impl<'a> PostmortemBuilder<'a> {
     /// Lists what is still wrong, how to prevent a recurrence, and what defib is waiting for.
     pub(super) fn action_items(&self) -> Vec<ReportStatement> {
         let node_metrics = vm_details::vm_details_by_node(self.input.rows.iter().map(|row| &row.body));
-        let recorded = self.history.status_without_findings(self.input.context, self.incident_began_at_ms);
+        let recorded = self.history.status_without_findings(self.input.cluster_and_mode, self.incident_began_at_ms);
         let status = ClusterStatus { node_metrics, ..recorded };
         let mut lines: Vec<ReportStatement> = Vec::new();
         let mut push_item = |text: String, key: &FindingKey, rows: Vec<i64>| {
             lines.push(cited_statement(text, rows.clone()));
-            let steps = api::next_steps_for_finding(self.input.context, &status, key);
+            let steps = api::next_steps_for_finding(self.input.cluster_and_mode, &status, key);
             lines.extend(
                 steps
                     .into_iter()
@@ -69,7 +69,7 @@ impl<'a> PostmortemBuilder<'a> {
         }
         let mut open = self.history.open_findings();
         open.retain(|_, raised| !raised.is_flapping);
-        let causes = journal_replay::causal_graph(&open, self.input.context);
+        let causes = journal_replay::causal_graph(&open, self.input.cluster_and_mode);
         let is_severe = |key: &FindingKey| HealthLevel::from_rule_name(key.rule_name) >= Some(HealthLevel::Degraded);
         open.into_iter().filter(|(key, _)| is_severe(key) && !causes.causes(key).iter().any(is_severe)).collect()
     }

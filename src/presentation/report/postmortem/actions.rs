@@ -16,7 +16,7 @@ use super::time_format::format_duration;
 use super::would_have_run::is_disallowed_by_config;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
-use crate::report::journal_record_line::{describe_run_outcome, describe_step, summarize_checks};
+use crate::report::journal_record_line::{describe_run_outcome, describe_step_with_response, summarize_checks};
 
 /// Maximum number of reasons listed for why nothing was done.
 const MAX_REASONS: usize = 8;
@@ -40,7 +40,7 @@ impl IncidentRun<'_> {
 
     /// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
     fn succeeded(&self) -> Option<bool> {
-        let (_, result) = self.history.result.as_ref()?;
+        let (_, result) = self.history.end_record.as_ref()?;
         match result.outcome()? {
             RunOutcome::Interrupted => None,
             RunOutcome::Recovered | RunOutcome::PartiallyRecovered => Some(true),
@@ -51,7 +51,7 @@ impl IncidentRun<'_> {
     /// Returns the sequence numbers of the journal rows that started and ended the run.
     pub(super) fn row_seqs(&self) -> Vec<i64> {
         let mut rows = vec![self.history.start_position().seq];
-        if let Some((row, _)) = &self.history.result {
+        if let Some((row, _)) = &self.history.end_record {
             rows.push(row.seq);
         }
         rows
@@ -75,9 +75,9 @@ impl IncidentRun<'_> {
         let nested =
             |text, row: &RecordSeqAndTime| ReportStatement { indent_level: 1, ..cited_statement(text, [row.seq]) };
         for (row, step) in self.history.step_outcomes.iter().filter(|(_, step)| !step.is_log_collection_step()) {
-            lines.push(nested(format!("defib {}", describe_step(step)), row));
+            lines.push(nested(format!("defib {}", describe_step_with_response(step)), row));
         }
-        lines.push(match &self.history.result {
+        lines.push(match &self.history.end_record {
             Some((row, run)) => match run.outcome() {
                 Some(RunOutcome::Recovered) => nested(format!("Verified: {}", run.text), row),
                 Some(RunOutcome::PartiallyRecovered) => nested(format!("Partially fixed: {}", run.text), row),
@@ -276,7 +276,7 @@ fn timed_blockers<'a>(
     let is_self_blocked = |row: &RecordSeqAndTime, blocker: &BlockerRecordBody| {
         let is_same_playbook_and_node =
             |run: &&RunHistory| (&run.start().playbook, &run.start().node) == (&blocker.playbook, &blocker.node);
-        let mut ends = cluster.runs.iter().filter(is_same_playbook_and_node).filter_map(|run| run.result.as_ref());
+        let mut ends = cluster.runs.iter().filter(is_same_playbook_and_node).filter_map(|run| run.end_record.as_ref());
         blocker.check == RATE_LIMIT_CHECK_NAME
             && ends.any(|(end, run)| {
                 row.at_ms <= end.at_ms

@@ -20,7 +20,7 @@ impl PostmortemBuilder<'_> {
     /// The findings that were open when the incident began.
     fn findings_open_at_start(&self) -> BTreeMap<FindingKey, RaisedFinding> {
         let earlier = self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms);
-        JournalHistory::from_rows(earlier).cluster(&self.input.context.cluster.name).open_findings()
+        JournalHistory::from_rows(earlier).cluster(&self.input.cluster_and_mode.cluster.name).open_findings()
     }
 
     /// What had been wrong for more than an hour before the incident, and what changed in that hour.

@@ -67,7 +67,7 @@ impl OutageSpan {
 pub(super) fn build_state_periods(input: PostmortemInput<'_>) -> Vec<ClusterStatePeriod> {
     let mut periods: Vec<ClusterStatePeriod> = Vec::new();
     JournalHistory::replay(input.rows, |history, at_ms, seq| {
-        let cluster = history.cluster(&input.context.cluster.name);
+        let cluster = history.cluster(&input.cluster_and_mode.cluster.name);
         let mut next = if cluster.is_being_monitored {
             observed_period(cluster, input, at_ms, seq)
         } else {
@@ -103,11 +103,11 @@ fn backdate(periods: &mut Vec<ClusterStatePeriod>, next: &mut ClusterStatePeriod
 
 /// Returns the period that starts at this record.
 fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: i64, seq: i64) -> ClusterStatePeriod {
-    let status = cluster.status_from_findings(input.context, input.checks_own_connectivity, at_ms);
+    let status = cluster.status_from_findings(input.cluster_and_mode, input.checks_own_connectivity, at_ms);
     let (level, state_description) = match &cluster.last_recorded_state {
         Some((_, recorded)) => (HealthLevel::from_name(&recorded.health_level), recorded.summary.clone()),
         None => {
-            let headline = build_headline(input.context, Some(&status));
+            let headline = build_headline(input.cluster_and_mode, Some(&status));
             (Some(headline.health_level), headline.state_description)
         }
     };

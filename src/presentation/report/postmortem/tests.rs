@@ -42,7 +42,7 @@ fn postmortem_from_rows(rows: &[RecordRow], corrupt_row_seqs: &[i64]) -> Option<
         ..MonitoredClusterInfo::default()
     };
     let postmortem = build_postmortem(PostmortemInput {
-        context: cluster.with_operating_mode(OperatingMode::Act),
+        cluster_and_mode: cluster.with_operating_mode(OperatingMode::Act),
         incident: "I-1",
         rows,
         unreadable_journal_row_ids: corrupt_row_seqs,

@@ -24,7 +24,7 @@ impl ClusterStateJson {
         };
         let prefix = format!("{} {} ({}{when})", level.symbol(), title.to_uppercase(), self.cluster);
         let line = |sentence: &str| format!("{prefix}: {}", self.uncapitalize(sentence));
-        let Some(parts) = self.headline.displayed_sentence_and_notes() else {
+        let Some(parts) = self.headline.displayed_text_parts() else {
             return (line(sentences.trim_end_matches('.')), None);
         };
         // `statement` is the main clause, such as "the API is up". A `problem` or a `reason` may follow it.
@@ -40,7 +40,7 @@ impl ClusterStateJson {
 
     /// Returns the sentences of the summary that the [status line](Self::status_line) omits.
     pub(super) fn summary_omitted_from_status_line(&self) -> Option<String> {
-        let notes = &self.headline.displayed_sentence_and_notes()?.notes;
+        let notes = &self.headline.displayed_text_parts()?.notes;
         if notes.is_empty() { None } else { Some(notes.join(" ")) }
     }
 

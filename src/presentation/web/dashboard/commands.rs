@@ -8,7 +8,7 @@ use hyper::header::HeaderMap;
 use super::super::forms::{self, RecoverOptions};
 use super::super::request_guard::{FormData, RequestRejection, url_decode, url_encode};
 use super::super::{HttpResponse, page};
-use super::{DashboardSite, RESULT_PARAMETER, html_response, redirect};
+use super::{DashboardSite, FORM_RESULT_QUERY_PARAM, html_response, redirect};
 
 /// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
 const MAX_NONCE_BYTES: usize = 96;
@@ -98,6 +98,6 @@ impl DashboardSite {
             };
             self.submissions.set_result(nonce, &result_message);
         }
-        redirect(&format!("{back_url}?{RESULT_PARAMETER}={}", url_encode(nonce)))
+        redirect(&format!("{back_url}?{FORM_RESULT_QUERY_PARAM}={}", url_encode(nonce)))
     }
 }

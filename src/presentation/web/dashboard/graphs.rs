@@ -4,7 +4,7 @@ use defib_journal::metric_history::SAMPLE_INTERVAL_MS;
 use defib_journal::{JournalReader, RecordRow};
 
 use super::super::layer_health_history::{self, HistoryWindow};
-use super::super::page::{LegendValue, MetricGraphs, MetricGraphsResult};
+use super::super::page::{LegendStatistic, MetricGraphs, MetricGraphsResult};
 use super::DashboardSite;
 use crate::api::{ClusterHeadline, HealthLevel, IncidentReport};
 
@@ -34,9 +34,9 @@ impl DashboardSite {
         let span_ms = if is_short { short_span_ms } else { window.max_duration_ms() };
         let history = self.metric_history.as_ref()?;
         let complete = |graphs: MetricGraphs| {
-            let from_ms = if window == HistoryWindow::Auto { start_of_content(&graphs) } else { graphs.from_ms };
+            let from_ms = if window == HistoryWindow::Auto { first_plotted_at_ms(&graphs) } else { graphs.from_ms };
             let week = history.read(cluster, until_ms - HistoryWindow::Week.max_duration_ms(), until_ms)?;
-            Ok(MetricGraphs { from_ms, trend_series: Some(week), legend_value: LegendValue::Latest, ..graphs })
+            Ok(MetricGraphs { from_ms, trend_series: Some(week), legend_statistic: LegendStatistic::Latest, ..graphs })
         };
         Some(self.read_graphs(cluster, until_ms - span_ms, until_ms, rows)?.and_then(complete))
     }
@@ -51,8 +51,8 @@ impl DashboardSite {
         let from_ms = report.began_at_ms - INCIDENT_MARGIN_MS;
         let until_ms = report.ended_at_ms.map_or(now_ms, |ended_at_ms| (ended_at_ms + INCIDENT_MARGIN_MS).min(now_ms));
         // The report was just read from the same journal. If this fails nevertheless, the graphs have no marks.
-        let rows =
-            layer_health_history::read_rows(reader, &report.cluster, from_ms, Some(until_ms)).unwrap_or_default();
+        let rows = layer_health_history::read_layer_history_rows(reader, &report.cluster, from_ms, Some(until_ms))
+            .unwrap_or_default();
         self.read_graphs(&report.cluster, from_ms, until_ms, &rows)
     }
 
@@ -75,13 +75,13 @@ impl DashboardSite {
             thresholds: status.map(|status| status.metric_thresholds).unwrap_or_default(),
             unhealthy_periods: layer_health_history::unhealthy_periods(rows, from_ms, until_ms),
             actions,
-            legend_value: LegendValue::Peak,
+            legend_statistic: LegendStatistic::Peak,
         }))
     }
 }
 
 /// Returns the time of the first sample or mark, so that the graphs of a new daemon are not mostly empty.
-fn start_of_content(graphs: &MetricGraphs) -> i64 {
+fn first_plotted_at_ms(graphs: &MetricGraphs) -> i64 {
     let first_sample = graphs.series.samples.first().map(|sample| sample.at_ms);
     let periods = graphs.unhealthy_periods.iter().map(|period| period.from_ms);
     let actions = graphs.actions.iter().map(|(at_ms, _)| *at_ms);

@@ -11,7 +11,7 @@ use super::{ClusterSummary, PageTimestamps, components, layout};
 use crate::api::{HealthLevel, group_by_key};
 
 /// Renders the page, with each finding at the anchor `#NAME`.
-pub(in super::super) fn render_reference_page(clusters: &[ClusterSummary], timestamps: PageTimestamps) -> String {
+pub(in super::super) fn render_findings_reference(clusters: &[ClusterSummary], timestamps: PageTimestamps) -> String {
     let mut rules: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.to_vec();
     rules.sort_by_key(|rule| rule.layer());
     let layers: Vec<(StackLayer, Vec<&DiagnosisRule>)> = group_by_key(rules.iter().map(|rule| (rule.layer(), *rule)));
@@ -124,7 +124,7 @@ mod tests {
             monotonic_now: MonotonicTime(0),
             simulated: false,
         };
-        render_reference_page(&clusters.iter().map(summary).collect::<Vec<_>>(), timestamps)
+        render_findings_reference(&clusters.iter().map(summary).collect::<Vec<_>>(), timestamps)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let ClusterHeadline { health_level, impact, since_ms, .. } = &ctx.state.headline;
     let (level, title, sentence) = ctx.state.headline.level_title_and_sentence();
-    let (sentence, details) = match ctx.state.headline.displayed_sentence_and_notes() {
+    let (sentence, details) = match ctx.state.headline.displayed_text_parts() {
         Some(parts) => (format!("{}.", parts.full_sentence), parts.notes.join(" ")),
         None => (sentence.to_owned(), String::new()),
     };

@@ -17,7 +17,11 @@ const MAX_SEARCH_BYTES: u64 = 4 << 20;
 
 /// Returns the URL of a node's log page, and the time of its last line in Unix milliseconds. `None` if there is no
 /// line.
-pub(in super::super) fn log_url_and_time(journal_dir: &Path, cluster: &str, node: &str) -> Option<(String, i64)> {
+pub(in super::super) fn log_page_url_and_last_line_ms(
+    journal_dir: &Path,
+    cluster: &str,
+    node: &str,
+) -> Option<(String, i64)> {
     let last_ms =
         ReceivedLogsRoot::in_journal_dir(journal_dir).node_log(cluster, node).last_received_at_ms().ok()??;
     Some((format!("/clusters/{}/logs/{}", url_encode(cluster), url_encode(node)), last_ms))
@@ -34,12 +38,13 @@ pub(in super::super) fn render_log_page(
 ) -> Option<String> {
     let cluster = &cluster_info.name;
     let logs_root = ReceivedLogsRoot::in_journal_dir(journal_dir);
-    let node_link = log_url_and_time(journal_dir, cluster, node);
+    let node_link = log_page_url_and_last_line_ms(journal_dir, cluster, node);
     if node.is_empty() || node_link.is_none() && !cluster_info.nodes.iter().any(|name| name == node) {
         return None;
     }
     let other_nodes = cluster_info.nodes.iter().filter(|name| *name != node);
-    let other_nodes = other_nodes.filter_map(|name| Some((name, log_url_and_time(journal_dir, cluster, name)?.0)));
+    let other_nodes =
+        other_nodes.filter_map(|name| Some((name, log_page_url_and_last_line_ms(journal_dir, cluster, name)?.0)));
     let main = html! {
         section.card #logs {
             h1 { "Logs for " (node) }

@@ -33,14 +33,14 @@ pub(in super::super) struct MetricGraphs {
     pub(in super::super) unhealthy_periods: Vec<HealthLevelPeriod>,
     /// The time and description of each action.
     pub(in super::super) actions: Vec<(i64, String)>,
-    pub(in super::super) legend_value: LegendValue,
+    pub(in super::super) legend_statistic: LegendStatistic,
 }
 
 pub(in super::super) type MetricGraphsResult = Result<MetricGraphs, MetricHistoryError>;
 
 /// The value that follows a node's name below a graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum LegendValue {
+pub(in super::super) enum LegendStatistic {
     Latest,
     Peak,
 }
@@ -100,9 +100,9 @@ fn render_graphs(graphs: &MetricGraphsResult, nodes: &[String], text_without_dat
             @if !graphs.actions.is_empty() { span { i.action aria-hidden="true" {} "action by defib" } }
             span {
                 "Each point is the peak of its interval. The numbers below a graph are "
-                @match graphs.legend_value {
-                    LegendValue::Latest => "its latest values.",
-                    LegendValue::Peak => "its peaks.",
+                @match graphs.legend_statistic {
+                    LegendStatistic::Latest => "its latest values.",
+                    LegendStatistic::Peak => "its peaks.",
                 }
             }
         }

@@ -6,7 +6,7 @@ use defib_system::wall_clock;
 use maud::{Markup, html};
 
 use super::axis::{MetricUnit, ValueAxis};
-use super::{LegendValue, MetricGraphs};
+use super::{LegendStatistic, MetricGraphs};
 
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 200.0;
@@ -145,9 +145,9 @@ impl LineChart<'_> {
     }
 
     fn legend_value(&self, line: &ChartLine<'_>) -> String {
-        let value = match self.graphs.legend_value {
-            LegendValue::Peak => line.peak_between(i64::MIN, i64::MAX),
-            LegendValue::Latest => {
+        let value = match self.graphs.legend_statistic {
+            LegendStatistic::Peak => line.peak_between(i64::MIN, i64::MAX),
+            LegendStatistic::Latest => {
                 let is_recent = |at_ms: i64| self.graphs.until_ms - at_ms < 2 * self.graphs.series.interval_ms;
                 line.points.last().filter(|(at_ms, _)| is_recent(*at_ms)).map(|(_, value)| *value)
             }

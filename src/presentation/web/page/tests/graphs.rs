@@ -19,7 +19,7 @@ fn graphs_of(span_ms: i64, series: MetricSeries) -> MetricGraphs {
         thresholds: MetricThresholds { fsync_p99: Duration::from_millis(100), ..MetricThresholds::default() },
         unhealthy_periods: Vec::new(),
         actions: Vec::new(),
-        legend_value: LegendValue::Latest,
+        legend_statistic: LegendStatistic::Latest,
     }
 }
 
