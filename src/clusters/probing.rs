@@ -284,7 +284,7 @@ impl ClusterObserver {
             }
             _ => {
                 let lookback_start = started_at.checked_sub(OWN_DELAY_LOOKBACK).unwrap_or(started_at);
-                probe.lock_timeout().next_timeouts(kind, own_delay::delay_allowance(lookback_start))
+                probe.lock_timeout().next_timeouts(kind, own_delay::delay_to_allow_in_timeout(lookback_start))
             }
         };
         let outcome = timeout_clock::timeout(

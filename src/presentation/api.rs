@@ -46,7 +46,7 @@ pub use headline::{
     build_headline, next_steps_for_finding,
 };
 pub(crate) use headline::{
-    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay,
+    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_symptom_without_cause, is_within_debounce_delay,
 };
 pub(crate) use headline::{describe_approved_follow_ups, working_api_evidence};
 pub use health_level::HealthLevel;

@@ -12,7 +12,7 @@ pub struct AvailabilitySample {
     /// Whether users can write through the VIP.
     pub accepts_writes: bool,
     /// The etcd members in the quorum, with one bit for each node number.
-    pub voter_bits: u64,
+    pub quorum_member_bitmask: u64,
     /// The number of the node that holds the VIP.
     pub vip_holder: Option<u64>,
     /// The state from which the next time step draws its random numbers.
@@ -25,7 +25,7 @@ impl ClusterModel {
         AvailabilitySample {
             at: self.now,
             accepts_writes: self.accepts_writes(),
-            voter_bits: voters.map(|node| 1_u64 << node.number).sum(),
+            quorum_member_bitmask: voters.map(|node| 1_u64 << node.number).sum(),
             vip_holder: self.vip.holder.as_ref().and_then(|name| self.nodes.get(name)).map(|node| node.number),
             rng: self.rng.clone(),
         }

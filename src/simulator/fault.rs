@@ -345,13 +345,13 @@ impl ClusterModel {
         if self.try_set_cluster_fault(fault, active) {
             return;
         }
-        if let Some(effect) = hypervisor_effect(fault.kind, self.hypervisor.is_some()) {
+        if let Some(effect) = vm_fault_for(fault.kind, self.hypervisor.is_some()) {
             self.set_vm_fault(&fault.node, effect, active);
             return;
         }
         let now = self.now;
         if let Some(node) = self.nodes.get_mut(&fault.node) {
-            set_process_fault(node, fault.kind, active, now);
+            set_process_or_machine_fault(node, fault.kind, active, now);
         }
     }
 
@@ -398,7 +398,7 @@ fn insert_or_remove<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
 }
 
 /// Starts or ends a fault of a node's processes.
-fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, now: MonotonicTime) {
+fn set_process_or_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, now: MonotonicTime) {
     let running = ProcessState::RunningSince(now);
     match kind {
         FaultKind::KillEtcd if active => node.kill_etcd(now),
@@ -495,7 +495,7 @@ fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
 
 /// Returns the effect of a fault on the VM or its host, if any. With a hypervisor, `power-off` means that an operator
 /// stopped the VM.
-fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
+fn vm_fault_for(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
     Some(match kind {
         FaultKind::PowerOff if has_hypervisor => VmFault::Stopped { by_operator: true },
         FaultKind::VmStopped => VmFault::Stopped { by_operator: false },

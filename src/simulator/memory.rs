@@ -36,7 +36,7 @@ const TASKS_AT_OOM: [(&str, u64, i64); 6] = [
 /// The memory in use at an OOM kill, including tasks that are not listed above.
 const ALL_TASKS_MIB: u64 = 2_850;
 /// The indexes in [`TASKS_AT_OOM`] of the processes that the kernel kills first.
-const FIRST_VICTIMS: [usize; 3] = [0, 2, 3];
+const FIRST_OOM_VICTIM_INDEXES: [usize; 3] = [0, 2, 3];
 
 impl SimulatedNode {
     /// Makes the machine too small for its workload, or enlarges it as an operator would.
@@ -90,7 +90,7 @@ fn oom_report() -> OomReport {
         scope: OomScope::Machine,
         exceeded_memory_limit_bytes: Some(UNDERSIZED_MEMORY_BYTES),
         used_bytes: ALL_TASKS_MIB * MIB,
-        top_kill_candidates: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
+        top_kill_candidates: FIRST_OOM_VICTIM_INDEXES.map(|row| consumers[row].clone()).into(),
         top_consumers: consumers.into(),
     }
 }

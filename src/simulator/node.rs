@@ -23,7 +23,7 @@ const ETCD_CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The kubelet kills an API server whose liveness probe has failed for this long.
 const LIVENESS_KILL_AFTER: Duration = Duration::from_secs(80);
 /// On a machine with 3 GiB, an API server grew for a minute or two before the kernel killed it.
-const OOM_AFTER: Duration = Duration::from_secs(70);
+const TIME_UNTIL_OOM_KILL: Duration = Duration::from_secs(70);
 const OOM_DELAY_PER_NODE_NUMBER: Duration = Duration::from_secs(17);
 const INITIAL_BACK_OFF: Duration = Duration::from_secs(10);
 const MAX_BACK_OFF: Duration = Duration::from_secs(300);
@@ -210,7 +210,7 @@ impl SimulatedNode {
     /// How long an API server can grow on a machine that is too small. It differs by node, so that the API servers do
     /// not all fail at the same time.
     pub fn time_to_oom(&self) -> Duration {
-        OOM_AFTER + OOM_DELAY_PER_NODE_NUMBER * u32::try_from(self.number % 5).unwrap_or(0)
+        TIME_UNTIL_OOM_KILL + OOM_DELAY_PER_NODE_NUMBER * u32::try_from(self.number % 5).unwrap_or(0)
     }
 
     /// When the kernel will kill the current API server because of its memory use.

@@ -53,16 +53,16 @@ pub struct SimulatedStep {
 impl SimulatedStep {
     /// Whether the step stops or pauses its node's etcd. Deliberately independent of the engine's safety checks.
     pub fn stops_etcd(&self) -> bool {
-        self.stops_everything() || matches!(self.action, Action::ReclaimEtcdSpace { .. })
+        self.stops_all_node_processes() || matches!(self.action, Action::ReclaimEtcdSpace { .. })
     }
 
     /// Whether the step stops its node's API server.
     pub fn stops_apiserver(&self) -> bool {
-        self.stops_everything()
+        self.stops_all_node_processes()
             || matches!(self.action, Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. })
     }
 
-    fn stops_everything(&self) -> bool {
+    fn stops_all_node_processes(&self) -> bool {
         match self.action {
             Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => true,
             Action::OperateVm { operation, .. } => operation == VmOperation::Reset,

@@ -30,7 +30,7 @@ pub const SOPS_DECRYPT_HINT: &str = "the file is encrypted with SOPS, so decrypt
 pub fn read_with_size_limit(path: &Path, max_bytes: u64) -> Result<Vec<u8>> {
     let flags = i32::try_from(OFlags::NONBLOCK.bits()).unwrap_or_default();
     let open = |path: &Path| OpenOptions::new().read(true).custom_flags(flags).open(path);
-    let mut file = with_credential_fallback(path, open)?.take(max_bytes + 1);
+    let mut file = with_systemd_credential_fallback(path, open)?.take(max_bytes + 1);
     let deadline = Instant::now() + PIPE_TIMEOUT;
     let mut bytes = Vec::new();
     loop {
@@ -132,7 +132,7 @@ pub type FileMtimeAndSize = (SystemTime, u64);
 /// # Errors
 /// The file does not exist, or may not be read.
 pub fn file_mtime_and_size(path: &Path) -> Result<FileMtimeAndSize> {
-    with_credential_fallback(path, |path| {
+    with_systemd_credential_fallback(path, |path| {
         let metadata = path.metadata()?;
         Ok((metadata.modified()?, metadata.len()))
     })
@@ -143,7 +143,7 @@ pub fn file_mtime_and_size(path: &Path) -> Result<FileMtimeAndSize> {
 /// # Errors
 /// The file does not exist, or may not be read.
 pub fn readable_path(path: &Path) -> Result<PathBuf> {
-    let result = with_credential_fallback(path, |path| {
+    let result = with_systemd_credential_fallback(path, |path| {
         rustix::fs::access(path, rustix::fs::Access::READ_OK)?;
         std::path::absolute(path)
     });
@@ -151,7 +151,7 @@ pub fn readable_path(path: &Path) -> Result<PathBuf> {
 }
 
 /// Falls back to systemd's credential copy if the file itself cannot be used.
-fn with_credential_fallback<T>(path: &Path, access: impl Fn(&Path) -> Result<T>) -> Result<T> {
+fn with_systemd_credential_fallback<T>(path: &Path, access: impl Fn(&Path) -> Result<T>) -> Result<T> {
     access(path).or_else(|error| match std::env::var_os("CREDENTIALS_DIRECTORY") {
         Some(dir) => access(&credential_copy_path(path, Path::new(&dir))).map_err(|_| error),
         None => Err(error),

@@ -36,7 +36,7 @@ impl DelayLog {
         }
     }
 
-    fn delay_allowance(&self, lookback_start: Instant) -> Duration {
+    fn delay_to_allow_in_timeout(&self, lookback_start: Instant) -> Duration {
         let stall_time = self.max_request_delay_since(lookback_start);
         if self.last_backlog_at >= Some(lookback_start) { stall_time.max(BACKLOG_DELAY) } else { stall_time }
     }
@@ -73,8 +73,8 @@ pub fn max_request_delay_since(start: Instant) -> Duration {
 
 /// Returns the delay that the timeout of a new request must allow for, judging by the time since `lookback_start`.
 /// During a backlog, requests leave in bursts, and one that times out cannot be repeated before a finding opens.
-pub fn delay_allowance(lookback_start: Instant) -> Duration {
-    lock_delays().delay_allowance(lookback_start)
+pub fn delay_to_allow_in_timeout(lookback_start: Instant) -> Duration {
+    lock_delays().delay_to_allow_in_timeout(lookback_start)
 }
 
 pub fn record_start_delay(delay: Duration) {
@@ -109,10 +109,10 @@ mod tests {
         let start = Instant::now();
         let mut log = DelayLog::EMPTY;
         log.record_start_delay(start, BACKLOG_DELAY / 2);
-        assert_eq!(log.delay_allowance(start), Duration::ZERO);
+        assert_eq!(log.delay_to_allow_in_timeout(start), Duration::ZERO);
         log.record_start_delay(start, BACKLOG_DELAY * 10);
-        assert_eq!(log.delay_allowance(start), BACKLOG_DELAY);
-        assert_eq!(log.delay_allowance(start + Duration::from_millis(1)), Duration::ZERO);
+        assert_eq!(log.delay_to_allow_in_timeout(start), BACKLOG_DELAY);
+        assert_eq!(log.delay_to_allow_in_timeout(start + Duration::from_millis(1)), Duration::ZERO);
         assert_eq!(log.max_request_delay_since(start), Duration::ZERO, "a backlog does not make a timeout unknown");
     }
 }

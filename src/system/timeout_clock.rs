@@ -52,7 +52,7 @@ impl ClockSample {
             if is_running { now.min(beat + HEARTBEAT_INTERVAL + TIMER_SLACK) } else { now }
         };
         let until = self.last_heartbeat.map_or(now, counted_until);
-        let running_time = self.running_time + counted_time(until.saturating_duration_since(self.at));
+        let running_time = self.running_time + time_counted_toward_timeout(until.saturating_duration_since(self.at));
         ClockSample { at: now.max(self.at), running_time, ..self }
     }
 }
@@ -139,7 +139,7 @@ impl Add<Duration> for StallAwareInstant {
 }
 
 /// Returns how much of the time between two samples counts.
-fn counted_time(gap: Duration) -> Duration {
+fn time_counted_toward_timeout(gap: Duration) -> Duration {
     if gap > SAMPLE_INTERVAL + TIMER_SLACK { SAMPLE_INTERVAL } else { gap }
 }
 
@@ -196,9 +196,9 @@ mod tests {
 
     #[test]
     fn stall_counts_as_one_sample_interval() {
-        assert_eq!(counted_time(ms(3)), ms(3));
-        assert_eq!(counted_time(ms(120)), ms(120), "a busy machine's timer");
-        assert_eq!(counted_time(ms(2_200)), SAMPLE_INTERVAL);
+        assert_eq!(time_counted_toward_timeout(ms(3)), ms(3));
+        assert_eq!(time_counted_toward_timeout(ms(120)), ms(120), "a busy machine's timer");
+        assert_eq!(time_counted_toward_timeout(ms(2_200)), SAMPLE_INTERVAL);
     }
 
     #[test]

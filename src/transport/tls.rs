@@ -225,7 +225,7 @@ pub fn anonymous_client_config(verifier: Arc<dyn ServerCertVerifier>) -> Result<
 ///
 /// # Errors
 /// [`TlsCredentialError::NoCryptoProvider`].
-pub fn certified_client_config(
+pub fn mtls_client_config(
     verifier: Arc<dyn ServerCertVerifier>,
     certified_key: CertifiedKey,
 ) -> Result<Arc<ClientConfig>, TlsCredentialError> {
@@ -396,7 +396,7 @@ impl PemCredentialLoader {
             certified_key.cert.first().map(|leaf| certificate::subject_organizations(leaf)).unwrap_or_default();
         Ok(LoadedCredential {
             mtimes_and_sizes,
-            config: certified_client_config(verifier, certified_key)?,
+            config: mtls_client_config(verifier, certified_key)?,
             validity,
             subject_organizations,
             ca_not_after,

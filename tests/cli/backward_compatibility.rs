@@ -71,7 +71,7 @@ impl DefibBinary {
     }
 
     /// Collects the facts that do not depend on timing.
-    fn static_facts(&self) -> SurfaceFacts {
+    fn timing_independent_facts(&self) -> SurfaceFacts {
         let mut facts = SurfaceFacts::new();
         self.collect_help(&[], &mut facts);
         for (kind, args) in [("config", ["config", "schema"]), ("playbook", ["playbook", "schema"])] {
@@ -239,7 +239,7 @@ impl DefibBinary {
     }
 
     /// Collects all timing-dependent facts in parallel, since the collectors mostly wait.
-    fn dynamic_facts(&self, speed: &str) -> SurfaceFacts {
+    fn timing_dependent_facts(&self, speed: &str) -> SurfaceFacts {
         std::thread::scope(|scope| {
             let rehearsals =
                 REHEARSAL_ARGS.map(|scenario_args| scope.spawn(move || self.rehearsal_facts(scenario_args, speed)));
@@ -350,10 +350,11 @@ fn released_interfaces_are_not_removed() {
         let binary = DefibBinary::new(binary.as_ref());
         // Keeps only the facts of every run, so that the test does not depend on timing.
         let stable = (0..BASELINE_RECORDING_RUNS)
-            .map(|_| binary.dynamic_facts(BASELINE_RECORDING_SPEEDUP))
+            .map(|_| binary.timing_dependent_facts(BASELINE_RECORDING_SPEEDUP))
             .reduce(|common, run| &common & &run)
             .unwrap();
-        let facts: String = (&binary.static_facts() | &stable).iter().map(|fact| format!("{fact}\n")).collect();
+        let facts: String =
+            (&binary.timing_independent_facts() | &stable).iter().map(|fact| format!("{fact}\n")).collect();
         return std::fs::write(output_file, facts).unwrap();
     }
     let releases = std::fs::read_dir(released_baseline_path("")).unwrap().map(|entry| entry.unwrap().path());
@@ -368,7 +369,7 @@ fn released_interfaces_are_not_removed() {
     assert!(released.len() > 1_000, "the released baselines have only {} facts", released.len());
     assert!(corrected.is_subset(&released), "never released: {:#?}", &corrected - &released);
     let binary = DefibBinary::new(DEFIB_BIN.as_ref());
-    let facts = &binary.static_facts() | &binary.dynamic_facts(BASELINE_CHECK_SPEEDUP);
+    let facts = &binary.timing_independent_facts() | &binary.timing_dependent_facts(BASELINE_CHECK_SPEEDUP);
     let gone = &(&released - &corrected) - &facts;
     assert!(gone.is_empty(), "released but now missing (list bug fixes in tests/older/corrected.txt): {gone:#?}");
 }

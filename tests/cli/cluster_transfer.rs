@@ -7,8 +7,8 @@ use defib_harness::exit_codes::{EXIT_REJECTED, EXIT_USAGE};
 use crate::journal::{install_released_journal, pause_reason_and_run_count};
 use crate::{CliTestEnv, exit_code_stdout_stderr};
 
-const ALLOWED: &str = "arm: [restart-kubelet]";
-const NOT_ALLOWED: &str = "arm: []";
+const ARM_RESTART_KUBELET: &str = "arm: [restart-kubelet]";
+const ARM_NOTHING: &str = "arm: []";
 const EXPORT: &[&str] = &["journal", "export", "--cluster", "prod"];
 
 fn import_from_stdin(env: &CliTestEnv, text: &str) -> (i32, String, String) {
@@ -38,7 +38,7 @@ fn pause_and_limits_follow_a_cluster_to_a_daemon_that_has_a_journal() {
     assert_eq!(west.exit_code_of(&["pause", "--cluster", "edge", "--reason", "new racks"]), 0);
 
     assert_fails(east.run_defib(EXPORT), EXIT_REJECTED, "defib may repair prod");
-    east.replace_in_config(ALLOWED, NOT_ALLOWED);
+    east.replace_in_config(ARM_RESTART_KUBELET, ARM_NOTHING);
     assert_fails(east.run_defib(EXPORT), EXIT_REJECTED, "the running daemon may still repair prod");
     assert_eq!(east.exit_code_of(&["reload"]), 0);
     let (code, export, stderr) = east.run_defib(EXPORT);
@@ -52,7 +52,7 @@ fn pause_and_limits_follow_a_cluster_to_a_daemon_that_has_a_journal() {
     assert_eq!(import_from_stdin(&west, &export).0, 0);
     assert_eq!(import_from_stdin(&west, &export).0, 0);
 
-    west.replace_in_config(NOT_ALLOWED, ALLOWED);
+    west.replace_in_config(ARM_NOTHING, ARM_RESTART_KUBELET);
     assert_fails(import_from_stdin(&west, &export), EXIT_REJECTED, "defib may repair prod");
     assert_fails(west.run_defib(&["reload"]), EXIT_REJECTED, "is not applied yet; restart defib");
     assert_eq!(west_daemon.terminate_for_exit_code(), 0);
@@ -66,7 +66,7 @@ fn pause_and_limits_follow_a_cluster_to_a_daemon_that_has_a_journal() {
 #[test]
 fn bad_export_is_rejected_and_nothing_is_staged() {
     let env = CliTestEnv::new();
-    env.replace_in_config(ALLOWED, NOT_ALLOWED);
+    env.replace_in_config(ARM_RESTART_KUBELET, ARM_NOTHING);
     let _daemon = env.start_daemon();
     assert_eq!(env.exit_code_of(&["pause", "--reason", "racks"]), 0);
     env.write_file("journal/pause", "");

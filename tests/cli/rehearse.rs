@@ -233,8 +233,8 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         assert!(code == EXIT_ERROR && without_daemon.starts_with("? The rehearsal has ended"), "{without_daemon}");
         assert!(with_daemon.contains(headline) && with_daemon.contains("PAUSED"), "{with_daemon}");
         // The daemon's own lines leave less room for the list of checks that could not run, which comes last.
-        let mut from_journal = cluster_lines(&without_daemon);
-        let from_daemon = cluster_lines(&with_daemon);
+        let mut from_journal = stable_status_lines(&without_daemon);
+        let from_daemon = stable_status_lines(&with_daemon);
         let omitted = from_journal.split_off(from_daemon.len().min(from_journal.len()));
         assert_eq!(from_daemon, from_journal, "\n{with_daemon}\n{without_daemon}");
         let more = if from_daemon.iter().any(|line| line.starts_with("? ")) { "other " } else { "" };
@@ -247,7 +247,7 @@ fn status_looks_the_same_with_and_without_a_daemon() {
 }
 
 /// Returns the lines of `status` without those about the daemon, and without durations and times, which keep changing.
-fn cluster_lines(screen: &str) -> Vec<String> {
+fn stable_status_lines(screen: &str) -> Vec<String> {
     // A wrapped line continues after at least four spaces, as further steps do.
     let screen = screen.replace("\n    ", " ");
     let daemon_prefixes = [

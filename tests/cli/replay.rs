@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use defib_harness::exit_codes::{EXIT_DIFFERS, EXIT_USAGE};
+use defib_harness::exit_codes::{EXIT_REPLAY_DIFFERS, EXIT_USAGE};
 use serde_json::Value;
 
 use super::{parse_json_output, run_isolated_defib};
@@ -49,7 +49,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     let (code, report) = replay(file, &["--set", "restart-kubelet.for=10m"]);
     assert_eq!(
         (code, &report["differs"]["then"]["act"]["playbook"]),
-        (EXIT_DIFFERS, &Value::from("restart-kubelet")),
+        (EXIT_REPLAY_DIFFERS, &Value::from("restart-kubelet")),
         "{report:#}"
     );
     let blocker = &report["differs"]["now"]["held"][0];
@@ -59,7 +59,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     let (code, report) = replay(file, &["--mode", "observe"]);
     assert_eq!(
         (code, &report["differs"]["now"]["held"][0]["check"]),
-        (EXIT_DIFFERS, &Value::from("authority")),
+        (EXIT_REPLAY_DIFFERS, &Value::from("authority")),
         "{report:#}"
     );
 
@@ -95,7 +95,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     let Value::Object(differs) = &report["differs"] else { panic!("{report:#}") };
     assert_eq!(
         (code, &differs["now"]["act"]["playbook"]),
-        (EXIT_DIFFERS, &Value::from("restart-apiserver")),
+        (EXIT_REPLAY_DIFFERS, &Value::from("restart-apiserver")),
         "{report:#}"
     );
     assert!(differs["now"]["passed"].as_array().is_some_and(|passed| passed.len() > 5), "{report:#}");
@@ -119,7 +119,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(
         (code, &blocker["text"]),
-        (EXIT_DIFFERS, &Value::from("R-1 is in progress and starts soon unless repairs are paused")),
+        (EXIT_REPLAY_DIFFERS, &Value::from("R-1 is in progress and starts soon unless repairs are paused")),
         "{report:#}"
     );
 
@@ -133,7 +133,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     std::fs::write(custom_dir.join("restart-apiserver.yaml"), with_other_trigger).unwrap();
     let (code, report) = replay(&file, &["--playbooks", &custom_dir.display().to_string(), "--arm", "mine"]);
     let differs = &report["differs"];
-    assert_eq!((code, &differs["now"]["act"]["playbook"]), (EXIT_DIFFERS, &Value::from("mine")), "{report:#}");
+    assert_eq!((code, &differs["now"]["act"]["playbook"]), (EXIT_REPLAY_DIFFERS, &Value::from("mine")), "{report:#}");
     assert_eq!((&differs["then"]["no_playbook"], &differs["then"]["held"][0]), (&"mine".into(), &Value::Null));
 }
 

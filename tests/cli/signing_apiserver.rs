@@ -149,7 +149,7 @@ fn serve_connection(stream: TlsStream, state: &Mutex<ClusterState>) -> io::Resul
             state.writes.push(format!("{method} {path}"));
         }
         let (status, object) = match certificate {
-            Some(certificate) => state.respond_to_certificate(certificate, path),
+            Some(certificate) => state.respond_to_client_cert_request(certificate, path),
             None if head.contains(ADMIN_TOKEN) => {
                 state.respond_to_admin(method, path, serde_json::from_slice(&body).unwrap_or_default())
             }
@@ -167,7 +167,7 @@ fn failure(status: u16, message: &str) -> (u16, Value) {
 }
 
 impl ClusterState {
-    fn respond_to_certificate(&mut self, certificate: Vec<u8>, path: &str) -> (u16, Value) {
+    fn respond_to_client_cert_request(&mut self, certificate: Vec<u8>, path: &str) -> (u16, Value) {
         let binding = self.objects.get(&format!("{RBAC_API}/namespaces/kube-node-lease/rolebindings/defib-reader"));
         let is_bound =
             binding.is_some_and(|binding| binding["subjects"][0]["name"] == json!(common_name(&certificate)));

@@ -107,7 +107,7 @@ fn ack_count(dir: &Path) -> usize {
 
 /// Starts a writer and kills it after `lifetime`, counted from its first acknowledged write if `await_first_ack` is
 /// set. Returns how many reservations the writer found.
-fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
+fn run_writer_and_kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
     let before = ack_count(dir);
     let started = Instant::now();
     // Test names do not include the crate.
@@ -142,7 +142,11 @@ fn kills_lose_no_acknowledged_writes() {
     let mut reservation_count = 0;
     for number in 0..kills {
         // The stride is coprime with the lifetime, so every instant gets its turn.
-        let next = kill_after(temp.path(), Duration::from_micros(number * 7_919 % MAX_LIFETIME_US), number % 2 == 0);
+        let next = run_writer_and_kill_after(
+            temp.path(),
+            Duration::from_micros(number * 7_919 % MAX_LIFETIME_US),
+            number % 2 == 0,
+        );
         assert!(next >= reservation_count, "kill {number}: {next} reservations after {reservation_count}");
         reservation_count = next;
     }

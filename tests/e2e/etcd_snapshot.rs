@@ -10,7 +10,7 @@ use defib_lab::{LabComponent, LabNode};
 use ring::digest::{SHA256, digest};
 
 use crate::daemon::http_get;
-use crate::support::{DEFIB_BIN, E2eContext, inject_until, stdout_and_stderr, wait_until};
+use crate::support::{DEFIB_BIN, E2eContext, stdout_and_stderr, wait_until, wait_until_polling_fast};
 
 pub(crate) fn contains_cluster_data(e2e: &E2eContext) {
     let config = e2e.write_config("snapshot", &[]);
@@ -75,7 +75,7 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
     std::fs::remove_file(dir.path().join("etcd-cp3.db")).unwrap();
 
     e2e.heal_lab();
-    inject_until("defib prints the steps while two members crash", Duration::from_secs(120), || {
+    wait_until_polling_fast("defib prints the steps while two members crash", Duration::from_secs(120), || {
         for node in [LabNode::Cp2, LabNode::Cp3] {
             // Fails while the member waits for its restart.
             let _ = e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::Etcd));

@@ -185,7 +185,7 @@ pub(crate) fn restarts_stale_apiservers() {
             cluster.copy_to_node(node, &cluster.lab.layout().binary_symlink("etcdutl"), "/usr/bin/etcdutl");
         }
         for round in repair_rounds() {
-            cluster.with_new_daemon(|daemon| ssh_etcd_repairs::restore_behind_apiservers(cluster, daemon, round));
+            cluster.with_new_daemon(|daemon| ssh_etcd_repairs::restore_with_apiservers_running(cluster, daemon, round));
         }
     });
 }
@@ -291,9 +291,9 @@ pub(crate) fn waits_for_restore() {
 pub(crate) fn monitors_healthy_nodes_over_ssh() {
     KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
         setup::init_creates_read_only_credential(cluster);
-        ssh_setup::install_reader(cluster);
+        ssh_setup::install_reader_key(cluster);
         cluster.with_new_daemon(|_| ssh_setup::await_every_layer_monitored(cluster));
-        ssh_setup::add_operator(cluster);
+        ssh_setup::install_operator_key(cluster);
         ssh_repairs::allow_every_playbook(cluster);
         cluster.with_new_daemon(|daemon| {
             ssh_watch::measure_node_cpu_usage(cluster);
@@ -303,8 +303,8 @@ pub(crate) fn monitors_healthy_nodes_over_ssh() {
         ssh_setup::bad_responses_are_only_a_risk(cluster);
         ssh_setup::broken_access_is_only_a_risk(cluster);
         ssh_setup::new_hostname_needs_new_installation(cluster);
-        ssh_setup::revoke_operator(cluster);
-        ssh_setup::add_operator(cluster);
+        ssh_setup::revoke_operator_key(cluster);
+        ssh_setup::install_operator_key(cluster);
         ssh_repairs::reboot_request_shuts_node_down(cluster);
     });
 }

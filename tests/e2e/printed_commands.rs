@@ -48,7 +48,7 @@ pub(crate) fn run_without_talos(e2e: &E2eContext) {
 }
 
 /// Whether a command needs a mirror pod, which this lab's kubelets create late or never. [`crate::kubeadm`] runs those.
-pub(crate) fn needs_kubeadm_pods(line: &str) -> bool {
+pub(crate) fn needs_mirror_pod(line: &str) -> bool {
     line.starts_with("kubectl ") && (line.contains(" describe pod ") || line.ends_with(" --previous POD"))
 }
 
@@ -87,7 +87,7 @@ fn run_commands(
     let lines: BTreeSet<&str> = steps
         .iter()
         .flat_map(|step| step.split('`').skip(1).step_by(2))
-        .filter(|line| should_run(line) && !needs_kubeadm_pods(line))
+        .filter(|line| should_run(line) && !needs_mirror_pod(line))
         .collect();
     assert!(lines.len() > 5, "{lines:?}");
     let clients = defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap();

@@ -203,7 +203,7 @@ pub(crate) fn wait_until(description: &str, timeout: Duration, condition: impl F
 }
 
 /// Like [`wait_until`], for a condition that also repeats a fault and must therefore run often.
-pub(crate) fn inject_until(description: &str, timeout: Duration, condition: impl FnMut() -> bool) {
+pub(crate) fn wait_until_polling_fast(description: &str, timeout: Duration, condition: impl FnMut() -> bool) {
     poll_until(description, timeout, MIN_POLL_INTERVAL, condition);
 }
 
@@ -220,7 +220,7 @@ fn poll_until(description: &str, timeout: Duration, max_interval: Duration, mut 
 }
 
 /// Counts the nodes whose logs and options the daemon has read, according to its metrics.
-pub(crate) fn count_component_reports(metrics: &str) -> usize {
+pub(crate) fn count_nodes_with_logs_read(metrics: &str) -> usize {
     metrics.lines().filter(|line| line.contains("talos.components") && !line.ends_with("NaN")).count()
 }
 

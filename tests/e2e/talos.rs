@@ -11,7 +11,9 @@ use defib_lab::{LabComponent, LabFault, LabNode, status};
 
 use crate::daemon::http_get;
 use crate::healthy_cluster::assert_stays_healthy;
-use crate::support::{DaemonProcess, E2eContext, TestConfig, count_component_reports, inject_until, wait_until};
+use crate::support::{
+    DaemonProcess, E2eContext, TestConfig, count_nodes_with_logs_read, wait_until, wait_until_polling_fast,
+};
 use crate::{playbooks, printed_commands, talos_client};
 
 /// The time for the VIP to move, or for the API server to come back by itself, on a busy machine.
@@ -50,7 +52,7 @@ fn check_log_quote_and_new_flag(e2e: &E2eContext) {
     wait_until("the cluster is healthy", TIMEOUT, || e2e.run_status_json(&config)["state"] == "well");
     wait_until("the daemon has read the options of the healthy nodes", TIMEOUT, || {
         let response = e2e.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
-        count_component_reports(&response.unwrap_or_default().1) >= LabNode::CONTROL_PLANES.len()
+        count_nodes_with_logs_read(&response.unwrap_or_default().1) >= LabNode::CONTROL_PLANES.len()
     });
     let patch = r#"{"cluster":{"controllerManager":{"extraArgs":{"removed-flag":"hidden-value"}}}}"#;
     for node in LabNode::CONTROL_PLANES {
@@ -151,7 +153,7 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     wait_until("the daemon has started", TIMEOUT, || daemon.has_started());
     let initial_holder = vip_holder(e2e).expect("a node holds the VIP");
     // Talos occasionally misses a restart (see the playbook). defib then repeats it after a cooldown of five minutes.
-    inject_until("the VIP has left the node whose API server is crash-looping", TIMEOUT * 2, || {
+    wait_until_polling_fast("the VIP has left the node whose API server is crash-looping", TIMEOUT * 2, || {
         // Kill the API server as soon as it runs. Between two starts there is none to kill.
         if vip_holder(e2e) == Some(initial_holder) {
             let _ = e2e.lab.inject_fault(LabFault::Kill(initial_holder, LabComponent::KubeApiserver));
@@ -213,7 +215,7 @@ pub(crate) fn run_long_outage_tests(e2e: &E2eContext) {
 /// Every API server is killed at each start. Then a restart of a kubelet brings one back, and the VIP is elsewhere.
 fn drill_all_in_back_off(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
     assert!(e2e.run_defib(config, &["pause", "--reason", "drill"]).status.success());
-    inject_until("every API server has a backoff of minutes", TIMEOUT * 2, || {
+    wait_until_polling_fast("every API server has a backoff of minutes", TIMEOUT * 2, || {
         let is_backing_off = |node| {
             // Between two starts there is no API server to kill.
             let _ = e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver));

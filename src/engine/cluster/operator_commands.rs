@@ -444,7 +444,7 @@ impl ClusterEngine {
             self.recovery_candidates(&every_plan, run_options, poll).into_iter().map(|candidate| candidate.plan);
         plans
             .filter(|plan| {
-                first_plan.can_be_followed_by(plan) && request.follow_up_fingerprints.contains(&plan.fingerprint)
+                first_plan.can_share_approval_with(plan) && request.follow_up_fingerprints.contains(&plan.fingerprint)
             })
             .map(|plan| FollowUpRun { playbook: plan.playbook, node: plan.node })
             .collect()

@@ -14,7 +14,7 @@ pub(crate) use activity::describe_approved_follow_ups;
 use activity::describe_defib_activity;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
-pub(crate) use cause::{cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay};
+pub(crate) use cause::{cause_heading_and_detail, is_symptom_without_cause, is_within_debounce_delay};
 use cause::{cause_text, describe_cause, describe_risk};
 use component_evidence::{describe_differences, describe_log_quotes};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedNodeCondition, WorkingApiEvidence};

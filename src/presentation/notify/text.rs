@@ -19,7 +19,8 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
 use crate::api::{
-    CauseConfidence, ClusterStateJson, HealthLevel, ProposedRunJson, RECOVER_SUGGESTION_PREFIX, is_top_level_symptom,
+    CauseConfidence, ClusterStateJson, HealthLevel, ProposedRunJson, RECOVER_SUGGESTION_PREFIX,
+    is_symptom_without_cause,
 };
 use crate::report::journal_record_line::describe_action;
 use crate::report::{finding_title_for_scopes, journal_record_line};
@@ -43,7 +44,7 @@ pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
     // The evidence can contradict the rule's title. The headline then has its own.
     let symptom = state.headline.cause_text_parts.as_ref().filter(|cause| cause.is_only_symptom);
     if let Some(title) = symptom.and_then(|cause| cause.title.as_ref())
-        && !is_top_level_symptom(&root.finding)
+        && !is_symptom_without_cause(&root.finding)
     {
         return Some(title.clone());
     }
@@ -68,7 +69,7 @@ pub(super) fn title_status(level: HealthLevel) -> &'static str {
 pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     let has_confidence =
         |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
-    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_top_level_symptom(&root.finding));
+    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_symptom_without_cause(&root.finding));
     Some(match (state.headline.health_level, root_cause_title(state)) {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk | HealthLevel::Unknown, None) => return None,
         (_, None) => "root cause unknown".to_owned(),

@@ -403,7 +403,7 @@ impl DetectionBench<'_> {
         let bypass_delays_ms: Vec<f64> =
             lost.filter_map(|detection| Some(detection.vip_bypass_ms? - detection.detection_ms)).collect();
         if self.missed_vip_bypasses > 0 {
-            measurements.push(Measurement::wrong_result_count(
+            measurements.push(Measurement::count_that_must_be_zero(
                 "VIP lost, no direct route",
                 "faults",
                 self.missed_vip_bypasses,

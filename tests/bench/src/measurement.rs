@@ -86,7 +86,7 @@ impl Measurement {
     }
 
     /// A number of wrong results, which must be zero on any machine.
-    pub(crate) fn wrong_result_count(name: impl Into<String>, unit: &'static str, count: usize) -> Self {
+    pub(crate) fn count_that_must_be_zero(name: impl Into<String>, unit: &'static str, count: usize) -> Self {
         Self { has_wrong_result: count > 0, ..Self::with_upper_limit(name, unit, count as f64, 0.0) }
     }
 
@@ -190,7 +190,7 @@ mod tests {
     fn only_wrong_results_fail_the_benchmark() {
         let check = |count| {
             let missed_goal = Measurement::with_upper_limit("memory", "MB", 25.0, 16.0);
-            let findings = Measurement::wrong_result_count("false findings", "findings", count);
+            let findings = Measurement::count_that_must_be_zero("false findings", "findings", count);
             check_no_wrong_results(&[missed_goal, findings])
         };
         assert!(check(0).is_ok());

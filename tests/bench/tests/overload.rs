@@ -8,7 +8,7 @@ use defib_harness::{assert_time_limit_if_enabled, has_root_or_skip};
 use serde_json::Value;
 
 /// The benchmark reports this time for what did not happen.
-const NEVER_S: f64 = 60.0;
+const NEVER_HAPPENED_SENTINEL_S: f64 = 60.0;
 
 #[test]
 fn overloaded_daemon_reports_only_itself_and_the_real_outage() {
@@ -31,7 +31,7 @@ fn overloaded_daemon_reports_only_itself_and_the_real_outage() {
     let counts = ["false findings", "runs in healthy clusters", "findings about defib"].map(value);
     assert_eq!(counts, [0.0, 0.0, 1.0], "{table}");
     for (label, limit_s) in [("lost quorum -> finding", 15), ("end of the limit -> full pace", 30)] {
-        assert!(value(label) < NEVER_S, "{table}");
+        assert!(value(label) < NEVER_HAPPENED_SENTINEL_S, "{table}");
         assert_time_limit_if_enabled(Duration::from_secs_f64(value(label)), Duration::from_secs(limit_s));
     }
 }

@@ -3,7 +3,7 @@
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::KubeadmCluster;
-use super::guided::{Operator, assert_recovers, assert_refused, await_offer};
+use super::guided::{Operator, assert_recovers, assert_refused, await_recover_suggestion};
 
 const REISSUE: &str = "--reissue-certificates";
 const EXPIRE_KUBELET_CERTIFICATE: &str = "pem=/var/lib/kubelet/pki/kubelet-client-current.pem ca=/etc/kubernetes/pki/ca
@@ -35,7 +35,7 @@ pub(super) fn certificates_are_copied(cluster: &KubeadmCluster, round: usize) {
     cluster.run_on_all_nodes(RESTART_CONTROL_PLANE);
     cluster.retry_on_node(Cp1, "crictl logs $(crictl ps -q --name '^etcd$') 2>&1 | grep -E 'x509|does not match'");
     if round == 1 {
-        await_offer(cluster, REISSUE);
+        await_recover_suggestion(cluster, REISSUE);
         assert_refused(cluster, REISSUE, Operator::Mistypes, "canceled");
     }
     let screen = assert_reissues(cluster, &format!("etcd/peer certificate, which lacks IP:{}", Cp3.address()));
@@ -52,7 +52,7 @@ pub(super) fn kubelet_certificates_expire(cluster: &KubeadmCluster, round: usize
     cluster.run_on_all_nodes(&format!("{EXPIRE_KUBELET_CERTIFICATE}; {RESTART_CONTROL_PLANE}"));
     cluster.retry_on_node(Cp3, "journalctl -u kubelet -n 5 | grep 'unable to load bootstrap kubeconfig'");
     if round == 1 {
-        await_offer(cluster, REISSUE);
+        await_recover_suggestion(cluster, REISSUE);
     }
     let screen = assert_reissues(cluster, "reissue the kubelet certificate, which has expired");
     assert_eq!(screen.contains("renew all"), is_everything_expired);

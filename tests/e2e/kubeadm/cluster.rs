@@ -68,13 +68,13 @@ impl KubeadmCluster {
         println!("[{:3} s] {}", self.started.elapsed().as_secs(), text.trim_end());
     }
 
-    pub(super) fn node_shell(&self, node: LabNode, line: &str) -> Output {
+    pub(super) fn run_on_node_unchecked(&self, node: LabNode, line: &str) -> Output {
         self.lab.command_on_node(node, "bash").args(["-c", line]).output().unwrap()
     }
 
     /// Runs a shell command as root on a node, and returns its stdout. It must succeed.
     pub(super) fn run_on_node(&self, node: LabNode, line: &str) -> String {
-        let output = self.node_shell(node, &format!("set -e; {line}"));
+        let output = self.run_on_node_unchecked(node, &format!("set -e; {line}"));
         assert!(output.status.success(), "{node}# {line}\n{}", stdout_and_stderr(&output));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
@@ -94,7 +94,7 @@ impl KubeadmCluster {
 
     /// Repeats a shell command on a node until it succeeds.
     pub(super) fn retry_on_node(&self, node: LabNode, line: &str) {
-        wait_until(&format!("{node}# {line}"), TIMEOUT, || self.node_shell(node, line).status.success());
+        wait_until(&format!("{node}# {line}"), TIMEOUT, || self.run_on_node_unchecked(node, line).status.success());
     }
 
     /// Returns a command for the defib host that sees none of the developer's environment.
@@ -244,7 +244,7 @@ impl KubeadmCluster {
                 .output()
                 .unwrap();
         }
-        self.node_shell(node, line)
+        self.run_on_node_unchecked(node, line)
     }
 
     /// Runs the command in a finding's steps that contains `fragment`.

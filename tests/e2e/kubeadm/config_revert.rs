@@ -4,11 +4,11 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::KubeadmCluster;
 use super::faults::{edit_manifest, restore_manifest};
-use super::guided::{Operator, assert_recovers, assert_refused, await_offer};
-use super::ssh_setup::run_node_command;
+use super::guided::{Operator, assert_recovers, assert_refused, await_recover_suggestion};
+use super::ssh_setup::run_defib_node_subcommand;
 
 /// Like the timer, but without waiting for a configuration to work for 30 minutes.
-const SAVE_NOW: &str = "/usr/local/sbin/defib-config-backup record 0";
+const SAVE_CONFIG_BACKUP_NOW: &str = "/usr/local/sbin/defib-config-backup record 0";
 const COUNT_BACKUPS: &str = "find /var/lib/defib-config -name saved-at | wc -l";
 const ADD_UNKNOWN_FLAG: &str = r"s/^    image:/    - --no-such-flag=1\n&/";
 
@@ -17,14 +17,17 @@ fn revert(node: LabNode) -> String {
 }
 
 pub(super) fn saves_only_proven_files(cluster: &KubeadmCluster) {
-    run_node_command(cluster, &["install", "--config-backup"]);
+    run_defib_node_subcommand(cluster, &["install", "--config-backup"]);
     cluster.run_on_node(Cp1, "systemctl is-active defib-config-backup.timer; systemctl start defib-config-backup");
     assert_eq!(cluster.run_on_node(Cp1, COUNT_BACKUPS), "0\n", "no process has run for 30 minutes");
     for node in LabNode::CONTROL_PLANES {
-        cluster.retry_on_node(node, &format!("{SAVE_NOW}; test $({COUNT_BACKUPS}) = 5"));
+        cluster.retry_on_node(node, &format!("{SAVE_CONFIG_BACKUP_NOW}; test $({COUNT_BACKUPS}) = 5"));
     }
     // The running kubelet has not read this file.
-    cluster.run_on_node(Cp3, &format!("echo KUBELET_EXTRA_ARGS=--no-such-flag > /etc/default/kubelet; {SAVE_NOW}"));
+    cluster.run_on_node(
+        Cp3,
+        &format!("echo KUBELET_EXTRA_ARGS=--no-such-flag > /etc/default/kubelet; {SAVE_CONFIG_BACKUP_NOW}"),
+    );
     cluster.run_on_node(Cp3, "! grep -r no-such-flag /var/lib/defib-config");
     assert_refused(cluster, &revert(Cp3), Operator::Confirms, "no control plane component on cp3 fails");
 }
@@ -50,13 +53,13 @@ fn assert_reverts<const N: usize>(cluster: &KubeadmCluster, components: [(LabNod
 
 pub(super) fn reverts_each_component(cluster: &KubeadmCluster) {
     break_pod(cluster, Cp1, "kube-apiserver", ADD_UNKNOWN_FLAG);
-    await_offer(cluster, &revert(Cp1));
+    await_recover_suggestion(cluster, &revert(Cp1));
     assert_refused(cluster, &revert(Cp1), Operator::Mistypes, "- - --no-such-flag=1");
     let edit_again =
         || drop(cluster.run_on_node(Cp1, "echo '# edited' >> /etc/kubernetes/manifests/kube-apiserver.yaml"));
     assert_refused(cluster, &revert(Cp1), Operator::ConfirmsAfter(&edit_again), "since the plan was made");
     break_pod(cluster, Cp2, "kube-scheduler", "s/^spec:/spec/");
-    cluster.run_on_node(Cp3, &format!("systemctl restart kubelet; {SAVE_NOW}"));
+    cluster.run_on_node(Cp3, &format!("systemctl restart kubelet; {SAVE_CONFIG_BACKUP_NOW}"));
     let [.., screen] = assert_reverts(cluster, [(Cp1, "kube-apiserver"), (Cp2, "kube-scheduler"), (Cp3, "kubelet")]);
 
     let undo = screen.split_once("on the node: ").unwrap().1.split_once(" Type ").unwrap().0;
@@ -74,6 +77,9 @@ pub(super) fn refuses_unsafe_reverts(cluster: &KubeadmCluster) {
     assert_refused(cluster, &revert(Cp1), Operator::Confirms, "never reverts a change of --service-account");
     restore_manifest(cluster, Cp1, "kube-controller-manager");
 
-    cluster.run_on_node(Cp2, &format!("pkill -STOP -x kubelet; {SAVE_NOW}; echo '# edited' > /etc/default/kubelet"));
+    cluster.run_on_node(
+        Cp2,
+        &format!("pkill -STOP -x kubelet; {SAVE_CONFIG_BACKUP_NOW}; echo '# edited' > /etc/default/kubelet"),
+    );
     assert_refused(cluster, &revert(Cp2), Operator::Confirms, "already failing");
 }

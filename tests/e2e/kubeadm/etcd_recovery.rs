@@ -7,7 +7,7 @@ use std::time::Duration;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::{KubeadmCluster, TIMEOUT};
-use super::guided::{Operator, assert_recovers, assert_refused, await_offer, recover};
+use super::guided::{Operator, assert_recovers, assert_refused, await_recover_suggestion, recover};
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, shell_on_defib_host};
 use crate::support::wait_until;
@@ -18,9 +18,9 @@ const ETCDCTL: &str = "/root/etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --
 const OVERWRITE_DATABASE: &str = "head -c 1M /dev/urandom > member/snap/db";
 /// Changes a record's content but not its length.
 const DAMAGE_WAL: &str = "sed -i s/load-value/load-VALUE/ member/wal/*.wal";
-const CHANGE_VALUES: &str = "sed -i s/load-value/load-VALUE/g member/snap/db";
+const CORRUPT_DB_VALUES: &str = "sed -i s/load-value/load-VALUE/g member/snap/db";
 /// A running member sees this change through its memory map, and keeps serving.
-const CHANGE_VALUES_IN_PLACE: &str = "cd /var/lib/etcd/member/snap; grep -abo load-value db | cut -d : -f 1 | \
+const CORRUPT_DB_VALUES_IN_PLACE: &str = "cd /var/lib/etcd/member/snap; grep -abo load-value db | cut -d : -f 1 | \
                                       xargs -I @ dd if=/dev/zero of=db bs=1 count=1 seek=@ conv=notrunc status=none";
 
 /// etcd is frozen first, so that it cannot write again.
@@ -44,7 +44,8 @@ fn with_write_load<T: Send>(cluster: &KubeadmCluster, test: impl FnOnce() -> T +
         while !test.is_finished() {
             let key = format!("/load/{}", std::time::UNIX_EPOCH.elapsed().unwrap().as_micros());
             let put = format!("{ETCDCTL} --endpoints {endpoints} --command-timeout 2s -w json put {key} load-value");
-            let response = serde_json::from_slice::<serde_json::Value>(&cluster.node_shell(Cp1, &put).stdout);
+            let response =
+                serde_json::from_slice::<serde_json::Value>(&cluster.run_on_node_unchecked(Cp1, &put).stdout);
             if let Some(revision) = response.unwrap_or_default()["header"]["revision"].as_u64() {
                 writes.lock().unwrap().insert(key, revision);
             }
@@ -98,7 +99,7 @@ pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
         damage_member(cluster, Cp3, OVERWRITE_DATABASE);
         assert_refused(cluster, "--restore-etcd", Operator::Confirms, "may still return");
         assert_refused(cluster, &format!("{RESTORE} --declare-failed cp1"), Operator::Confirms, "cp1 responds");
-        await_offer(cluster, "--restore-etcd");
+        await_recover_suggestion(cluster, "--restore-etcd");
         assert_refused(cluster, RESTORE, Operator::Mistypes, "canceled");
         let screen = assert_recovers(cluster, RESTORE, "Source: the database on cp2");
         cluster.run_on_all_nodes("test -s /var/lib/etcd/defib-old-*/member/snap/db");
@@ -182,7 +183,7 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
     let faults = [
         (Cp2, OVERWRITE_DATABASE, logged("invalid database"), "failed its integrity check"),
         (Cp3, DAMAGE_WAL, logged("crc mismatch"), "crc mismatch"),
-        (Cp2, CHANGE_VALUES, logged("inconsistency with peers"), "inconsistency with peers"),
+        (Cp2, CORRUPT_DB_VALUES, logged("inconsistency with peers"), "inconsistency with peers"),
     ];
     for (node, damage, took_effect, evidence) in faults {
         assert_keeps_writes(cluster, || {
@@ -192,7 +193,7 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
         });
     }
     assert_keeps_writes(cluster, || {
-        cluster.run_on_node(Cp3, CHANGE_VALUES_IN_PLACE);
+        cluster.run_on_node(Cp3, CORRUPT_DB_VALUES_IN_PLACE);
         assert_recovers(cluster, "--replace-etcd-member cp3", "data hash of etcd on cp3 differs")
     });
     // The first node starts a cluster of its own, whose writes are lost. Only the earlier writes count.

@@ -8,11 +8,11 @@ use serde_json::json;
 
 use super::cluster::KubeadmCluster;
 use super::etcd_credential;
-use crate::printed_commands::needs_kubeadm_pods;
+use crate::printed_commands::needs_mirror_pod;
 use crate::support::stdout_and_stderr;
 
 /// Returns the shell expression for the ID of a static pod's process.
-pub(super) fn container_pid(name: &str) -> String {
+pub(super) fn container_pid_shell_expr(name: &str) -> String {
     format!("$(crictl inspect -o go-template --template '{{{{.info.pid}}}}' $(crictl ps -q --name '^{name}$'))")
 }
 
@@ -40,7 +40,7 @@ pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
     cluster.assert_suggested_commands_show(&report, not_ready[1], Cp3, "active\ninactive");
     cluster.run_on_node(Cp3, "systemctl start containerd");
 
-    cluster.run_on_node(Cp2, &format!("kill -KILL {}", container_pid("kube-apiserver")));
+    cluster.run_on_node(Cp2, &format!("kill -KILL {}", container_pid_shell_expr("kube-apiserver")));
     let down = ("apiserver-down", "cp2");
     let report = cluster.await_diagnosis("degraded", &[not_ready[0], down]);
     assert_eq!(report["root"]["finding"], "node-not-ready", "the kubelet stopped first: {report:#}");
@@ -55,7 +55,7 @@ pub(super) fn suggested_pod_commands_work(cluster: &KubeadmCluster) {
     let rules = defib_engine::diagnosis::ALL_RULES.iter();
     let steps = rules.flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_steps_override));
     let quoted = steps.flat_map(|step| step.split('`').skip(1).step_by(2));
-    let lines: BTreeSet<&str> = quoted.filter(|line| needs_kubeadm_pods(line)).collect();
+    let lines: BTreeSet<&str> = quoted.filter(|line| needs_mirror_pod(line)).collect();
     assert!(lines.len() >= 2, "{lines:?}");
     for line in lines {
         // The kubelet reports the restart a few seconds later.

@@ -66,7 +66,7 @@ pub(super) fn assert_recovers(cluster: &KubeadmCluster, flags: &str, evidence: &
     screen
 }
 
-pub(super) fn await_offer(cluster: &KubeadmCluster, arguments: &str) {
+pub(super) fn await_recover_suggestion(cluster: &KubeadmCluster, arguments: &str) {
     wait_until(&format!("defib recover offers {arguments}"), TIMEOUT, || {
         let screen = stdout_and_stderr(&cluster.defib_command(&["recover", "--dry-run"]).output().unwrap());
         cluster.log(&screen);

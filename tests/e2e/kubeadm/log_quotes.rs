@@ -13,11 +13,11 @@ use super::cluster::KubeadmCluster;
 use super::ssh_faults::SCREEN_LINES;
 use super::ssh_repairs::BACKDATE_MANIFESTS;
 use super::{DEFAULT_KUBERNETES_VERSION, run_with_ssh_access};
-use crate::support::{count_component_reports, stdout_and_stderr, wait_until};
+use crate::support::{count_nodes_with_logs_read, stdout_and_stderr, wait_until};
 
 const QUOTE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The time for each further expectation, after the wait for the quote.
-const OPTION_TIMEOUT: Duration = Duration::from_secs(30);
+const FURTHER_EXPECTATION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The functions for [`Fault::inject`] and [`Fault::restore`]. A fault changes at most one file on each node.
@@ -268,7 +268,7 @@ fn inject_and_await_quote(cluster: &KubeadmCluster, fault: &Fault, earlier: &[&F
         await_first_reports(cluster);
     }
     for &node in fault.nodes {
-        let output = cluster.node_shell(node, &format!("set -e; {SHELL_FUNCTIONS}{}", fault.inject));
+        let output = cluster.run_on_node_unchecked(node, &format!("set -e; {SHELL_FUNCTIONS}{}", fault.inject));
         if !output.status.success() {
             cluster.log(&format!("FAIL {}: cannot inject on {node}\n{}", fault.name, stdout_and_stderr(&output)));
             return false;
@@ -284,7 +284,7 @@ fn inject_and_await_quote(cluster: &KubeadmCluster, fault: &Fault, earlier: &[&F
         for (command, wording) in [("status", "got the new option"), ("check", "has the option")] {
             let expected = format!("{wording} {NEW_OPTION}");
             let title = format!("{} ({expected})", fault.name);
-            passed &= await_screen(cluster, &title, command, OPTION_TIMEOUT, |screen| {
+            passed &= await_screen(cluster, &title, command, FURTHER_EXPECTATION_TIMEOUT, |screen| {
                 has_quote(screen) && join_words(screen.lines().take(SCREEN_LINES)).contains(&expected)
             });
         }
@@ -299,7 +299,7 @@ fn await_first_reports(cluster: &KubeadmCluster) {
     wait_until("the daemon has read the options of the healthy nodes", QUOTE_TIMEOUT, || {
         let mut curl = cluster.command_on_defib_host(Path::new("/usr/bin/curl"));
         let metrics = stdout_and_stderr(&curl.args(["-s", "http://127.0.0.1:9870/metrics"]).output().unwrap());
-        count_component_reports(&metrics) >= ALL_NODES.len()
+        count_nodes_with_logs_read(&metrics) >= ALL_NODES.len()
     });
 }
 
@@ -344,7 +344,7 @@ fn print_program_log(cluster: &KubeadmCluster, fault: &Fault) {
         format!("journalctl -u {program} -n 15 --no-pager")
     };
     let node = fault.nodes[0];
-    cluster.log(&format!("{node}# {line}\n{}", stdout_and_stderr(&cluster.node_shell(node, &line))));
+    cluster.log(&format!("{node}# {line}\n{}", stdout_and_stderr(&cluster.run_on_node_unchecked(node, &line))));
 }
 
 /// Ends the fault, and waits until the cluster is healthy. Needs no daemon.

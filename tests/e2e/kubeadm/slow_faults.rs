@@ -7,10 +7,10 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::layout::VIP;
 
 use super::cluster::KubeadmCluster;
-use super::faults::{container_pid, edit_manifest, restore_manifest};
+use super::faults::{container_pid_shell_expr, edit_manifest, restore_manifest};
 
 /// The shell function of docs/kubeadm.md.
-pub(super) const ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
+pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
     /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }";
 pub(super) const ENABLE_SWAP: &str = "cp /etc/lab-swaps no-swaps; echo '/swapfile file 1048572 0 -2' >> /etc/lab-swaps";
@@ -56,7 +56,7 @@ pub(super) fn kubelets_fail_to_start(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn apiserver_dies_without_containerd(cluster: &KubeadmCluster) {
-    let pid = container_pid("kube-apiserver");
+    let pid = container_pid_shell_expr("kube-apiserver");
     cluster.run_on_node(Cp3, &format!("pid={pid}; systemctl stop containerd; kill -KILL $pid"));
     let down = ("apiserver-down", "cp3");
     let report = cluster.await_diagnosis("degraded", &[down]);
@@ -102,7 +102,7 @@ fn member_id(node: LabNode) -> String {
 pub(super) fn move_etcd_leader(cluster: &KubeadmCluster, target_node: LabNode, possible_leaders: &[LabNode]) {
     let endpoints = Vec::from_iter(possible_leaders.iter().map(|node| format!("https://{}:2379", node.address())));
     let command = format!("etcdctl --endpoints {} move-leader {}", endpoints.join(","), member_id(target_node));
-    cluster.run_on_node(target_node, &format!("{ETCDCTL}; {command}"));
+    cluster.run_on_node(target_node, &format!("{DEFINE_ETCDCTL_FUNCTION}; {command}"));
 }
 
 /// cp1 ran `kubeadm init`, so its manifest lists no other member, and it holds the VIP.
@@ -110,14 +110,16 @@ pub(super) fn etcd_data_is_removed(cluster: &KubeadmCluster) {
     for node in [Cp3, Cp1] {
         // A new leader would send the member a snapshot, and so repair it.
         move_etcd_leader(cluster, Cp2, &LabNode::CONTROL_PLANES);
-        cluster
-            .run_on_node(node, &format!("pid={}; rm -r /var/lib/etcd/member; kill -KILL $pid", container_pid("etcd")));
+        cluster.run_on_node(
+            node,
+            &format!("pid={}; rm -r /var/lib/etcd/member; kill -KILL $pid", container_pid_shell_expr("etcd")),
+        );
         cluster.retry_on_node(node, "grep -r 'Was the raft log corrupted' /var/log/pods/*etcd*");
         let down = ("etcd-member-down", node.name());
         let report = cluster.await_diagnosis("degraded", &[down]);
         cluster.assert_suggested_commands_show(&report, down, node, "Was the raft log corrupted");
 
-        cluster.run_on_node(Cp2, &format!("{ETCDCTL}; etcdctl member remove {}", member_id(node)));
+        cluster.run_on_node(Cp2, &format!("{DEFINE_ETCDCTL_FUNCTION}; etcdctl member remove {}", member_id(node)));
         // Without etcd, the local API server blocks the kubelet for 34 s per request, and `kubeadm join` times out.
         cluster.run_on_node(node, "mv /etc/kubernetes/manifests/kube-apiserver.yaml kube-apiserver.original");
         cluster.run_on_node(node, "rm /etc/kubernetes/manifests/etcd.yaml");
@@ -132,7 +134,7 @@ pub(super) fn etcd_data_is_removed(cluster: &KubeadmCluster) {
 
 /// Every API server crashes for lack of a file. The file returns while the kubelets are waiting.
 pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
-    let pid = container_pid("kube-apiserver");
+    let pid = container_pid_shell_expr("kube-apiserver");
     cluster.run_on_all_nodes(&format!("mv /etc/kubernetes/pki/sa.pub .; kill -KILL {pid}"));
     cluster.retry_on_node(Cp1, "journalctl -u kubelet -n 20 | grep -E 'back-off [1-5]m.* container=kube-apiserver'");
     let down = [("apiserver-down", "cp1"), ("apiserver-down", "cp2"), ("apiserver-down", "cp3")];

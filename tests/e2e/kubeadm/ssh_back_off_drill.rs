@@ -9,7 +9,7 @@ use defib_harness::assert_time_limit_if_enabled;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::{KubeadmCluster, TIMEOUT};
-use super::faults::{container_pid, edit_manifest};
+use super::faults::{container_pid_shell_expr, edit_manifest};
 use super::ssh_repairs::allow_every_playbook;
 use super::ssh_setup::edit_config;
 use crate::support::{DaemonProcess, wait_until};
@@ -24,9 +24,9 @@ const AWAIT_READY_APISERVER: &str = "timeout 90 sh -c 'until curl -skf -m 1 http
 
 pub(super) fn run_series(cluster: &KubeadmCluster) {
     // The liveness probe would end etcd's hang before the backoff is long enough.
-    let old_pid = cluster.run_on_node(Cp2, &format!("echo {}", container_pid("etcd")));
+    let old_pid = cluster.run_on_node(Cp2, &format!("echo {}", container_pid_shell_expr("etcd")));
     edit_manifest(cluster, Cp2, "etcd", "s/failureThreshold: 8/failureThreshold: 800/");
-    cluster.retry_on_node(Cp2, &format!("test {} -ne {old_pid}", container_pid("etcd")));
+    cluster.retry_on_node(Cp2, &format!("test {} -ne {old_pid}", container_pid_shell_expr("etcd")));
     allow_every_playbook(cluster);
     // As in the other labs' drills, each new daemon does not have to observe the pod for five minutes first.
     let playbook = include_str!("../../../playbooks/restart-kubelet.yaml").replace("settled: 5m", "settled: 20s");
@@ -55,7 +55,7 @@ fn run_round(cluster: &KubeadmCluster, daemon: &DaemonProcess) -> Duration {
             kubelets_before.iter().filter(|(node, id)| cluster.run_on_node(*node, KUBELET_INVOCATION_ID) != *id);
         Vec::from_iter(restarted.map(|(node, _)| format!("restart-kubelet {node}")))
     };
-    let etcd_pid = cluster.run_on_node(Cp2, &format!("echo {}", container_pid("etcd")));
+    let etcd_pid = cluster.run_on_node(Cp2, &format!("echo {}", container_pid_shell_expr("etcd")));
     cluster.lab.power_off(Cp3).unwrap();
     cluster.run_on_node(Cp2, &format!("kill -STOP {etcd_pid}"));
     wait_until("both kubelets back off for at least 160 s", TIMEOUT * 2, || {
@@ -82,5 +82,5 @@ fn kill_apiserver_and_check_back_off(cluster: &KubeadmCluster, node: LabNode) ->
          journalctl -n 100 _SYSTEMD_INVOCATION_ID=$({KUBELET_INVOCATION_ID}) | \
          grep -E 'back-off (2m40|5m).* container=kube-apiserver'"
     );
-    cluster.node_shell(node, &line).status.success()
+    cluster.run_on_node_unchecked(node, &line).status.success()
 }

@@ -5,9 +5,9 @@ use std::process::Stdio;
 use defib_lab::LabNode::{self, Cp1, Cp3};
 
 use super::cluster::{KubeadmCluster, TIMEOUT};
-use super::faults::container_pid;
+use super::faults::container_pid_shell_expr;
 use super::setup::run_successfully;
-use super::ssh_repairs::{await_blocker, await_verified_runs};
+use super::ssh_repairs::{await_status_containing, await_verified_runs};
 use super::ssh_setup::edit_config;
 use crate::support::{DaemonProcess, stdout_and_stderr, wait_until};
 
@@ -24,7 +24,8 @@ pub(super) fn member_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
         status.contains("true, false")
     };
     let leader = LabNode::CONTROL_PLANES.into_iter().find(is_leader).unwrap();
-    let old_pid = cluster.run_on_node(leader, &format!("pid={}; kill -STOP $pid; echo $pid", container_pid("etcd")));
+    let old_pid =
+        cluster.run_on_node(leader, &format!("pid={}; kill -STOP $pid; echo $pid", container_pid_shell_expr("etcd")));
     await_verified_runs(cluster, daemon, &[format!("restart-etcd {leader}")]);
     cluster.run_on_node(leader, &format!("test ! -e /proc/{}", old_pid.trim()));
     cluster.run_on_node(leader, &format!("{DEFINE_ETCDCTL}; etcdctl endpoint health --cluster"));
@@ -33,7 +34,7 @@ pub(super) fn member_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
 }
 
 /// Restores all members from a snapshot while the API servers keep running.
-pub(super) fn restore_behind_apiservers(cluster: &KubeadmCluster, daemon: &DaemonProcess, round: usize) {
+pub(super) fn restore_with_apiservers_running(cluster: &KubeadmCluster, daemon: &DaemonProcess, round: usize) {
     let snapshot = format!("./etcd-{round}.db");
     run_successfully(cluster.defib_command(&["snapshot", "--node", "cp1", &snapshot]));
     let peer_url = |node: LabNode| format!("https://{}:2380", node.address());
@@ -133,7 +134,7 @@ pub(super) fn learner_makes_no_progress(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp1, write_entries);
     let voters = cluster.run_on_node(Cp1, &etcdctl("member list | grep ', false$'"));
     cluster.with_new_daemon_during_fault(|daemon| {
-        await_blocker(cluster, "this repair needs a confirmation");
+        await_status_containing(cluster, "this repair needs a confirmation");
         assert!(daemon.journaled_actions().is_empty());
         let recover = || {
             let arguments = ["recover", "--playbook", "remove-stale-learner", "--node", "cp3", "--yes"];

@@ -4,8 +4,8 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::layout::DEFIB_HOST_ADDRESS;
 
 use super::cluster::{KubeadmCluster, TIMEOUT, find_finding, is_finding};
-use super::faults::{container_pid, edit_manifest, restore_manifest};
-use super::slow_faults::{ENABLE_SWAP, ETCDCTL, issue_short_lived_certificates, move_etcd_leader};
+use super::faults::{container_pid_shell_expr, edit_manifest, restore_manifest};
+use super::slow_faults::{DEFINE_ETCDCTL_FUNCTION, ENABLE_SWAP, issue_short_lived_certificates, move_etcd_leader};
 use super::ssh_setup::{edit_config, send_request};
 use crate::support::{stdout_and_stderr, wait_until};
 
@@ -96,7 +96,7 @@ pub(super) fn dropped_responses_block_restart(cluster: &KubeadmCluster) {
     // Port 8443 is the VIP's. Connections still open, so the servers appear hung.
     let rule = format!("OUTPUT -d {DEFIB_HOST_ADDRESS} -p tcp --sport $port ! --tcp-flags SYN SYN -j DROP");
     let change_rules = |operation, ports| format!("for port in {ports}; do iptables {operation} {rule}; done");
-    let await_blocker = |goal, is_expected| {
+    let await_status_containing = |goal, is_expected| {
         cluster.await_report(cluster.defib_command(&["status"]), goal, |report| {
             find_finding(report, "apiserver-hung", "cp1").is_some()
                 && ["may be serving other clients", "However, kubelets still renew their leases"]
@@ -112,11 +112,11 @@ pub(super) fn dropped_responses_block_restart(cluster: &KubeadmCluster) {
         });
     }
     cluster.run_on_all_nodes(&change_rules("--insert", "8443"));
-    await_blocker("the leases block the restart", true);
-    cluster.run_on_all_nodes(&format!("kill -STOP {}", container_pid("kube-apiserver")));
-    await_blocker("the leases no longer block the restart", false);
+    await_status_containing("the leases block the restart", true);
+    cluster.run_on_all_nodes(&format!("kill -STOP {}", container_pid_shell_expr("kube-apiserver")));
+    await_status_containing("the leases no longer block the restart", false);
     cluster.run_on_all_nodes(&change_rules("--delete", "6443 8443"));
-    cluster.run_on_all_nodes(&format!("kill -CONT {}", container_pid("kube-apiserver")));
+    cluster.run_on_all_nodes(&format!("kill -CONT {}", container_pid_shell_expr("kube-apiserver")));
     cluster.await_recovery();
 }
 
@@ -220,15 +220,21 @@ pub(super) fn etcd_loses_its_disk(cluster: &KubeadmCluster) {
     // A new leader would send the member a snapshot, and so repair it.
     let endpoints = [Cp1, Cp2, Cp3].map(|node| format!("https://{}:2379", node.address())).join(",");
     let cp2_id = "$(etcdctl member list | grep ', cp2,' | cut -d , -f 1)";
-    cluster.run_on_node(Cp2, &format!("{ETCDCTL}; etcdctl --endpoints {endpoints} move-leader {cp2_id}"));
-    cluster.run_on_node(Cp3, &format!("pid={}; rm -r /var/lib/etcd/member; kill -KILL $pid", container_pid("etcd")));
+    cluster
+        .run_on_node(Cp2, &format!("{DEFINE_ETCDCTL_FUNCTION}; etcdctl --endpoints {endpoints} move-leader {cp2_id}"));
+    cluster.run_on_node(
+        Cp3,
+        &format!("pid={}; rm -r /var/lib/etcd/member; kill -KILL $pid", container_pid_shell_expr("etcd")),
+    );
     await_cause(cluster, "etcd-member-down", "cp3", "Was the raft log corrupted");
 }
 
 /// Every API server crashes because a file is missing. The file is restored while the kubelets are waiting.
 pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
-    cluster
-        .run_on_all_nodes(&format!("mv /etc/kubernetes/pki/sa.pub .; kill -KILL {}", container_pid("kube-apiserver")));
+    cluster.run_on_all_nodes(&format!(
+        "mv /etc/kubernetes/pki/sa.pub .; kill -KILL {}",
+        container_pid_shell_expr("kube-apiserver")
+    ));
     await_cause(cluster, "apiserver-crash-looping", "cp1", "sa.pub: no such file or directory");
     cluster.retry_on_node(Cp1, "journalctl -u kubelet -n 20 | grep -E 'back-off [1-5]m.* container=kube-apiserver'");
     cluster.run_on_all_nodes("mv sa.pub /etc/kubernetes/pki/");

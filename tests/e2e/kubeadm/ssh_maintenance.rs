@@ -7,9 +7,9 @@ use defib_lab::IGNORED_PREFLIGHT_CHECKS;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::KubeadmCluster;
-use super::faults::container_pid;
+use super::faults::container_pid_shell_expr;
 use super::setup::run_successfully;
-use super::ssh_repairs::{BACKDATE_MANIFESTS, KILL_KEEPALIVED, await_blocker, await_repair};
+use super::ssh_repairs::{BACKDATE_MANIFESTS, KILL_KEEPALIVED, await_repair, await_status_containing};
 use crate::support::DaemonProcess;
 
 const MANUAL: &str = include_str!("../../../docs/kubeadm.md");
@@ -48,7 +48,7 @@ pub(super) fn restore_etcd(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     // etcd is frozen first, so that it cannot write to the database again.
     let destroy_database = format!(
         "pid={}; kill -STOP $pid; head -c 1M /dev/urandom > /var/lib/etcd/member/snap/db; kill -KILL $pid",
-        container_pid("etcd")
+        container_pid_shell_expr("etcd")
     );
     for node in [Cp2, Cp3] {
         cluster.run_on_node(node, &destroy_database);
@@ -82,7 +82,7 @@ fn documented_commands(start: &str) -> String {
 }
 
 fn assert_repair_was_deferred(cluster: &KubeadmCluster, daemon: &DaemonProcess, node: LabNode) {
-    await_blocker(cluster, "a static pod manifest changed recently");
+    await_status_containing(cluster, "a static pod manifest changed recently");
     assert_eq!(daemon.journaled_actions(), [""; 0]);
     cluster.run_on_node(node, "systemctl is-failed keepalived");
 

@@ -6,7 +6,7 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::layout::{HAPROXY_PORT, NETWORK_DEVICE, VIP};
 
 use super::cluster::{KubeadmCluster, TIMEOUT, find_finding};
-use super::faults::container_pid;
+use super::faults::container_pid_shell_expr;
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, send_request, shell_on_defib_host};
 use crate::support::{DaemonProcess, stdout_and_stderr, wait_until};
@@ -64,7 +64,7 @@ pub(super) fn await_verified_runs(cluster: &KubeadmCluster, daemon: &DaemonProce
     cluster.log(&format!("verified {expected:?} after {:.0?}\n{}", started.elapsed(), output("history")));
 }
 
-pub(super) fn await_blocker(cluster: &KubeadmCluster, reason: &str) {
+pub(super) fn await_status_containing(cluster: &KubeadmCluster, reason: &str) {
     cluster.await_report(cluster.defib_command(&["status"]), reason, |report| report.to_string().contains(reason));
     cluster.log(&format!("blocked: {reason}"));
 }
@@ -162,7 +162,7 @@ fn await_keepalived_restart(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
 pub(super) fn maintenance_blocks_repairs(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp1, "systemctl stop keepalived");
     cluster.run_on_node(Cp2, KILL_KEEPALIVED);
-    await_blocker(cluster, "keepalived.service was stopped cleanly");
+    await_status_containing(cluster, "keepalived.service was stopped cleanly");
     let scheduler = "/etc/kubernetes/manifests/kube-scheduler.yaml";
     for (command, reason) in [
         ("kubectl --server https://cp1:6443 cordon cp1", "the node is cordoned"),
@@ -172,7 +172,7 @@ pub(super) fn maintenance_blocks_repairs(cluster: &KubeadmCluster) {
         ("mkfifo pipe; systemd-run --unit admin kubeadm upgrade plan --config /root/pipe", "kubeadm, etcdutl or a"),
     ] {
         cluster.run_on_node(Cp1, command);
-        await_blocker(cluster, reason);
+        await_status_containing(cluster, reason);
     }
     cluster.run_on_node(Cp2, "systemctl is-failed keepalived");
     cluster.retry_on_node(Cp1, "kubectl uncordon cp1");
@@ -181,7 +181,7 @@ pub(super) fn maintenance_blocks_repairs(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn apiserver_hangs(cluster: &KubeadmCluster) {
-    cluster.run_on_node(Cp3, &format!("kill -STOP {}", container_pid("kube-apiserver")));
+    cluster.run_on_node(Cp3, &format!("kill -STOP {}", container_pid_shell_expr("kube-apiserver")));
     await_repair(cluster, "the API server on cp3 is ready again");
 }
 
@@ -217,5 +217,5 @@ pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster, daemon: &DaemonP
 pub(super) fn reboot_request_shuts_node_down(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp3, "systemctl is-active kubelet");
     cluster.log(&send_request(cluster, "operator", Cp3, "reboot"));
-    wait_until("systemd on cp3 exits", TIMEOUT, || !cluster.node_shell(Cp3, "true").status.success());
+    wait_until("systemd on cp3 exits", TIMEOUT, || !cluster.run_on_node_unchecked(Cp3, "true").status.success());
 }

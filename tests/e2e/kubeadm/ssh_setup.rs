@@ -23,7 +23,7 @@ pub(super) fn shell_on_defib_host(cluster: &KubeadmCluster, line: &str) -> Comma
     command
 }
 
-pub(super) fn run_node_command(cluster: &KubeadmCluster, arguments: &[&str]) {
+pub(super) fn run_defib_node_subcommand(cluster: &KubeadmCluster, arguments: &[&str]) {
     let arguments = [&["node"], arguments, &["--yes", "--user", "admin", "--ssh-config", "admin-config"]].concat();
     cluster.log(&run_successfully(cluster.defib_command(&arguments)));
 }
@@ -43,12 +43,12 @@ pub(super) fn send_request(cluster: &KubeadmCluster, role: &str, node: LabNode, 
 }
 
 pub(super) fn install(cluster: &KubeadmCluster) {
-    install_reader(cluster);
-    add_operator(cluster);
+    install_reader_key(cluster);
+    install_operator_key(cluster);
 }
 
 /// Creates an administrator with sudo, who runs the command from the manual.
-pub(super) fn install_reader(cluster: &KubeadmCluster) {
+pub(super) fn install_reader_key(cluster: &KubeadmCluster) {
     let create_admin_key = "ssh-keygen -q -t ed25519 -N '' -f admin; cat admin.pub; printf '%s\n' 'IdentityFile admin' \
                             'UserKnownHostsFile admin-hosts' 'StrictHostKeyChecking accept-new' > admin-config";
     let key = run_successfully(shell_on_defib_host(cluster, create_admin_key));
@@ -57,13 +57,13 @@ pub(super) fn install_reader(cluster: &KubeadmCluster) {
          echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin"
     ));
     edit_config(cluster, |config| format!("{IGNORE_HOST_STEAL}{config}"));
-    run_node_command(cluster, &["install", "--etcd"]);
+    run_defib_node_subcommand(cluster, &["install", "--etcd"]);
     let grants = cluster.run_on_node(Cp2, PRINT_GRANTS);
     assert!(!grants.contains("operator"), "{grants}");
 }
 
-pub(super) fn add_operator(cluster: &KubeadmCluster) {
-    run_node_command(cluster, &["install", "--operator"]);
+pub(super) fn install_operator_key(cluster: &KubeadmCluster) {
+    run_defib_node_subcommand(cluster, &["install", "--operator"]);
     let grants = cluster.run_on_node(Cp2, PRINT_GRANTS);
     assert_eq!(grants.matches("defib-node operator").count(), 2, "{grants}");
 
@@ -73,9 +73,9 @@ pub(super) fn add_operator(cluster: &KubeadmCluster) {
     await_node_access(cluster);
 }
 
-pub(super) fn revoke_operator(cluster: &KubeadmCluster) {
+pub(super) fn revoke_operator_key(cluster: &KubeadmCluster) {
     run_successfully(shell_on_defib_host(cluster, r#"sed -i 's/, operator-key: "[^"]*"//' defib.yaml"#));
-    run_node_command(cluster, &["install"]);
+    run_defib_node_subcommand(cluster, &["install"]);
     assert_eq!(send_request(cluster, "operator", Cp2, "version"), "");
     let response = send_request(cluster, "reader", Cp2, "version");
     assert!(response.contains("role=reader"), "{response}");
@@ -87,7 +87,7 @@ pub(super) fn new_hostname_needs_new_installation(cluster: &KubeadmCluster) {
     cluster.await_report(cluster.defib_command(&["check"]), "cp2 is rejected", |report| {
         find_finding(report, "ssh-failing", "cp2").is_some_and(|finding| finding.to_string().contains("not cp2"))
     });
-    run_node_command(cluster, &["install"]);
+    run_defib_node_subcommand(cluster, &["install"]);
     await_node_access(cluster);
 }
 
@@ -110,7 +110,7 @@ pub(super) fn await_every_layer_monitored(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn uninstall(cluster: &KubeadmCluster) {
-    run_node_command(cluster, &["uninstall"]);
+    run_defib_node_subcommand(cluster, &["uninstall"]);
     let leftovers = "grep defib /etc/passwd /etc/group || true; find /etc /usr/local -name '*defib*'";
     assert_eq!(cluster.run_on_node(Cp3, leftovers), "");
     assert!(!std::fs::read_to_string(cluster.home.join("defib.yaml")).unwrap().contains("reader-key"));
@@ -153,7 +153,7 @@ pub(super) fn bad_responses_are_only_a_risk(cluster: &KubeadmCluster) {
             cluster.run_on_node(node, &format!("sed -i '{edit}' /usr/local/sbin/defib-node"));
         }
         assert_daemon_only_reports(cluster, problems.map(|(_, reason)| reason));
-        run_node_command(cluster, &["install"]);
+        run_defib_node_subcommand(cluster, &["install"]);
     }
 }
 
@@ -166,7 +166,7 @@ pub(super) fn broken_access_is_only_a_risk(cluster: &KubeadmCluster) {
     await_ssh_failures(cluster, "check", reasons);
     assert_daemon_only_reports(cluster, reasons);
     std::fs::remove_file(cluster.home.join("admin-hosts")).unwrap();
-    run_node_command(cluster, &["install"]);
+    run_defib_node_subcommand(cluster, &["install"]);
 
     // The printed script restores the access, too.
     cluster.run_on_node(Cp3, "rm /etc/sudoers.d/defib-node /usr/local/sbin/defib-node");

@@ -3,7 +3,7 @@
 pub const EXIT_OUTAGE: i32 = 1;
 pub const EXIT_NOT_RECOVERED: i32 = 1;
 /// `defib replay` chose another action than the recording has.
-pub const EXIT_DIFFERS: i32 = 1;
+pub const EXIT_REPLAY_DIFFERS: i32 = 1;
 /// A usage or configuration error.
 pub const EXIT_USAGE: i32 = 2;
 /// The request was blocked, declined or rejected, or the journal is locked.

@@ -13,7 +13,7 @@ use defib_system::input_file;
 use defib_transport::credential_cache::{CredentialMetadata, CredentialSource, TlsConfigAndAuthHeader};
 use defib_transport::server_route::KubeconfigRoute;
 use defib_transport::tls::{
-    PemSource, TlsCredentialError, anonymous_client_config, certified_client_config, load_certified_key,
+    PemSource, TlsCredentialError, anonymous_client_config, load_certified_key, mtls_client_config,
 };
 use defib_transport::{ProbeError, certificate};
 use hyper::header::HeaderValue;
@@ -169,7 +169,7 @@ impl UserCredential {
                     metadata = describe_certificate(leaf);
                 }
                 metadata.certificate_and_ca_paths = Some((certificate.path().clone(), self.ca_file.clone()));
-                certified_client_config(verifier, certified_key)?
+                mtls_client_config(verifier, certified_key)?
             }
         };
         let tls = cached.insert(ClientTls { key_pair_pem, config, metadata });

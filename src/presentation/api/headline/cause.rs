@@ -73,7 +73,7 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
         && rule.severity.is_outage_or_degraded()
         && rule.failure_mode != FailureMode::Exited
         && health_level::all_apiservers_down(status);
-    if is_top_level_symptom(rule.name) || all_apiservers_down {
+    if is_symptom_without_cause(rule.name) || all_apiservers_down {
         if status.component_evidence.log_quotes.iter().any(|quote| !quote.class.is_dependency_unavailable()) {
             return Some((describe_root_cause(status, root), CauseConfidence::Unsure));
         }
@@ -204,7 +204,7 @@ fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
 
 /// Returns whether the finding only says that the cluster or defib's network is down, without saying why. As a root
 /// cause it would repeat the headline. `vip-lost` is such a symptom; `etcd-no-space` states its own reason.
-pub(crate) fn is_top_level_symptom(finding: &str) -> bool {
+pub(crate) fn is_symptom_without_cause(finding: &str) -> bool {
     let restates_state =
         |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::DefibNetwork;
     diagnosis::find_rule(finding)

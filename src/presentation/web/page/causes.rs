@@ -4,7 +4,9 @@ use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
-use crate::api::{ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson, is_top_level_symptom};
+use crate::api::{
+    ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson, is_symptom_without_cause,
+};
 use crate::report::status_screen::CauseTree;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
@@ -25,7 +27,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     @if let Some(recurrence) = &incident.recurrence_text { ", " (recurrence) }
                 }
             }
-            @let root = Some(&incident.root_cause).filter(|root| !is_top_level_symptom(&root.finding));
+            @let root = Some(&incident.root_cause).filter(|root| !is_symptom_without_cause(&root.finding));
             (render_trees(state, &incident.findings, root))
         }
         @if !risks.is_empty() {

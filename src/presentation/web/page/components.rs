@@ -11,7 +11,7 @@ use crate::api::HealthLevel;
 pub(super) use crate::notify::sentences::{capitalize, to_sentence};
 
 /// Words that introduce a command to run when they directly precede it.
-const COMMAND_CUES: [&str; 6] = ["run", "read", "with", "from", "then", "("];
+const WORDS_BEFORE_COMMAND: [&str; 6] = ["run", "read", "with", "from", "then", "("];
 
 pub(super) fn health_level_symbol(level: HealthLevel) -> Markup {
     html! { span class={ "sign " (level) } { (level.symbol()) } }
@@ -81,7 +81,7 @@ pub(super) fn render_operator_steps<'a>(items: impl IntoIterator<Item = &'a Stri
 }
 
 /// Renders one operator step. Commands after a colon, up to the end of the sentence, get a copy button, as do those
-/// that match [`is_instruction`]. Other code is only mentioned, and may be something that must not be run. A copyable
+/// that match [`is_command_to_run`]. Other code is only mentioned, and may be something that must not be run. A copyable
 /// command before a period or comma gets its own line, which replaces the punctuation.
 pub(super) fn render_operator_step(text: &str) -> Markup {
     let mut parts = text.split('`');
@@ -92,7 +92,7 @@ pub(super) fn render_operator_step(text: &str) -> Markup {
         let after = parts.next().unwrap_or_default();
         let colon = before.trim_end().ends_with(':');
         follows_colon = colon || (follows_colon && !before.contains('.'));
-        let copyable = (follows_colon || is_instruction(before, code, after)) && code.contains(' ');
+        let copyable = (follows_colon || is_command_to_run(before, code, after)) && code.contains(' ');
         let after_punctuation = if copyable { after.strip_prefix(['.', ',']) } else { None };
         fragments.push(html! {
             @if copyable { (render_copyable_command(code, after_punctuation.is_some())) } @else { code { (code) } }
@@ -104,9 +104,9 @@ pub(super) fn render_operator_step(text: &str) -> Markup {
 }
 
 /// Whether the words around some code make it a command to type, as in "run `…`" or "`…` shows".
-fn is_instruction(before: &str, code: &str, after: &str) -> bool {
+fn is_command_to_run(before: &str, code: &str, after: &str) -> bool {
     let sentence = before.rsplit(". ").next().unwrap_or_default().to_lowercase();
-    let has_cue = sentence.split_whitespace().next_back().is_some_and(|word| COMMAND_CUES.contains(&word));
+    let has_cue = sentence.split_whitespace().next_back().is_some_and(|word| WORDS_BEFORE_COMMAND.contains(&word));
     let has_verb = [" shows", " prints", " runs"].iter().any(|word| after.starts_with(word));
     let is_program =
         code.split(' ').next().is_some_and(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '-'));

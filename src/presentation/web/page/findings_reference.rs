@@ -30,7 +30,7 @@ pub(in super::super) fn render_findings_reference(clusters: &[ClusterSummary], t
 }
 
 /// Returns the possible causes in the rule's own component and in those that it depends on.
-fn adjacent_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &DiagnosisRule> {
+fn own_and_dependency_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &DiagnosisRule> {
     let is_adjacent = |component| {
         component == rule.component
             || rule.component.spec().dependencies.iter().any(|(_, required)| required.contains(&component))
@@ -40,9 +40,10 @@ fn adjacent_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &DiagnosisRule>
 }
 
 /// Returns the causes to link to. Omits those that another cause in the same component links to in turn.
-fn nearest_causes(rule: &DiagnosisRule) -> Vec<&'static str> {
-    let causes: Vec<&DiagnosisRule> = adjacent_causes(rule).collect();
-    let links = |from: &DiagnosisRule, to: &DiagnosisRule| adjacent_causes(from).any(|cause| cause.name == to.name);
+fn causes_to_link(rule: &DiagnosisRule) -> Vec<&'static str> {
+    let causes: Vec<&DiagnosisRule> = own_and_dependency_causes(rule).collect();
+    let links =
+        |from: &DiagnosisRule, to: &DiagnosisRule| own_and_dependency_causes(from).any(|cause| cause.name == to.name);
     let is_indirect = |cause: &DiagnosisRule| {
         causes.iter().any(|other| other.component == cause.component && links(other, cause) && !links(cause, other))
     };
@@ -72,7 +73,7 @@ fn required_node_access(rule: &DiagnosisRule) -> &'static str {
 
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     let fill_placeholders = |text: &str| TemplateVars::default().render(text);
-    let causes = nearest_causes(rule);
+    let causes = causes_to_link(rule);
     let groups = steps_by_cluster(rule, clusters);
     html! {
         section.card id=(rule.name) {

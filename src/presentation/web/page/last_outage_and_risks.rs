@@ -17,8 +17,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     html! {
         section #outlook data-live="" aria-label="Last outage and upcoming risks" {
             (last_outage(history.last_outage_report.as_deref(), ctx))
-            (next_certificate(ctx.state, now_ms))
-            (next_risk(ctx.state))
+            (render_earliest_cert_expiry(ctx.state, now_ms))
+            (render_top_risk(ctx.state))
         }
     }
 }
@@ -49,7 +49,7 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) ->
 
 /// Shows the API server certificate that expires first. Other certificates have no metric, but open a finding a week
 /// before they expire.
-fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
+fn render_earliest_cert_expiry(state: &ClusterStateJson, now_ms: i64) -> Markup {
     let expiries =
         state.node_metrics.iter().filter_map(|(node, metrics)| Some((metrics.certificate_not_after_ms?, node)));
     let Some((expires_at_ms, node)) = expiries.min() else { return html! {} };
@@ -65,7 +65,7 @@ fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
 }
 
 /// The first risk that the headline does not name, or else the first advice.
-fn next_risk(state: &ClusterStateJson) -> Markup {
+fn render_top_risk(state: &ClusterStateJson) -> Markup {
     const HEADING: &str = "Top risk";
     let findings_with_severity =
         |severity: Severity| state.open_findings.iter().filter(move |finding| finding.severity == severity.name());

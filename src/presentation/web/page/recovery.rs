@@ -79,7 +79,7 @@ pub(in super::super) fn render_recovery_page(
             section #recommended.card aria-label="Recommended action" {
                 @match (preview, recommended) {
                     (Err(reason), _) => p.warning { (reason) },
-                    (_, Some(recommended)) => (recovery_page.top_card(recommended, plans)),
+                    (_, Some(recommended)) => (recovery_page.recommended_plan_card(recommended, plans)),
                     _ => {
                         h2.action-title { "No automatic repair available" }
                         p { "None of the playbooks applies right now." }
@@ -122,8 +122,8 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
 }
 
 impl RecoveryPage<'_> {
-    fn top_card(&self, (index, plan): IndexedPlan<'_>, plans: &[RecoveryPlan]) -> Markup {
-        let is_follow_up = |other: &&RecoveryPlan| self.offers_follow_ups && plan.can_be_followed_by(other);
+    fn recommended_plan_card(&self, (index, plan): IndexedPlan<'_>, plans: &[RecoveryPlan]) -> Markup {
+        let is_follow_up = |other: &&RecoveryPlan| self.offers_follow_ups && plan.can_share_approval_with(other);
         let follow_ups: Vec<&RecoveryPlan> = plans.iter().filter(is_follow_up).collect();
         let other_runnable_plans = plans.iter().filter(|other_plan| {
             let is_same_repair = other_plan.playbook == plan.playbook && other_plan.node != plan.node;
@@ -136,7 +136,7 @@ impl RecoveryPage<'_> {
             }
             h2.action-title { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
-            (self.action_area((index, plan), true, &follow_ups))
+            (self.start_form_or_unblock_links((index, plan), true, &follow_ups))
             @if plan.has_no_blockers() && self.token.is_some() && !other_runnable_nodes.is_empty() {
                 p.quiet {
                     "This repairs only " (plan.node) ". The playbook can also run on "
@@ -157,7 +157,7 @@ impl RecoveryPage<'_> {
                         (PlanDescription::new(plan).title) " "
                         span.quiet { "(playbook " (plan.playbook) @if !plan.has_no_blockers() { ", blocked" } ")" }
                     }
-                    (self.plan_facts(plan)) (self.action_area((index, plan), false, &[])) (passed_checks(plan))
+                    (self.plan_facts(plan)) (self.start_form_or_unblock_links((index, plan), false, &[])) (passed_checks(plan))
                 }
             }
         };
@@ -217,7 +217,12 @@ impl RecoveryPage<'_> {
     }
 
     /// Renders the form that starts the plan. For a blocked plan, links to the options that would unblock it, if any.
-    fn action_area(&self, (index, plan): IndexedPlan<'_>, recommended: bool, follow_ups: &[&RecoveryPlan]) -> Markup {
+    fn start_form_or_unblock_links(
+        &self,
+        (index, plan): IndexedPlan<'_>,
+        recommended: bool,
+        follow_ups: &[&RecoveryPlan],
+    ) -> Markup {
         match (plan.has_no_blockers(), self.token, unblocking_options(plan, self.options)) {
             (true, Some(token), _) => {
                 let token = FormToken { nonce: format!("{}-{index}", token.nonce), ..token.clone() };

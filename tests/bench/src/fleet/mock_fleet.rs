@@ -238,7 +238,7 @@ async fn respond(request: Request<Incoming>, node_id: MockNodeId, state: Arc<Ser
                 pending::<()>().await;
             }
             let payload = responses::grpc_response(&path, &request, node_id, state.node_counts, has_quorum);
-            grpc_reply(payload, responses::is_open_ended(&path, &request))
+            grpc_reply(payload, responses::is_streaming_call(&path, &request))
         }
     }
 }

@@ -23,8 +23,8 @@ pub(super) const OVERLOAD_FINDING: &str = "observer-overloaded";
 /// A fault or a recovery that takes longer counts as this time.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// At full pace, 99 % of the intervals between two etcd status requests are at most this long.
-const FULL_PACE_INTERVAL_MS: f64 = 1_100.0;
-const PACE_SAMPLING_TIME: Duration = Duration::from_secs(2);
+const NORMAL_PROBE_INTERVAL_P99_MS: f64 = 1_100.0;
+const PROBE_RATE_SAMPLING_TIME: Duration = Duration::from_secs(2);
 
 /// The extent of an overload.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +55,7 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
     let detection_s = await_quorum_finding(&dir.journal(), &broken_cluster, now_ms(), MAX_WAIT)?;
     std::thread::sleep(duration.saturating_sub(limited_since.elapsed()));
     quota.set(None)?;
-    let recovery_s = await_full_pace(&mock)?.as_secs_f64();
+    let recovery_s = await_normal_probe_rate(&mock)?.as_secs_f64();
     daemon.check_running()?;
 
     let (overload_findings, other_findings): (Vec<_>, Vec<_>) =
@@ -68,7 +68,7 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
     let name = |label: &str| format!("overload: {label}");
     Ok(vec![
         false_findings_measurement(name("false findings"), false_findings),
-        Measurement::wrong_result_count(name("runs in healthy clusters"), "runs", run_count),
+        Measurement::count_that_must_be_zero(name("runs in healthy clusters"), "runs", run_count),
         Measurement::with_upper_limit(name("findings about defib"), "findings", overload_count as f64, 1.0),
         Measurement::from_samples(name("etcd probe interval"), "ms", limited_intervals_ms, None)
             .with_note(format!("{clusters} clusters, {cpu_quota} % of a core")),
@@ -82,7 +82,7 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
 
 /// On a slow machine, the first round of all probes is an overload of its own. Waits until that has ended.
 fn await_end_of_startup(journal: &Path, mock: &MockFleet) -> Result<(), BenchError> {
-    await_full_pace(mock)?;
+    await_normal_probe_rate(mock)?;
     poll_until("the end of the overload at startup", STARTUP_DEADLINE, Duration::from_secs(1), || {
         let newest_first = JournalReader::open(journal)?.recent_records(MAX_FINDING_RECORDS, None, &["finding"])?.rows;
         let last_change = newest_first.into_iter().find_map(|row| match row.body {
@@ -94,12 +94,12 @@ fn await_end_of_startup(journal: &Path, mock: &MockFleet) -> Result<(), BenchErr
 }
 
 /// Returns the time until the end of the first period in which the daemon probes at its full pace.
-fn await_full_pace(mock: &MockFleet) -> Result<Duration, BenchError> {
+fn await_normal_probe_rate(mock: &MockFleet) -> Result<Duration, BenchError> {
     let began = Instant::now();
     mock.take_etcd_probe_intervals_ms();
-    let goal = Some(MeasurementGoal::P99AtMost(FULL_PACE_INTERVAL_MS));
+    let goal = Some(MeasurementGoal::P99AtMost(NORMAL_PROBE_INTERVAL_P99_MS));
     let result = poll_until("the full pace", MAX_WAIT, Duration::ZERO, || {
-        std::thread::sleep(PACE_SAMPLING_TIME);
+        std::thread::sleep(PROBE_RATE_SAMPLING_TIME);
         let intervals = Measurement::from_samples("", "ms", mock.take_etcd_probe_intervals_ms(), goal);
         Ok((intervals.is_goal_met == Some(true)).then_some(()))
     });

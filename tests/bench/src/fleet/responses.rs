@@ -83,7 +83,7 @@ pub(super) fn needs_quorum(path: &str, request: &[u8]) -> bool {
 }
 
 /// Whether the response is a stream that stays open: a resource watch, or a log with the field `follow`.
-pub(super) fn is_open_ended(path: &str, request: &[u8]) -> bool {
+pub(super) fn is_streaming_call(path: &str, request: &[u8]) -> bool {
     let is_set = |field: u8| request.windows(2).any(|bytes| bytes == [field << 3, 1]);
     path.ends_with("/Watch") || path.ends_with("/Dmesg") && is_set(1) || path.ends_with("/Logs") && is_set(4)
 }
@@ -100,7 +100,7 @@ pub(super) fn grpc_response(
     let message = match service {
         "machine.MachineService" => {
             // Logs are not requested while an API server is running, so they are empty. No log grows.
-            if method == "Logs" || is_open_ended(path, request) {
+            if method == "Logs" || is_streaming_call(path, request) {
                 return Some(Vec::new());
             }
             if method == "Dmesg" {

@@ -25,7 +25,7 @@ const MAX_ELECTION_TIME: Duration = Duration::from_secs(2);
 /// What a repair step may take down: the parts of its own node that its action disrupts, until its `deadline`.
 pub(crate) struct DeclaredDowntime {
     period: RangeInclusive<MonotonicTime>,
-    voter_bits: u64,
+    quorum_member_bitmask: u64,
     interrupts_service: bool,
 }
 
@@ -49,7 +49,7 @@ impl DeclaredDowntime {
         let node = model.nodes.get(target_node)?;
         Some(DeclaredDowntime {
             period: at..=at + action.configured_timeout(),
-            voter_bits: u64::from(disruption.stops_etcd) << node.number,
+            quorum_member_bitmask: u64::from(disruption.stops_etcd) << node.number,
             interrupts_service: disruption.releases_vip && model.vip.holder.as_deref() == Some(target_node),
         })
     }
@@ -133,7 +133,7 @@ impl<'a> PlayComparison<'a> {
         let describe = |sample: &AvailabilitySample| {
             let service = if sample.accepts_writes { "up" } else { "down" };
             let holder = sample.vip_holder.map_or("no node".to_owned(), |number| format!("cp{number}"));
-            format!("{service}, VIP on {holder}, {} in quorum", sample.voter_bits.count_ones())
+            format!("{service}, VIP on {holder}, {} in quorum", sample.quorum_member_bitmask.count_ones())
         };
         let mut previous_line = String::new();
         for (acting, observing) in self.sample_pairs() {
@@ -162,8 +162,9 @@ impl<'a> PlayComparison<'a> {
     fn find_lost_voter(&self) -> Option<Regret> {
         let mut lost_since = None;
         for (acting, observing) in self.sample_pairs() {
-            let declared_bits = self.declared_at(acting.at).fold(0, |bits, declared| bits | declared.voter_bits);
-            let lost_bits = observing.voter_bits & !acting.voter_bits & !declared_bits;
+            let declared_bits =
+                self.declared_at(acting.at).fold(0, |bits, declared| bits | declared.quorum_member_bitmask);
+            let lost_bits = observing.quorum_member_bitmask & !acting.quorum_member_bitmask & !declared_bits;
             if lost_bits == 0 {
                 lost_since = None;
                 continue;
