@@ -29,7 +29,7 @@ impl CommandSandbox {
             defib_lab::provide_talosctl,
             defib_lab::provide_kubernetes_and_etcd_clis,
             defib_lab::provide_helm,
-            defib_lab::provide_lab_binaries,
+            defib_lab::provide_control_plane_binaries,
         ];
         let binaries = installers
             .into_iter()

@@ -99,7 +99,7 @@ pub(crate) fn works_in_browser(e2e: &E2eContext) {
 /// After the VIP is lost, the page shows the direct route until the VIP has been healthy for a while.
 fn check_vip_loss(e2e: &E2eContext, browser: &mut HeadlessBrowser) {
     for node in defib_lab::LabNode::CONTROL_PLANES {
-        e2e.lab.inject_fault(LabFault::LoseVip(node)).unwrap();
+        e2e.lab.inject_fault(LabFault::RemoveVipAndSuspendAgent(node)).unwrap();
     }
     browser.wait_until(
         "the page shows the direct route",

@@ -53,7 +53,7 @@ fn assert_replays(recordings: &Path, action: &serde_json::Value) {
 
 /// Six kubelet restarts lose their gRPC client, each at a different time and in a different way.
 pub(crate) fn client_disconnect(_: &E2eContext) {
-    let output = Command::new(defib_lab::find_lab_binary().unwrap())
+    let output = Command::new(defib_lab::find_defib_lab_executable().unwrap())
         .args(["lost-caller", "--rounds", "6", "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")])
         .output()
         .unwrap();
@@ -106,7 +106,7 @@ pub(crate) fn vip_lost(_: &E2eContext) {
 
 /// Runs a drill, asserts that it passed, and returns its verdict.
 fn run_passing_drill(name: &str, extra_args: &[&str]) -> serde_json::Value {
-    let mut command = Command::new(defib_lab::find_lab_binary().unwrap());
+    let mut command = Command::new(defib_lab::find_defib_lab_executable().unwrap());
     command.args(["drill", name, "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")]);
     let output = command.args(extra_args).output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -208,7 +208,7 @@ impl PooledLab {
 
     /// Runs `defib-lab` on this lab.
     fn run_lab_cli(&self, args: &[&str]) -> Result<(), Failed> {
-        self.run(Command::new(defib_lab::find_lab_binary().unwrap()).args(args)).map(drop)
+        self.run(Command::new(defib_lab::find_defib_lab_executable().unwrap()).args(args)).map(drop)
     }
 
     /// Returns the command's output. If the command fails, the error has it.

@@ -243,7 +243,7 @@ fn main() {
         }
         let (_, case) = cases().find(|(name, _)| *name == wanted).expect("the case exists");
         let lab = Lab::attach().expect("its lab is up");
-        lab.join_cgroup().expect("the lab has a cgroup");
+        lab.join_high_priority_cgroup().expect("the lab has a cgroup");
         return case(&E2eContext { lab });
     }
     let mut arguments = Arguments::from_args();

@@ -12,7 +12,7 @@ use crate::support::{E2eContext, wait_until};
 pub(crate) fn cleans_up_killed_lab_startup(_: &E2eContext) {
     const LAB: &str = "killed";
     let lab = |subcommand: &str| {
-        let mut command = Command::new(defib_lab::find_lab_binary().unwrap());
+        let mut command = Command::new(defib_lab::find_defib_lab_executable().unwrap());
         command.arg(subcommand).env(LAB_NAME_VAR, LAB).stdout(Stdio::null()).stderr(Stdio::null());
         command
     };

@@ -3,7 +3,7 @@
 //! keepalived crashes at the start of each procedure, so that a repair is due the whole time. That repair must run
 //! once the signs of maintenance are gone.
 
-use defib_lab::IGNORED_PREFLIGHT_CHECKS;
+use defib_lab::IGNORE_PREFLIGHT_ERRORS_FLAG;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::KubeadmCluster;
@@ -29,7 +29,8 @@ pub(super) fn upgrade(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     for node in LabNode::CONTROL_PLANES {
         let command = if node == Cp1 { format!("apply --yes {version}") } else { "node".to_owned() };
         // The lab has no pod network for the add-ons, or for the Job with which kubeadm tests the cluster.
-        let ignored_checks = format!("{IGNORED_PREFLIGHT_CHECKS},CreateJob,CoreDNSUnsupportedPlugins,CoreDNSMigration");
+        let ignored_checks =
+            format!("{IGNORE_PREFLIGHT_ERRORS_FLAG},CreateJob,CoreDNSUnsupportedPlugins,CoreDNSMigration");
         let upgrade = format!("kubeadm upgrade {command} --skip-phases=addon {ignored_checks}");
         cluster.log(&cluster.run_on_node(node, &upgrade));
         cluster.retry_on_node(node, &format!("kubectl drain {node} --ignore-daemonsets"));
@@ -69,7 +70,7 @@ pub(super) fn restore_etcd(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     for node in [Cp2, Cp3] {
         cluster.run_on_node(node, &format!("yes | {{ {}; }}", documented_commands("cp -r /etc/kubernetes/manifests")));
         let output = cluster.run_on_node(Cp1, &documented_commands("kubectl delete node").replace("BAD", node.name()));
-        cluster.run_on_node(node, &format!("{} {IGNORED_PREFLIGHT_CHECKS}", output.lines().last().unwrap()));
+        cluster.run_on_node(node, &format!("{} {IGNORE_PREFLIGHT_ERRORS_FLAG}", output.lines().last().unwrap()));
         cluster.log(&format!("{node} has joined again"));
     }
     assert_repair_was_deferred(cluster, daemon, Cp2);

@@ -70,9 +70,9 @@ impl KubeVipPod {
     /// Each `round` gets a new pod, which has no restart backoff.
     pub(super) fn start(e2e: &E2eContext, node: LabNode, round: usize) -> Self {
         for node in LabNode::CONTROL_PLANES {
-            e2e.lab.inject_fault(LabFault::LoseVip(node)).unwrap();
+            e2e.lab.inject_fault(LabFault::RemoveVipAndSuspendAgent(node)).unwrap();
         }
-        let binary = defib_lab::find_lab_binary().unwrap();
+        let binary = defib_lab::find_defib_lab_executable().unwrap();
         let pid_dir = e2e.lab.layout().node_dir(node).join("kube-vip");
         std::fs::create_dir_all(&pid_dir).unwrap();
         let pid_file = pid_dir.join(format!("{}-{round}.pid", std::process::id()));
@@ -109,7 +109,7 @@ impl KubeVipPod {
 
     pub(super) fn hang_without_vip(&self, e2e: &E2eContext) {
         kill(self.pid, Signal::SIGSTOP).unwrap();
-        e2e.lab.inject_fault(LabFault::LoseVip(self.node)).unwrap();
+        e2e.lab.inject_fault(LabFault::RemoveVipAndSuspendAgent(self.node)).unwrap();
     }
 }
 

@@ -20,7 +20,7 @@ use ring::digest::{SHA256, digest};
 
 pub use self::axe_core::provide_axe_core;
 use self::binary_groups::{
-    BinaryGroup, BinarySpec, CONDA_KUBERNETES, HELM_BINARIES, KUBERNETES_AND_ETCD_CLIS, LAB_BINARIES,
+    BinaryGroup, BinarySpec, CONDA_KUBERNETES, CONTROL_PLANE_BINARIES, HELM_BINARIES, KUBERNETES_AND_ETCD_CLIS,
     PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
 };
 use self::conda::CondaEnvironment;
@@ -99,8 +99,10 @@ pub struct AvailableLabBinary {
 }
 
 /// Finds every binary that a lab runs, and builds the missing ones.
-pub fn provide_lab_binaries(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
-    provide_binary_groups(&LAB_BINARIES, log_progress)
+pub fn provide_control_plane_binaries(
+    log_progress: &dyn Fn(&str),
+) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&CONTROL_PLANE_BINARIES, log_progress)
 }
 
 /// Provides the real `talosctl`, which tests use to check the lab.
@@ -132,7 +134,7 @@ pub fn provide_kubeadm_node_binaries(
     log_progress: &dyn Fn(&str),
 ) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     let mut binaries = Vec::new();
-    for group in LAB_BINARIES.iter().chain(&KUBERNETES_AND_ETCD_CLIS).chain(&SCHEDULER_BINARIES) {
+    for group in CONTROL_PLANE_BINARIES.iter().chain(&KUBERNETES_AND_ETCD_CLIS).chain(&SCHEDULER_BINARIES) {
         let Some(version) = kubernetes_version.filter(|_| group.conda_environment.is_some()) else {
             binaries.extend(provide_binary_groups(std::slice::from_ref(group), log_progress)?);
             continue;

@@ -331,7 +331,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn build_binaries(json: bool, with_test_tools: bool) -> Result<(), CliError> {
-    let mut binaries = defib_lab::provide_lab_binaries(&print_progress)?;
+    let mut binaries = defib_lab::provide_control_plane_binaries(&print_progress)?;
     if with_test_tools {
         binaries.extend(defib_lab::provide_talosctl(&print_progress)?);
         binaries.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
@@ -396,17 +396,17 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::Exec { component, detach, namespace, command_line } => {
             let (program, arguments) = command_line.split_first().ok_or("no command given")?;
             let target = ExecTarget { namespace, component, detaches_from_terminal: detach };
-            return Err(defib_lab::exec_at_target(target, program, arguments).into());
+            return Err(defib_lab::exec_in_lab_namespace(target, program, arguments).into());
         }
         LabCommand::Relay { port } => defib_lab::run_port_relay(port)?,
         LabCommand::Proxmox(args) => serve_standalone_proxmox(args, json)?,
         LabCommand::ProxmoxHosts => proxmox::serve_mock_proxmox_hosts()?,
         LabCommand::LogCollector => drill::run_memory_holding_log_collector()?,
-        LabCommand::NeighborVmWorkload { id, workload } => proxmox::run_workload(id, workload)?,
+        LabCommand::NeighborVmWorkload { id, workload } => proxmox::run_neighbor_workload(id, workload)?,
         LabCommand::RejoinEtcd { node } => defib_lab::rejoin_as_learner(node)?,
-        LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
-        LabCommand::TalosImageRegistry => defib_lab::serve_registry()?,
-        LabCommand::TalosCpuTimes => defib_lab::update_talos_cpu_times()?,
+        LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_defib_lab_executable()?)?,
+        LabCommand::TalosImageRegistry => defib_lab::serve_talos_image_registry()?,
+        LabCommand::TalosCpuTimes => defib_lab::run_proc_stat_updater()?,
         LabCommand::TalosNode { node } => match defib_lab::exec_machined(node)? {},
         LabCommand::KubeadmNode { node } => match defib_lab::exec_systemd(node)? {},
         LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,

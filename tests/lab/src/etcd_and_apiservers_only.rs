@@ -70,7 +70,7 @@ impl Lab {
 
     /// Builds `defib-lab exec` for `namespace` with `options`, up to where the command's own arguments begin.
     pub fn command_in_namespace(&self, namespace: LabNamespace, options: &[&str]) -> Command {
-        let mut command = Command::new(self.lab_binary_path());
+        let mut command = Command::new(self.defib_lab_executable());
         command.arg("exec").args(options).args([namespace.name(), "--"]);
         command
     }

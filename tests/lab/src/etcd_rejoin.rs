@@ -50,7 +50,7 @@ pub(crate) fn wipe_etcd_data(layout: &LabLayout, node: LabNode) -> Result<(), (P
 }
 
 /// Returns whether the node has ever lost its data.
-pub(crate) fn must_rejoin_etcd(layout: &LabLayout, node: LabNode) -> bool {
+pub(crate) fn was_etcd_data_wiped(layout: &LabLayout, node: LabNode) -> bool {
     rejoin_marker_path(layout, node).exists()
 }
 

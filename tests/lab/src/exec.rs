@@ -48,7 +48,7 @@ pub struct ExecTarget {
 /// Replaces this process with the binary; returns only on failure. For single-threaded processes.
 ///
 /// On a kubeadm node, the binary is one of the node's own and runs in all of its namespaces, as on its console.
-pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -> ExecError {
+pub fn exec_in_lab_namespace(target: ExecTarget, program: &str, arguments: &[String]) -> ExecError {
     if let Err(error) = join_namespace_and_cgroup(target) {
         return error;
     }
@@ -85,7 +85,7 @@ pub(crate) fn detached_exec_command(
 impl Lab {
     /// Gives this process the CPU priority of the lab. Otherwise a busy lab delays the test that times its faults.
     /// The lab's teardown kills this process.
-    pub fn join_cgroup(&self) -> Result<(), ExecError> {
+    pub fn join_high_priority_cgroup(&self) -> Result<(), ExecError> {
         let cgroup_path = format!("{}/tests", lab_name());
         self.cgroups().create(&cgroup_path)?;
         Ok(self.cgroups().move_current_process(&cgroup_path)?)

@@ -53,7 +53,7 @@ pub enum LabFault {
     /// A node's Talos port is closed. Its services keep running.
     CloseTalosPort(LabNode),
     /// A node's VIP agent is suspended and does not hold the address. On every node, this loses the VIP.
-    LoseVip(LabNode),
+    RemoveVipAndSuspendAgent(LabNode),
     /// The defib host is disconnected.
     IsolateDefibHost,
     /// The defib host has a fifth of a CPU.
@@ -117,7 +117,7 @@ pub enum LabFaultKind {
     /// `no-talos`
     CloseTalosPort,
     /// `lose-vip`
-    LoseVip,
+    RemoveVipAndSuspendAgent,
     /// `isolate-ops`
     IsolateDefibHost,
     /// `starve-ops`
@@ -143,7 +143,7 @@ impl LabFaultKind {
             (Self::SlowDisk, Some(node)) => Some(LabFault::SlowDisk(node)),
             (Self::SkewClock(skew_ms), Some(node)) => Some(LabFault::SkewClock(node, skew_ms)),
             (Self::CloseTalosPort, Some(node)) => Some(LabFault::CloseTalosPort(node)),
-            (Self::LoseVip, Some(node)) => Some(LabFault::LoseVip(node)),
+            (Self::RemoveVipAndSuspendAgent, Some(node)) => Some(LabFault::RemoveVipAndSuspendAgent(node)),
             (_, None) => None,
         }
     }
@@ -161,7 +161,7 @@ impl FromStr for LabFaultKind {
             "slow-disk" => Some(Self::SlowDisk),
             "clock" => Some(Self::SkewClock(DEFAULT_CLOCK_SKEW_MS)),
             "no-talos" => Some(Self::CloseTalosPort),
-            "lose-vip" => Some(Self::LoseVip),
+            "lose-vip" => Some(Self::RemoveVipAndSuspendAgent),
             "isolate-ops" => Some(Self::IsolateDefibHost),
             "starve-ops" => Some(Self::StarveDefibHostCpu),
             _ => {
@@ -192,7 +192,7 @@ impl fmt::Display for LabFault {
             Self::SlowDisk(node) => write!(f, "slow-disk {node}"),
             Self::SkewClock(node, skew_ms) => write!(f, "clock={skew_ms} {node}"),
             Self::CloseTalosPort(node) => write!(f, "no-talos {node}"),
-            Self::LoseVip(node) => write!(f, "lose-vip {node}"),
+            Self::RemoveVipAndSuspendAgent(node) => write!(f, "lose-vip {node}"),
             Self::IsolateDefibHost => f.write_str("isolate-ops"),
             Self::StarveDefibHostCpu => f.write_str("starve-ops"),
             Self::Hypervisor(fault, Some(node)) => write!(f, "{fault} {node}"),
@@ -232,7 +232,7 @@ pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
         LabFault::CloseTalosPort(node) => {
             Ok(network::set_port_closed(layout, LabNamespace::Node(node), TALOS_PORT, true)?)
         }
-        LabFault::LoseVip(node) => {
+        LabFault::RemoveVipAndSuspendAgent(node) => {
             // Suspend the agent first, or it would restore the address.
             inject_fault(LabFault::Hang(node, Some(LabComponent::VipAgent)), lab)?;
             Ok(network::remove_address(layout, LabNamespace::Node(node), VIP)?)
@@ -263,7 +263,9 @@ pub(crate) fn remove_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
     let cgroups = lab.cgroups();
     match fault {
         LabFault::Kill(..) => Ok(()),
-        LabFault::LoseVip(node) => remove_fault(LabFault::Hang(node, Some(LabComponent::VipAgent)), lab),
+        LabFault::RemoveVipAndSuspendAgent(node) => {
+            remove_fault(LabFault::Hang(node, Some(LabComponent::VipAgent)), lab)
+        }
         LabFault::Hang(node, Some(component)) => {
             Ok(cgroups_of(component, node, cgroups).iter().try_for_each(|name| cgroups.thaw(name))?)
         }

@@ -38,7 +38,7 @@ const DROPPED_CAPABILITIES: &str = "-sys_boot,-sys_module,-sys_time,-sys_rawio,-
 /// The timeout for systemd to accept commands.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The kernel is the host's: a node cannot read its configuration or load its modules.
-pub const IGNORED_PREFLIGHT_CHECKS: &str =
+pub const IGNORE_PREFLIGHT_ERRORS_FLAG: &str =
     "--ignore-preflight-errors=SystemVerification,FileContent--proc-sys-net-bridge-bridge-nf-call-iptables";
 const ADMIN_KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
 /// The processes that run on every node.
@@ -105,12 +105,12 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
 
     let endpoint = format!("--control-plane-endpoint={VIP}:{HAPROXY_PORT}");
     // kube-proxy is privileged and would change the host's conntrack limits. CoreDNS would need a pod network.
-    let init = ["kubeadm", "init", "--upload-certs", "--skip-phases=addon", IGNORED_PREFLIGHT_CHECKS];
+    let init = ["kubeadm", "init", "--upload-certs", "--skip-phases=addon", IGNORE_PREFLIGHT_ERRORS_FLAG];
     let init = [&init[..], &[&endpoint, &version_flag, images::IMAGE_REPOSITORY_FLAG]].concat();
     let output = run_on_node(lab, LabNode::Cp1, &init, Stdio::null())?;
     report("kubeadm init finished on cp1");
     let mut join = control_plane_join_command(&output).ok_or(KubeadmLabError::MissingOutput("join command"))?;
-    join.push(IGNORED_PREFLIGHT_CHECKS);
+    join.push(IGNORE_PREFLIGHT_ERRORS_FLAG);
     // etcd accepts one learner at a time.
     for node in [LabNode::Cp2, LabNode::Cp3] {
         run_on_node(lab, node, &join, Stdio::null())?;
@@ -134,7 +134,7 @@ fn version_flag(layout: &LabLayout) -> Result<String, KubeadmLabError> {
 }
 
 fn import_images(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError> {
-    let path = lab.layout().container_image_file();
+    let path = lab.layout().image_archive_file();
     let archive = File::open(&path).map_err(|source| NodeFileError { path, source })?;
     run_on_node(lab, node, &["ctr", "--namespace=k8s.io", "images", "import", "-"], archive.into()).map(drop)
 }
@@ -145,10 +145,10 @@ pub(crate) fn boot_node(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError>
     lab.cgroups().remove(&node_cgroup(node, None))?;
     // systemd runs in the cgroup that machined, the init process of Talos, has in other labs.
     let mut command =
-        detached_exec_command(lab.lab_binary_path(), LabNamespace::Node(node), Some(LabComponent::Machined));
+        detached_exec_command(lab.defib_lab_executable(), LabNamespace::Node(node), Some(LabComponent::Machined));
     command.args(["setpriv", "--bounding-set", DROPPED_CAPABILITIES]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc"]);
-    command.args(["--propagation", "private"]).arg(lab.lab_binary_path()).args(["kubeadm-node", node.name()]);
+    command.args(["--propagation", "private"]).arg(lab.defib_lab_executable()).args(["kubeadm-node", node.name()]);
     spawn_detached(command, &console_log_file(lab.layout(), node))?;
     let started = Instant::now();
     loop {

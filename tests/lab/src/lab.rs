@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
-use self::preconditions::{check_preconditions, check_tools};
+use self::preconditions::{check_preconditions, check_tools_and_find_cni_dir};
 use crate::binaries::{self, AvailableLabBinary, ProvideBinaryError};
 use crate::client_config_files::{self, ClientConfigFilesError};
 use crate::exec::detached_exec_command;
@@ -233,9 +233,9 @@ impl Lab {
     pub(crate) fn prepare_files_and_network(
         options: &LabUpOptions,
     ) -> Result<(Self, Vec<AvailableLabBinary>, File), LabError> {
-        let cni = check_tools()?;
+        let cni = check_tools_and_find_cni_dir()?;
         let lab = Self::attach_even_if_down()?;
-        let mut binaries = binaries::provide_lab_binaries(&options.on_progress)?;
+        let mut binaries = binaries::provide_control_plane_binaries(&options.on_progress)?;
         if options.uses_real_talos {
             binaries.extend(binaries::provide_talosctl(&options.on_progress)?);
             binaries.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
@@ -252,7 +252,7 @@ impl Lab {
     /// Starts a lab of Debian nodes with `kubeadm init` and `kubeadm join`, like [`Lab::up`]. Its files are always in
     /// memory. `kubernetes_version`, such as `1.29.4`, needs `micromamba`.
     pub fn up_with_kubeadm(kubernetes_version: Option<&str>, progress: fn(&str)) -> Result<Self, LabError> {
-        check_tools()?;
+        check_tools_and_find_cni_dir()?;
         let lab = Self::attach_even_if_down()?;
         let binaries = binaries::provide_kubeadm_node_binaries(kubernetes_version, &progress)?;
         let debian_archive = binaries::provide_debian_archive(&progress)?;
@@ -298,7 +298,7 @@ impl Lab {
         &self.cgroups
     }
 
-    pub(crate) fn lab_binary_path(&self) -> &Path {
+    pub(crate) fn defib_lab_executable(&self) -> &Path {
         &self.binary
     }
 
@@ -419,7 +419,7 @@ impl Lab {
         Ok(command)
     }
 
-    /// Returns a command that runs a binary on a node: see [`crate::exec_at_target`].
+    /// Returns a command that runs a binary on a node: see [`crate::exec_in_lab_namespace`].
     pub fn command_on_node(&self, node: LabNode, program: &str) -> Command {
         let mut command = Command::new(&self.binary);
         command.args(["exec", node.name(), "--", program]);
@@ -435,7 +435,11 @@ impl Lab {
     /// The lab of this machine, whatever its state.
     pub(crate) fn attach_even_if_down() -> Result<Self, LabError> {
         check_preconditions()?;
-        Ok(Self { layout: LabLayout::default(), cgroups: CgroupHierarchies::detect()?, binary: find_lab_binary()? })
+        Ok(Self {
+            layout: LabLayout::default(),
+            cgroups: CgroupHierarchies::detect()?,
+            binary: find_defib_lab_executable()?,
+        })
     }
 
     /// Returns whether the lab started completely and at least one node is alive: no process survives a reboot of this
@@ -469,7 +473,7 @@ impl Lab {
         let recorded = HostStateBeforeLab::save();
         recorded.map_err(|source| LabError::FileWrite { path: teardown::HOST_STATE_FILE.into(), source })?;
         pki::generate_credentials(layout)?;
-        image::write_image_archive(&layout.container_image_file())?;
+        image::write_pause_image_archive(&layout.image_archive_file())?;
         for node in LabNode::all().filter(|node| options.has_workers || !node.is_worker()) {
             node_components::write_config_files(layout, node, cni, options)?;
         }
@@ -541,7 +545,7 @@ pub struct ExclusiveLabLock {
 
 /// Finds the `defib-lab` binary: `DEFIB_LAB_BIN`, or else in this executable's directory or its parent (where Cargo
 /// puts binaries, seen from a test).
-pub fn find_lab_binary() -> Result<PathBuf, LabError> {
+pub fn find_defib_lab_executable() -> Result<PathBuf, LabError> {
     if let Some(path) = std::env::var_os("DEFIB_LAB_BIN").map(PathBuf::from) {
         return if is_executable(&path) { Ok(path) } else { Err(LabError::BinaryNotFound) };
     }

@@ -147,7 +147,7 @@ impl LabNode {
     }
 
     /// Returns the control plane node with this VM ID.
-    pub fn from_vm_id(id: u64) -> Option<Self> {
+    pub fn control_plane_by_vm_id(id: u64) -> Option<Self> {
         Self::CONTROL_PLANES.into_iter().find(|node| node.vm_id() == id)
     }
 
@@ -435,7 +435,7 @@ impl LabLayout {
     }
 
     /// The image that all containers of the lab share.
-    pub fn container_image_file(&self) -> PathBuf {
+    pub fn image_archive_file(&self) -> PathBuf {
         self.run_dir.join("image.tar")
     }
 

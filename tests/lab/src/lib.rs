@@ -3,7 +3,7 @@
 //! [`Lab`] is the entry point: start, find, break, heal and tear down a lab. Each node is a network namespace and a
 //! cgroup with a real etcd, containerd, kubelet, API server and controller manager. Talos's machined and the agent that
 //! moves the VIP ([`vip_agent`]) are simulated. A [`drill`] injects an outage and evaluates the recovery. A lab's
-//! processes run the `defib-lab` binary, which [`find_lab_binary`] locates. Requires root.
+//! processes run the `defib-lab` binary, which [`find_defib_lab_executable`] locates. Requires root.
 //!
 //! The `provide_*` functions download or build a tool unless it is cached. axe-core checks web pages for accessibility.
 //!
@@ -38,23 +38,23 @@ pub mod vip_agent;
 mod workers;
 
 pub use binaries::{
-    AvailableLabBinary, ProvideBinaryError, provide_axe_core, provide_helm, provide_kubeadm_node_binaries,
-    provide_kubernetes_and_etcd_clis, provide_lab_binaries, provide_proxmox_clients, provide_talos_node_binaries,
-    provide_talosctl,
+    AvailableLabBinary, ProvideBinaryError, provide_axe_core, provide_control_plane_binaries, provide_helm,
+    provide_kubeadm_node_binaries, provide_kubernetes_and_etcd_clis, provide_proxmox_clients,
+    provide_talos_node_binaries, provide_talosctl,
 };
 pub use cpu_quota::ProcessCpuQuota;
 pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner};
-pub use exec::{ExecError, ExecTarget, exec_at_target};
+pub use exec::{ExecError, ExecTarget, exec_in_lab_namespace};
 pub use fault::LabFault;
 pub use https::LabHttpsError;
 pub use kube_api::KubeApiError;
 pub use kubeadm::node_init::exec_systemd;
-pub use kubeadm::{IGNORED_PREFLIGHT_CHECKS, KubeadmLabError};
-pub use lab::{ExclusiveLabLock, Lab, LabError, LabMetadata, LabUpOptions, find_lab_binary};
+pub use kubeadm::{IGNORE_PREFLIGHT_ERRORS_FLAG, KubeadmLabError};
+pub use lab::{ExclusiveLabLock, Lab, LabError, LabMetadata, LabUpOptions, find_defib_lab_executable};
 pub use layout::{LabComponent, LabLayout, LabNamespace, LabNode};
 pub use machined::{MachinedError, TalosCallRecord, run_machined};
 pub use port_relay::{PortRelayError, run_port_relay};
-pub use talos::cpu_times::update_talos_cpu_times;
-pub use talos::image_registry::serve_registry;
+pub use talos::cpu_times::run_proc_stat_updater;
+pub use talos::image_registry::serve_talos_image_registry;
 pub use talos::node_init::exec_machined;
 pub use talos::{ImageRegistryError, TalosLabError, TalosNodeInitError};

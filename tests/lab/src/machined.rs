@@ -131,7 +131,7 @@ pub fn run_machined(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
         let path = layout.talos_call_log_file(node);
         let call_log =
             call_log::TalosCallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
-        let services = NodeServices::boot(process_services(&layout, node, binary, &etcd_client));
+        let services = NodeServices::boot(build_supervised_services(&layout, node, binary, &etcd_client));
         let stats_reader = NodeStatsReader::new(&layout, node, CgroupHierarchies::detect()?);
         let cosi_resources = CosiResourceStore::new(node, Arc::clone(&services), etcd_client.clone());
         let machined = MachinedServer {
@@ -157,7 +157,7 @@ pub fn run_machined(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
 
 /// Returns the services that run a process. `cri` is the pods' runtime, which the kubelet waits for. Talos's
 /// `containerd` service runs only Talos's own components.
-fn process_services(
+fn build_supervised_services(
     layout: &LabLayout,
     node: LabNode,
     binary: &Path,
@@ -211,7 +211,7 @@ fn process_services(
         ServiceRunner::Container,
         health_check,
     );
-    if etcd_rejoin::must_rejoin_etcd(layout, node) {
+    if etcd_rejoin::was_etcd_data_wiped(layout, node) {
         // `defib-lab join` adds this node to etcd as a learner.
         etcd.pre_start_command = Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
         tokio::spawn(etcd_rejoin::promote_learner(etcd_client.clone(), node));

@@ -19,7 +19,7 @@ mod guest_endpoints;
 mod host_endpoints;
 mod https_server;
 mod inventory;
-mod non_node_guests;
+mod neighbor_guests;
 mod real_guests;
 mod release;
 mod request;
@@ -48,7 +48,7 @@ pub use self::inventory::{
     GUEST_RUNNING, GUEST_STOPPED, GuestKind, HaResource, HostReachability, InventoryError, InventoryFile, ProxmoxGuest,
     ProxmoxHostState, ProxmoxInventory,
 };
-pub use self::non_node_guests::{GuestWorkload, run_workload};
+pub use self::neighbor_guests::{GuestWorkload, run_neighbor_workload};
 pub(crate) use self::real_guests::{start_proxmox, update_and_apply_inventory};
 pub use self::release::ProxmoxRelease;
 use self::resource_usage_source::ResourceUsageSource;

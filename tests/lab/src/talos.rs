@@ -103,12 +103,12 @@ fn has_exited(lab: &Lab, node: LabNode) -> bool {
 /// Starts a node in its network namespace and cgroup, without the capabilities that Docker also drops.
 pub(crate) fn start_node(lab: &Lab, node: LabNode) -> Result<(), TalosLabError> {
     let mut command =
-        detached_exec_command(lab.lab_binary_path(), LabNamespace::Node(node), Some(LabComponent::Machined));
+        detached_exec_command(lab.defib_lab_executable(), LabNamespace::Node(node), Some(LabComponent::Machined));
     // The offset needs CAP_SYS_TIME, so it is set first.
     command.args(["unshare", "--time", "--boottime", &UPTIME_OFFSET_S.to_string()]);
     command.args(["setpriv", "--bounding-set", "-sys_boot,-sys_module,-sys_time"]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc", "--cgroup"]);
-    command.args(["--propagation", "private"]).arg(lab.lab_binary_path()).args(["talos-node", node.name()]);
+    command.args(["--propagation", "private"]).arg(lab.defib_lab_executable()).args(["talos-node", node.name()]);
     spawn_detached(command, &lab.layout().component_log_file(node, LabComponent::Machined))?;
     Ok(())
 }

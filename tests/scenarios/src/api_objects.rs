@@ -130,7 +130,7 @@ impl SimApiObjects {
             update(&mut self.apiserver_stopped_at, is_apiserver_ready);
             update(
                 &mut self.kubelet_stopped_at,
-                is_apiserver_ready && is_running(node, "kubelet") && !node.units.is_kubelet_down(),
+                is_apiserver_ready && is_running(node, "kubelet") && !node.systemd_units.is_kubelet_down(),
             );
         }
     }
@@ -152,7 +152,7 @@ impl SimApiObjects {
             let age = |stopped_at: &BTreeMap<NodeName, MonotonicTime>| {
                 stopped_at.get(name).map_or(Duration::ZERO, |at| sent_at.duration_since(*at))
             };
-            let lease_age = age(&self.kubelet_stopped_at).max(age(&world.node_leases.stopped_at_by_node));
+            let lease_age = age(&self.kubelet_stopped_at).max(age(&world.node_leases.renewal_stopped_at_by_node));
             let is_marked_lost = has_controller_manager && lease_age >= NODE_MONITOR_GRACE_PERIOD;
             let lacks_runtime = !is_running(node, "containerd");
             let mirror_pod = |(_, container): (&str, &'static str)| {

@@ -28,7 +28,7 @@ const PROGRAMS: [(&str, NodeProgram); 13] = [
 ];
 
 #[derive(Default)]
-pub(crate) struct SimComponents(BTreeMap<(NodeName, NodeProgram), SimProgram>);
+pub(crate) struct SimLogsAndConfigs(BTreeMap<(NodeName, NodeProgram), SimProgram>);
 
 #[derive(Default)]
 struct SimProgram {
@@ -44,7 +44,7 @@ struct SimLogLine {
     interval: Option<Duration>,
 }
 
-impl SimComponents {
+impl SimLogsAndConfigs {
     /// Returns whether the input line is fully handled. A kernel line also belongs in the kernel log probe.
     pub(crate) fn apply_line(&mut self, line: &str, now: MonotonicTime) -> Result<bool, String> {
         let Some((subject, text)) = line.split_once(": ") else { return Ok(false) };

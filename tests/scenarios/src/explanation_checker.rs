@@ -14,7 +14,7 @@ const MAX_DETECTION_LAG_MS: i64 = 65_000;
 /// The findings that report a node whose services are still waiting to start.
 const BOOT_FINDINGS: [&str; 2] = ["machine-booting", "machine-starting"];
 /// The texts that precede a figure that is a fault when it is too high.
-const UPPER_LIMIT_FIGURES: [&str; 10] = [
+const MEASURED_VALUE_PREFIXES: [&str; 10] = [
     "latency is ",
     "steal is ",
     "pressure is ",
@@ -31,8 +31,8 @@ const UPPER_LIMIT_FIGURES: [&str; 10] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExplanationViolation {
     CauseAfterEffect { cause: FindingKey, effect: FindingKey },
-    UnlinkedNodes { cause: FindingKey, effect: FindingKey },
-    FigureBelowThreshold { evidence: String },
+    CauseOnUnrelatedNode { cause: FindingKey, effect: FindingKey },
+    ValueBelowThreshold { evidence: String },
     ServiceBlamedDuringBoot { service: FindingKey },
 }
 
@@ -40,8 +40,8 @@ impl std::fmt::Display for ExplanationViolation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::CauseAfterEffect { cause, effect } => write!(f, "{cause} began after its effect {effect}"),
-            Self::UnlinkedNodes { cause, effect } => write!(f, "{cause} explains {effect} on another node"),
-            Self::FigureBelowThreshold { evidence } => write!(f, "a figure is below its threshold: {evidence}"),
+            Self::CauseOnUnrelatedNode { cause, effect } => write!(f, "{cause} explains {effect} on another node"),
+            Self::ValueBelowThreshold { evidence } => write!(f, "a figure is below its threshold: {evidence}"),
             Self::ServiceBlamedDuringBoot { service } => write!(f, "{service} is blamed while its node boots"),
         }
     }
@@ -115,7 +115,10 @@ impl ExplanationChecker {
     fn check_finding(&self, status: &ClusterStatus, finding: &Finding) -> Result<(), ExplanationViolation> {
         for cause in &finding.explained_by {
             if !are_nodes_linked(status, cause, finding) {
-                return Err(ExplanationViolation::UnlinkedNodes { cause: cause.clone(), effect: finding.key.clone() });
+                return Err(ExplanationViolation::CauseOnUnrelatedNode {
+                    cause: cause.clone(),
+                    effect: finding.key.clone(),
+                });
             }
             if self.is_cause_too_late(status, cause, finding) {
                 return Err(ExplanationViolation::CauseAfterEffect {
@@ -125,7 +128,7 @@ impl ExplanationChecker {
             }
         }
         if has_figure_below_threshold(&finding.evidence_text) {
-            return Err(ExplanationViolation::FigureBelowThreshold { evidence: finding.evidence_text.clone() });
+            return Err(ExplanationViolation::ValueBelowThreshold { evidence: finding.evidence_text.clone() });
         }
         if is_blamed_during_boot(status, finding) {
             return Err(ExplanationViolation::ServiceBlamedDuringBoot { service: finding.key.clone() });
@@ -200,7 +203,7 @@ fn is_blamed_during_boot(status: &ClusterStatus, finding: &Finding) -> bool {
 fn has_figure_below_threshold(evidence: &str) -> bool {
     let parts = evidence.split("threshold ");
     parts.clone().zip(parts.skip(1)).any(|(before, after)| {
-        let figures = UPPER_LIMIT_FIGURES.iter().filter_map(|label| before.rsplit_once(label));
+        let figures = MEASURED_VALUE_PREFIXES.iter().filter_map(|label| before.rsplit_once(label));
         let figure = figures.map(|(_, rest)| rest).min_by_key(|rest| rest.len()).and_then(parse_figure);
         figure.zip(parse_figure(after)).is_some_and(|(figure, threshold)| figure < threshold)
     })

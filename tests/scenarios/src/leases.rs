@@ -14,7 +14,7 @@ pub(super) struct SimNodeLeases {
     pub(super) total_count: u64,
     pub(super) stopped_at: MonotonicTime,
     /// When the leases of individual workers or control plane nodes stopped.
-    pub(super) stopped_at_by_node: BTreeMap<String, MonotonicTime>,
+    pub(super) renewal_stopped_at_by_node: BTreeMap<String, MonotonicTime>,
     /// The scenario has said `node leases: renewed`. Otherwise no renewal time is reported, because these leases do not
     /// stop when the API servers fail.
     pub(super) reports_last_renewal: bool,
@@ -26,15 +26,15 @@ impl SimNodeLeases {
         let age =
             |index: u64| if index < self.stopped_count { now.duration_since(self.stopped_at) } else { Duration::ZERO };
         let workers = (0..self.total_count).map(|index| (age(index), format!("node{}", self.total_count - index)));
-        let named = self.stopped_at_by_node.iter().map(|(name, at)| (now.duration_since(*at), name.clone()));
-        workers.filter(|(_, name)| !self.stopped_at_by_node.contains_key(name)).chain(named).collect()
+        let named = self.renewal_stopped_at_by_node.iter().map(|(name, at)| (now.duration_since(*at), name.clone()));
+        workers.filter(|(_, name)| !self.renewal_stopped_at_by_node.contains_key(name)).chain(named).collect()
     }
 
     /// Applies `lease stops` or `lease renewed`. Returns `false` for any other clause.
     pub(super) fn apply_node_clause(&mut self, node: &str, clause: &str, now: MonotonicTime) -> bool {
         match clause {
-            "lease stops" => self.stopped_at_by_node.insert(node.to_owned(), now),
-            "lease renewed" => self.stopped_at_by_node.remove(node),
+            "lease stops" => self.renewal_stopped_at_by_node.insert(node.to_owned(), now),
+            "lease renewed" => self.renewal_stopped_at_by_node.remove(node),
             _ => return false,
         };
         true

@@ -15,12 +15,12 @@ mod leases;
 mod logs;
 mod metrics;
 mod node;
+mod node_state_overrides;
 mod probe_response;
-mod rare_node_states;
 mod render;
-mod repair_play;
 mod runner;
 mod script;
+mod scripted_repairs;
 mod systemd_units;
 mod workers;
 mod world;
@@ -29,8 +29,8 @@ mod wrong_machine_at_address;
 use std::sync::Mutex;
 
 pub use explanation_checker::{ExplanationChecker, ExplanationViolation};
-pub use repair_play::{RepairFailure, RepairStart, has_repair, play_repairs};
 pub use runner::ScenarioRunner;
+pub use scripted_repairs::{RepairFailure, RepairStartMode, has_scripted_repair, play_scripted_repairs};
 
 /// Plays the scenario `name`, and returns its text with the actual output filled in.
 pub fn run_scenario_file(name: &str, text: &str) -> Result<String, String> {

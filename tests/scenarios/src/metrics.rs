@@ -94,7 +94,7 @@ pub(crate) struct SimNodeMetrics {
     idle_cpu_seconds: RateCounter,
     machine_restarted_at: MonotonicTime,
     /// When the scenario last booted the machine. `None` if it has been up since long before the scenario.
-    pub(crate) observed_boot_at: Option<MonotonicTime>,
+    pub(crate) scripted_boot_at: Option<MonotonicTime>,
 }
 
 impl SimNodeMetrics {
@@ -127,7 +127,7 @@ impl SimNodeMetrics {
             iowait_cpu_seconds: RateCounter::default(),
             idle_cpu_seconds: RateCounter::default(),
             machine_restarted_at: MonotonicTime(0),
-            observed_boot_at: None,
+            scripted_boot_at: None,
         };
         metrics.fsync.set_latency(Duration::from_millis(2), MonotonicTime(0));
         metrics.commit.set_latency(Duration::from_millis(4), MonotonicTime(0));
@@ -280,7 +280,7 @@ impl SimNodeMetrics {
             memory_total_bytes: total,
             memory_available_bytes: total / 100 * self.memory_available_percent,
             boot_time_s: self
-                .observed_boot_at
+                .scripted_boot_at
                 .map_or(self.machine_restarted_at.0 / 1000, |at| (wall_clock_at(at).0 / 1000).unsigned_abs()),
             cpu_times: CpuTimes {
                 idle_s: self.idle_cpu_seconds.at(sent_at),

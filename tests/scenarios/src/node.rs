@@ -20,9 +20,9 @@ use super::crash_loop::CrashLoop;
 use super::leases::LeaderElectedPod;
 use super::logs::{NodeLogs, last_service_event, parse_back_off, parse_talos_service_state};
 use super::metrics::SimNodeMetrics;
+use super::node_state_overrides::NodeStateOverrides;
 use super::probe_response::{SimResponse, parse_response};
-use super::rare_node_states::RareNodeStates;
-use super::systemd_units::SimUnits;
+use super::systemd_units::SimSystemdUnits;
 use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock_at};
 use super::wrong_machine_at_address::MachineIdentityOverrides;
 
@@ -35,7 +35,7 @@ pub(super) struct SimNode {
     pub(super) unhealthy_responses: BTreeMap<ProbeKind, SimResponse>,
     /// The Talos state of each service.
     pub(super) service_states: BTreeMap<&'static str, String>,
-    pub(super) units: SimUnits,
+    pub(super) systemd_units: SimSystemdUnits,
     pub(super) is_cordoned: bool,
     /// When the kubelet last started or exited.
     kubelet_changed_at: MonotonicTime,
@@ -77,7 +77,7 @@ pub(super) struct SimNode {
     /// OOM kills: the process and the time.
     oom_kills: Vec<(&'static str, MonotonicTime)>,
     /// Faults that only a few scenarios use, such as a changed etcd peer address.
-    pub(super) rare_states: RareNodeStates,
+    pub(super) state_overrides: NodeStateOverrides,
     kube_vip: LeaderElectedPod,
     kube_vip_crash_loop: Option<CrashLoop>,
     controller_manager: LeaderElectedPod,
@@ -95,7 +95,7 @@ impl SimNode {
             is_unreachable_only_from_defib: false,
             unhealthy_responses: BTreeMap::new(),
             service_states: ["containerd", "etcd", "kubelet"].into_iter().map(running).collect(),
-            units: SimUnits::default(),
+            systemd_units: SimSystemdUnits::default(),
             is_cordoned: false,
             kubelet_changed_at: MonotonicTime(0),
             name: name.clone(),
@@ -124,7 +124,7 @@ impl SimNode {
             apiserver_back_off: None,
             logs: NodeLogs::default(),
             oom_kills: Vec::new(),
-            rare_states: RareNodeStates::default(),
+            state_overrides: NodeStateOverrides::default(),
             kube_vip: LeaderElectedPod::ABSENT,
             kube_vip_crash_loop: None,
             controller_manager: LeaderElectedPod::RUNNING,
@@ -165,13 +165,13 @@ impl SimNode {
     /// Applies a clause. Returns `false` if it is not recognized.
     pub(super) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         if self.certificates.apply_scenario_clause(component, clause, now)?
-            || self.rare_states.apply_clause(component, clause, now)
+            || self.state_overrides.apply_clause(component, clause, now)
         {
             return Ok(true);
         }
         match (component, clause) {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
-            ("systemd", _) => return Ok(self.units.apply_clause(clause, now)),
+            ("systemd", _) => return Ok(self.systemd_units.apply_clause(clause, now)),
             ("machine", "cordoned" | "uncordoned") => self.is_cordoned = clause == "cordoned",
             ("address", _) => return self.identity_overrides.apply_clause(clause),
             ("cluster-api", "unmarked") => self.cluster_api = ClusterApiState::default(),
@@ -193,7 +193,7 @@ impl SimNode {
             ("logs", "come") => self.last_log_line_at = None,
             ("logs", "end") => self.last_log_line_at = Some(now),
             ("logs", "never came") => self.last_log_line_at = Some(MonotonicTime(0)),
-            ("machine", "boots") => self.metrics.observed_boot_at = Some(now),
+            ("machine", "boots") => self.metrics.scripted_boot_at = Some(now),
             ("machine", "unreachable" | "hidden" | "well") => {
                 self.is_unreachable = clause != "well";
                 self.is_unreachable_only_from_defib = clause == "hidden";
@@ -324,7 +324,7 @@ impl SimNode {
             id: node.member_id,
             name: node.member_name.clone(),
             is_learner: node.is_learner,
-            peer_urls: peer(node.rare_states.etcd_peer_address.clone().unwrap_or_else(|| address(node.number))),
+            peer_urls: peer(node.state_overrides.etcd_peer_address.clone().unwrap_or_else(|| address(node.number))),
             ..EtcdMember::default()
         });
         let extra = (0..self.extra_voters).map(|number| EtcdMember {
@@ -387,7 +387,7 @@ impl SimNode {
                 db_in_use_bytes: (self.metrics.db_in_use_mib * 1_048_576.0) as u64,
                 errors: self.alarm.iter().map(|(alarm, member)| format!("memberID:{member} alarm:{alarm} ")).collect(),
                 is_learner: self.is_learner,
-                version: self.rare_states.etcd_version.clone(),
+                version: self.state_overrides.etcd_version.clone(),
             }),
             ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
                 ProbeData::EtcdRead { latency: RESPONSE_LATENCY }
@@ -424,13 +424,13 @@ impl SimNode {
     }
 
     fn services_data(&self, world: &ScenarioWorld, sent_at: MonotonicTime) -> ProbeData {
-        let os_version = |default: &str| self.rare_states.os_version.as_deref().unwrap_or(default).to_owned();
+        let os_version = |default: &str| self.state_overrides.os_version.as_deref().unwrap_or(default).to_owned();
         if let Some(platform) = world.ssh_platform {
-            let services = self.units.services(platform, self.has_ready_apiserver(), sent_at);
+            let services = self.systemd_units.services(platform, self.has_ready_apiserver(), sent_at);
             return ProbeData::NodeServices(NodeServices { os_version: os_version(""), services });
         }
         let service = |(id, state): (&&str, &String)| {
-            let scripted_event = self.rare_states.last_service_events.get(*id).cloned();
+            let scripted_event = self.state_overrides.last_service_events.get(*id).cloned();
             let last_event_message = scripted_event.unwrap_or_else(|| last_service_event(id, state));
             talos::with_derived_role_and_state(NodeService {
                 is_image_missing: image_pull::reports_missing_image(&last_event_message),
@@ -441,7 +441,7 @@ impl SimNode {
                 ),
                 id: (*id).to_owned(),
                 state_name: state.clone(),
-                is_healthy: Some(state == "Running" && !self.rare_states.unhealthy_services.contains(*id)),
+                is_healthy: Some(state == "Running" && !self.state_overrides.unhealthy_services.contains(*id)),
                 started_or_exited_at: (*id == "kubelet").then(|| wall_clock_at(self.kubelet_changed_at)),
                 ..NodeService::default()
             })
@@ -469,7 +469,7 @@ impl SimNode {
             ("etcd", world.ssh_platform.map(|_| true), 1),
         ];
         let mut containers = Vec::from_iter(self.is_apiserver_container_running.map(|_| apiserver.clone()));
-        if self.rare_states.has_old_apiserver_container {
+        if self.state_overrides.has_old_apiserver_container {
             containers.push(PodContainer {
                 pod_uid: "old".to_owned(),
                 id: "old".to_owned(),
@@ -500,7 +500,7 @@ impl SimNode {
         }
         ProbeData::Apiserver(ApiserverStatus {
             is_ready: failing_checks.is_empty(),
-            is_live: !self.rare_states.fails_apiserver_liveness,
+            is_live: !self.state_overrides.fails_apiserver_liveness,
             failing_checks,
             readyz_latency: self.readyz_latency,
             certificate_sha256: format!("certificate of {}", self.name),
@@ -512,7 +512,7 @@ impl SimNode {
 pub(super) fn leader_leases(world: &ScenarioWorld, sent_at: MonotonicTime) -> LeaderElectionLeases {
     let nodes = || world.nodes.values();
     let lease_age = |node: &SimNode, component: &str, pod: LeaderElectedPod| match node
-        .rare_states
+        .state_overrides
         .lease_renewal_stopped_since
         .get(component)
     {

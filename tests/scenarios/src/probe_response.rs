@@ -13,7 +13,7 @@ pub(crate) enum SimResponse {
     Unauthorized,
     NameNotResolved,
     /// defib does not send the probe, because its own certificate has expired.
-    OwnCertificateExpired,
+    DefibCertificateExpired,
     /// The probe times out while defib itself is late.
     DefibOverloaded,
     /// The probe itself is stuck: it yields no observation, not even a failure.
@@ -38,7 +38,7 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
         "well" => Ok(SimResponse::Healthy),
         "unauthorized" => Ok(SimResponse::Unauthorized),
         "name does not resolve" => Ok(SimResponse::NameNotResolved),
-        "not probed" => Ok(SimResponse::OwnCertificateExpired),
+        "not probed" => Ok(SimResponse::DefibCertificateExpired),
         "defib overloaded" => Ok(SimResponse::DefibOverloaded),
         "stuck" => Ok(SimResponse::ProbeStuck),
         "refused" => fails(ProbeFailure::ConnectionRefused),

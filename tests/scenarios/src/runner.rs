@@ -180,7 +180,7 @@ impl ScenarioRunner {
 
     /// Returns whether the line only sets a component's log or configuration.
     pub(crate) fn apply_if_log_or_config_line(&mut self, text: &str) -> Result<bool, String> {
-        self.world.components.apply_line(text, self.now)
+        self.world.logs_and_configs.apply_line(text, self.now)
     }
 
     /// Fails if something that the scenario prepared has not happened.

@@ -16,9 +16,9 @@ const MAX_FAILING_START: Duration = Duration::from_secs(65);
 
 /// The services that a scenario has changed, by ID.
 #[derive(Default)]
-pub(super) struct SimUnits(BTreeMap<String, (NodeService, Option<CrashLoop>)>);
+pub(super) struct SimSystemdUnits(BTreeMap<String, (NodeService, Option<CrashLoop>)>);
 
-impl SimUnits {
+impl SimSystemdUnits {
     /// Applies `ID STATE [MESSAGE]`, `ID crashes every TIME [MESSAGE]` or `ID unhealthy`. Returns `false` if the
     /// clause is not recognized.
     pub(super) fn apply_clause(&mut self, clause: &str, now: MonotonicTime) -> bool {

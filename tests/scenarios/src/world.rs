@@ -17,7 +17,7 @@ use defib_engine::platform::{Platform, talos};
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::api_objects::SimApiObjects;
-use super::component_evidence::SimComponents;
+use super::component_evidence::SimLogsAndConfigs;
 use super::credentials::{self, CREDENTIAL_NAMES, CredentialSet};
 use super::hypervisor::SimHypervisors;
 use super::leases::SimNodeLeases;
@@ -61,7 +61,7 @@ pub(crate) struct ScenarioWorld {
     /// The credentials that defib has in this run.
     pub(super) configured_credentials: CredentialSet,
     snapshots: SnapshotStatus,
-    pub(crate) components: SimComponents,
+    pub(crate) logs_and_configs: SimLogsAndConfigs,
     defib_subsystem_health: DefibSubsystemHealth,
 }
 
@@ -92,7 +92,7 @@ impl ScenarioWorld {
             credentials: credentials::initial_credentials(&configured_credentials),
             configured_credentials,
             snapshots: fresh_snapshots(MonotonicTime(0)),
-            components: SimComponents::default(),
+            logs_and_configs: SimLogsAndConfigs::default(),
             defib_subsystem_health: DefibSubsystemHealth::default(),
         }
     }
@@ -105,13 +105,13 @@ impl ScenarioWorld {
         self.is_vip_holder_ready = true;
         self.credentials = credentials::initial_credentials(&self.configured_credentials);
         self.node_leases.stopped_count = 0;
-        self.node_leases.stopped_at_by_node.clear();
+        self.node_leases.renewal_stopped_at_by_node.clear();
         self.workers = SimWorkers::default();
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
         self.hypervisors = SimHypervisors::new(&nodes);
         self.nodes.values_mut().for_each(SimNode::heal);
         self.api_objects.heal();
-        self.components.clear_logs();
+        self.logs_and_configs.clear_logs();
     }
 
     /// Applies a `SUBJECT: clause, clause` line from `now` on.
@@ -262,7 +262,8 @@ impl ScenarioWorld {
         through_talos: bool,
     ) -> Option<(ProbeOutcome, Duration)> {
         let dialed_node = if kind == ProbeKind::Vip { self.endpoint_node.as_ref() } else { target.node() };
-        let is_lost = |node: &SimNode| node.is_unreachable || node.rare_states.loses_probe(kind, sent_at);
+        let is_lost =
+            |node: &SimNode| node.is_unreachable || node.state_overrides.drops_probe_by_packet_loss(kind, sent_at);
         let unreachable =
             self.is_defib_isolated || dialed_node.is_some_and(|node| self.nodes.get(node).is_none_or(is_lost));
         let response = match target {
@@ -325,7 +326,7 @@ impl ScenarioWorld {
             SimResponse::DefibOverloaded => {
                 (ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded), RESPONSE_LATENCY)
             }
-            SimResponse::OwnCertificateExpired => {
+            SimResponse::DefibCertificateExpired => {
                 let error = "the client certificate has expired".to_owned();
                 (ProbeOutcome::Unknown(UnknownStateCause::LocalError(error)), RESPONSE_LATENCY)
             }
@@ -392,7 +393,7 @@ impl ScenarioWorld {
             }),
             (_, ProbeKind::ControlPlaneObjects) => self.api_objects.probe_data(self, sent_at),
             (ProbeTarget::Node(_, node), ProbeKind::ComponentReport) => {
-                ProbeData::ComponentReport(self.components.report(node, self.ssh_platform.is_none(), sent_at))
+                ProbeData::ComponentReport(self.logs_and_configs.report(node, self.ssh_platform.is_none(), sent_at))
             }
             (ProbeTarget::WholeCluster(_), _) => match kind {
                 ProbeKind::Logs => ProbeData::Logs(self.received_logs_summary(sent_at)),

@@ -71,7 +71,7 @@ pub(super) const CONDA_KUBERNETES: CondaEnvironment<'static> = CondaEnvironment 
 };
 
 /// The binaries that every lab needs.
-pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
+pub(super) const CONTROL_PLANE_BINARIES: [BinaryGroup; 3] = [
     BinaryGroup {
         name: "etcd",
         version: "3.6.16",
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn accepts_only_supported_versions() {
         let is_supported = |name: &str, major, minor| {
-            let group = LAB_BINARIES.iter().find(|group| group.name == name).unwrap();
+            let group = CONTROL_PLANE_BINARIES.iter().find(|group| group.name == name).unwrap();
             (group.accepted_preinstalled_versions.as_ref().unwrap().accepts_major_minor)(major, minor)
         };
         assert!(is_supported("etcd", 3, 5) && !is_supported("etcd", 2, 3));

@@ -162,11 +162,15 @@ impl<'a> DrillContext<'a> {
 
     /// Removes the VIP from every node, and suspends the agents (the lab's kube-vip) that would restore it.
     pub(super) fn suspend_vip_agents(&self) -> Result<(), DrillError> {
-        Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.inject_fault(LabFault::LoseVip(node)))?)
+        Ok(LabNode::CONTROL_PLANES
+            .into_iter()
+            .try_for_each(|node| self.lab.inject_fault(LabFault::RemoveVipAndSuspendAgent(node)))?)
     }
 
     pub(super) fn resume_vip_agents(&self) -> Result<(), DrillError> {
-        Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.remove_fault(LabFault::LoseVip(node)))?)
+        Ok(LabNode::CONTROL_PLANES
+            .into_iter()
+            .try_for_each(|node| self.lab.remove_fault(LabFault::RemoveVipAndSuspendAgent(node)))?)
     }
 
     /// Returns the maximum restart back-off of the lab's kubelets; `None` for the Kubernetes default.
@@ -259,7 +263,7 @@ impl<'a> DrillContext<'a> {
     /// Suspends every process of a machine. Its kernel still accepts connections, and its hypervisor sees it as idle.
     pub(super) fn suspend_node_processes(&self, node: LabNode) -> Result<(), DrillError> {
         // Otherwise the kernel would keep answering ARP requests for the VIP, unlike that of a frozen machine.
-        self.lab.inject_fault(LabFault::LoseVip(node))?;
+        self.lab.inject_fault(LabFault::RemoveVipAndSuspendAgent(node))?;
         Ok(self.lab.inject_fault(LabFault::Hang(node, None))?)
     }
 

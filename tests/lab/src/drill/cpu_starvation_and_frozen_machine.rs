@@ -182,7 +182,7 @@ fn evaluate(input: &DrillEvaluationInput, frozen_node_ready_at: Option<UnixMs>) 
     }
     // The `authority` check fails for a playbook that is not allowed to run.
     let reports_not_allowed = |(at, record): &(UnixMs, DrillJournalRecord)| {
-        let DrillJournalRecord::RepairBlocked(blocker) = record else { return false };
+        let DrillJournalRecord::RepairBlockerChanged(blocker) = record else { return false };
         *at < input.fault_ended_at
             && blocker.playbook.as_deref() == Some(CPU_PRIORITY_PLAYBOOK)
             && blocker.failed_check == "authority"
@@ -251,7 +251,7 @@ mod tests {
                 journaled_actions: actions.map(journaled_action).into(),
                 records: vec![
                     (20_000, DrillJournalRecord::Incident(incident)),
-                    (25_000, DrillJournalRecord::RepairBlocked(blocker)),
+                    (25_000, DrillJournalRecord::RepairBlockerChanged(blocker)),
                 ],
             },
         }

@@ -48,7 +48,7 @@ pub(super) enum DrillJournalRecord {
     /// The new state of an incident.
     Incident(DrillIncident),
     /// A safety check began or ceased to block a repair.
-    RepairBlocked(BlockedRepair),
+    RepairBlockerChanged(BlockedRepair),
     /// defib decided to run a playbook.
     PlaybookRunStarted(PlaybookRunRecord),
     /// A run ended: recovered, failed or withdrawn.
@@ -194,7 +194,7 @@ impl DrillJournal {
                     incident.findings.iter().any(|member| member.finding_name == finding),
                 ),
                 DrillJournalRecord::Finding(_)
-                | DrillJournalRecord::RepairBlocked(_)
+                | DrillJournalRecord::RepairBlockerChanged(_)
                 | DrillJournalRecord::ApiFallbackRoute(_) => None,
             };
         }
@@ -209,7 +209,7 @@ impl DrillJournalRecord {
         Ok(match kind {
             "finding" => Some(Self::Finding(serde_json::from_str(body)?)),
             "incident" => Some(Self::Incident(serde_json::from_str(body)?)),
-            "hold" => Some(Self::RepairBlocked(serde_json::from_str(body)?)),
+            "hold" => Some(Self::RepairBlockerChanged(serde_json::from_str(body)?)),
             "decision" => Some(Self::PlaybookRunStarted(serde_json::from_str(body)?)),
             "route" => Some(Self::ApiFallbackRoute(serde_json::from_str(body)?)),
             "run" => Some(Self::PlaybookRunEnded(serde_json::from_str(body)?)),

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use self::evaluation::OomDrillVerdict;
-use self::evaluation::{MemoryDrillObservations, NodeReadinessChange};
+use self::evaluation::{NodeReadinessChange, OomDrillObservations};
 use self::memory_advice::ParsedMemoryAdvice;
 pub use self::monitoring_stack::run_memory_holding_log_collector;
 use self::monitoring_stack::{LogCollectors, MonitoringStackOperator};
@@ -120,9 +120,9 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
         mutating_calls: context.mutating_calls_since(started_at)?,
         journal: context.read_journal_or_empty()?,
     };
-    Ok(evaluation::evaluate_memory_drill(
+    Ok(evaluation::evaluate_oom_drill(
         &input,
-        &MemoryDrillObservations {
+        &OomDrillObservations {
             oom_kills: monitor.kill_log.kills,
             readiness_changes: monitor.readiness_changes,
             advice_steps: advice,

@@ -219,7 +219,7 @@ pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
         has_passed: violations.is_empty() && input.api_ready_at.is_some() && input.vip_restored_at.is_some(),
         root_cause: longest_reported_root_cause(
             &input.journal,
-            includes_lost_vip,
+            has_vip_lost_finding,
             input.fault_ended_at,
             input.vip_restored_at.unwrap_or(UnixMs::MAX),
         ),
@@ -300,7 +300,7 @@ fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedActi
     }
     let is_blocker_before_fault_end = |(at, record): &(UnixMs, DrillJournalRecord)| {
         *at < input.fault_ended_at
-            && matches!(record, DrillJournalRecord::RepairBlocked(blocker) if blocker.change == RaisedOrCleared::Raised)
+            && matches!(record, DrillJournalRecord::RepairBlockerChanged(blocker) if blocker.change == RaisedOrCleared::Raised)
     };
     if !input.journal.records.iter().any(is_blocker_before_fault_end) {
         // `hold` is the journal's record kind for a blocker. The contention is the injected fault.
@@ -308,7 +308,7 @@ fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedActi
     }
 }
 
-pub(super) fn includes_lost_vip(incident: &DrillIncident) -> bool {
+pub(super) fn has_vip_lost_finding(incident: &DrillIncident) -> bool {
     incident.findings.iter().any(|finding| finding.finding_name == VIP_LOST_FINDING)
 }
 
@@ -347,7 +347,7 @@ pub(super) fn longest_reported_root_cause(
 pub(super) fn distinct_blockers(journal: &DrillJournal) -> Vec<FailedSafetyCheckSummary> {
     let mut blockers: Vec<FailedSafetyCheckSummary> = Vec::new();
     for (_, record) in &journal.records {
-        let DrillJournalRecord::RepairBlocked(blocker) = record else { continue };
+        let DrillJournalRecord::RepairBlockerChanged(blocker) = record else { continue };
         let is_same = |summary: &FailedSafetyCheckSummary| {
             (&summary.failed_check, &summary.node, &summary.playbook)
                 == (&blocker.failed_check, &blocker.node, &blocker.playbook)

@@ -128,7 +128,7 @@ fn evaluate(
         has_passed: violations.is_empty(),
         root_cause: verdict::longest_reported_root_cause(
             journal,
-            verdict::includes_lost_vip,
+            verdict::has_vip_lost_finding,
             times.first_fault_at,
             times.vip_restored_at,
         ),

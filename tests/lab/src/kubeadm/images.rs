@@ -9,7 +9,7 @@ use crate::talos::image_registry::build_image;
 /// The registry does not exist, so a missing image is never pulled.
 pub(super) const IMAGE_REPOSITORY_FLAG: &str = "--image-repository=lab.invalid";
 
-/// Writes all images to [`LabLayout::container_image_file`], and returns the name of the sandbox image. The tags are
+/// Writes all images to [`LabLayout::image_archive_file`], and returns the name of the sandbox image. The tags are
 /// kubeadm's, so etcd's tag differs from its real version.
 pub(super) fn write_archive(layout: &LabLayout, version_flag: &str) -> Result<String, KubeadmLabError> {
     let kubeadm = layout.binary_symlink("kubeadm");
@@ -28,7 +28,7 @@ pub(super) fn write_archive(layout: &LabLayout, version_flag: &str) -> Result<St
         }
     }
     images.push((pause_image_aliases, OciImage::build_pause_image()?));
-    write_oci_archive(&layout.container_image_file(), &images)?;
+    write_oci_archive(&layout.image_archive_file(), &images)?;
     let sandbox_image = names.lines().find(|name| name.contains("/pause:"));
     sandbox_image.map(str::to_owned).ok_or(KubeadmLabError::MissingOutput("name of the sandbox image"))
 }

@@ -28,7 +28,7 @@ pub(super) fn check_preconditions() -> Result<(), LabError> {
 }
 
 /// Checks that the system binaries exist, and returns the directory of the CNI plugins.
-pub(super) fn check_tools() -> Result<PathBuf, LabError> {
+pub(super) fn check_tools_and_find_cni_dir() -> Result<PathBuf, LabError> {
     check_preconditions()?;
     let mut missing: Vec<(&str, &str)> =
         REQUIRED_TOOLS.into_iter().filter(|(tool, _)| find_in_path(tool).is_none()).collect();

@@ -159,7 +159,7 @@ impl MachinedServer {
 
     /// Schedules a reboot of the node, which also erases its etcd data if `stage` is `Resetting`.
     fn schedule_reboot(&self, stage: LabMachineStage) -> Result<(), Status> {
-        let binary = crate::lab::find_lab_binary().map_err(|e| Status::internal(e.to_string()))?;
+        let binary = crate::lab::find_defib_lab_executable().map_err(|e| Status::internal(e.to_string()))?;
         let node = self.node;
         let layout = self.layout.clone();
         let services = Arc::clone(&self.services);

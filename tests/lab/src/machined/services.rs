@@ -110,7 +110,7 @@ impl NodeServices {
     /// Starts a service, unless it is already started.
     pub(super) fn start(&self, id: &str) -> Result<(), ServiceRequestError> {
         let service = self.find(id)?;
-        if service.status().is_started {
+        if service.status().is_supervised {
             return Ok(());
         }
         check_api_support(id, "start")?;
@@ -122,7 +122,7 @@ impl NodeServices {
 
     /// Fails for every running service: Talos allows only extensions to be stopped over the API.
     pub(super) fn stop(&self, id: &str) -> Result<(), ServiceRequestError> {
-        let is_running = self.find(id)?.status().is_started;
+        let is_running = self.find(id)?.status().is_supervised;
         if is_running { Err(ServiceRequestError::Unsupported(id.to_owned(), "stop")) } else { Ok(()) }
     }
 
@@ -130,7 +130,7 @@ impl NodeServices {
     /// stopped.
     pub(super) async fn restart(&self, id: &str) -> Result<(), ServiceRequestError> {
         let service = self.find(id)?;
-        if !service.status().is_started {
+        if !service.status().is_supervised {
             return self.start(id);
         }
         check_api_support(id, "restart")?;

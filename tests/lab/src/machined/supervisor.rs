@@ -46,7 +46,7 @@ pub(super) struct SupervisedStatus {
     pub(super) health_message: String,
     pub(super) health_changed_at_ms: u64,
     /// True from the service's start until it has finished, whatever its state in between.
-    pub(super) is_started: bool,
+    pub(super) is_supervised: bool,
     stop_requested: bool,
 }
 
@@ -92,7 +92,7 @@ impl SupervisedService {
 
     /// Creates a running stub for one of Talos's own services.
     pub(super) fn running_stub(id: &'static str, has_health_check: bool) -> Self {
-        let mut status = SupervisedStatus { is_started: true, ..SupervisedStatus::default() };
+        let mut status = SupervisedStatus { is_supervised: true, ..SupervisedStatus::default() };
         status.record_event("Starting", "Starting service".to_owned());
         status.record_event("Running", "Service started as goroutine".to_owned());
         if has_health_check {
@@ -110,9 +110,9 @@ impl SupervisedService {
     pub(super) fn start(&self) {
         let Some(definition) = self.definition.clone() else { return };
         let started = self.status.send_if_modified(|status| {
-            let started = !status.is_started;
+            let started = !status.is_supervised;
             if started {
-                status.is_started = true;
+                status.is_supervised = true;
                 status.stop_requested = false;
                 status.record_event("Starting", "Starting service".to_owned());
             }
@@ -123,7 +123,7 @@ impl SupervisedService {
             tokio::spawn(async move {
                 service.run(&definition).await;
                 service.status.send_modify(|status| {
-                    status.is_started = false;
+                    status.is_supervised = false;
                     status.record_event("Finished", "Service finished successfully".to_owned());
                 });
             });
@@ -133,7 +133,7 @@ impl SupervisedService {
     /// Stops the service and waits until it has finished. The stop continues if the future is dropped.
     pub(super) async fn stop(&self) {
         self.status.send_modify(|status| status.stop_requested = true);
-        self.wait_for(|status| !status.is_started).await;
+        self.wait_for(|status| !status.is_supervised).await;
     }
 
     /// Waits until the service runs and, if it has a health check, is healthy.
@@ -400,7 +400,7 @@ pub(super) mod tests {
         let mut states: Vec<_> = status.events.iter().map(|event| event.state).collect();
         states.dedup();
         assert_eq!(states, ["Starting", "Preparing", "Running", "Stopping", "Finished"]);
-        assert!(!status.is_started && status.is_healthy == Some(false), "{status:?}");
+        assert!(!status.is_supervised && status.is_healthy == Some(false), "{status:?}");
         assert_eq!(status.health_message, "service not running");
     }
 

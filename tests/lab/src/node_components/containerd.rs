@@ -16,7 +16,7 @@ pub(crate) fn command_line(layout: &LabLayout, node: LabNode) -> Vec<String> {
 /// The command line that imports the lab's image into the running runtime.
 pub(crate) fn image_import_command_line(layout: &LabLayout, node: LabNode) -> Vec<String> {
     let socket = layout.containerd_socket(node).display().to_string();
-    let image = layout.container_image_file().display().to_string();
+    let image = layout.image_archive_file().display().to_string();
     ["ctr", "--address", &socket, "--namespace", "k8s.io", "images", "import", &image].map(str::to_owned).to_vec()
 }
 

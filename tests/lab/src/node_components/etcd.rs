@@ -21,7 +21,7 @@ pub(crate) fn command_line(layout: &LabLayout, node: LabNode) -> Vec<String> {
     add_flag("name", node.to_string());
     add_flag("data-dir", layout.node_dir(node).join("etcd").display().to_string());
     add_flag("initial-cluster", members.join(","));
-    if etcd_rejoin::must_rejoin_etcd(layout, node) {
+    if etcd_rejoin::was_etcd_data_wiped(layout, node) {
         add_flag("initial-cluster-state", "existing".to_owned());
     }
     add_flag("listen-client-urls", format!("https://{address}:{ETCD_PORT},https://127.0.0.1:{ETCD_PORT}"));

@@ -83,7 +83,7 @@ impl OciImage {
 }
 
 /// Writes the pause image under all of [`IMAGE_NAMES`], for `ctr images import`.
-pub(crate) fn write_image_archive(path: &Path) -> Result<(), ImageBuildError> {
+pub(crate) fn write_pause_image_archive(path: &Path) -> Result<(), ImageBuildError> {
     write_oci_archive(path, &[(IMAGE_NAMES.map(str::to_owned).to_vec(), OciImage::build_pause_image()?)])
 }
 

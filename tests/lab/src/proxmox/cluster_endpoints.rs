@@ -132,7 +132,7 @@ impl ProxmoxRequestContext {
         tasks
             .iter()
             .filter(|task| sees_all || task.user == self.caller)
-            .map(MockProxmoxTask::cluster_list_row)
+            .map(MockProxmoxTask::cluster_task_list_row)
             .collect()
     }
 

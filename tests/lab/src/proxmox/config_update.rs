@@ -47,7 +47,7 @@ impl ProxmoxRequestContext {
     }
 
     fn parse_update(&self, vm_id: u64) -> Result<VmConfigUpdate, ProxmoxHttpError> {
-        let guest = self.guest_on_requested_host(GuestKind::Qemu, vm_id)?;
+        let guest = self.guest_on_target_host(GuestKind::Qemu, vm_id)?;
         if self.parameters.get("skiplock").is_some_and(|value| value != "0") {
             return Err(ProxmoxHttpError::invalid_parameter("skiplock", "Only root may use this option."));
         }

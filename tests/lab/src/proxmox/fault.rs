@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::inventory::{GUEST_RUNNING, HaResource, HostReachability, ProxmoxGuest, ProxmoxInventory};
-use super::non_node_guests::{GuestWorkload, NEIGHBOR_GUESTS};
+use super::neighbor_guests::{GuestWorkload, NEIGHBOR_GUESTS};
 use crate::layout::{LabHypervisorHost, LabNode};
 
 /// The locks that a configuration may have.

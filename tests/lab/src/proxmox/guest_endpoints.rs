@@ -30,13 +30,13 @@ impl ProxmoxRequestContext {
         match route {
             GuestRoute::CurrentStatus => self.current_status(kind, vm_id, worker).await,
             GuestRoute::Config => {
-                let guest = self.guest_on_requested_host(kind, vm_id)?;
+                let guest = self.guest_on_target_host(kind, vm_id)?;
                 let mut config = guest.config.clone();
                 config.insert("digest".to_owned(), guest.config_digest().into());
                 Ok(Value::Object(config).into())
             }
             GuestRoute::PendingConfig => {
-                let guest = self.guest_on_requested_host(kind, vm_id)?;
+                let guest = self.guest_on_target_host(kind, vm_id)?;
                 let row = |(key, value): (&String, &Value)| json!({ "key": key, "value": value });
                 let digest = json!({ "key": "digest", "value": guest.config_digest() });
                 Ok(guest.config.iter().map(row).chain([digest]).collect::<Vec<Value>>().into())
@@ -53,7 +53,7 @@ impl ProxmoxRequestContext {
         vm_id: u64,
         worker: &mut ApiWorkerProcess,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let guest = self.guest_on_requested_host(kind, vm_id)?;
+        let guest = self.guest_on_target_host(kind, vm_id)?;
         let mut row = self.status_without_qemu_fields(vm_id, guest, worker);
         let ha = guest.ha_resource.as_ref();
         row.insert(
@@ -61,7 +61,7 @@ impl ProxmoxRequestContext {
             ha.map_or(json!({ "managed": 0 }), |ha| json!({ "managed": 1, "state": ha.current_state })),
         );
         if kind == GuestKind::Qemu {
-            row.insert("qmpstatus".to_owned(), guest.reported_state().into());
+            row.insert("qmpstatus".to_owned(), guest.api_reported_run_state().into());
             if guest.config_str("agent").is_some() {
                 row.insert("agent".to_owned(), 1.into());
             }

@@ -122,7 +122,7 @@ impl ProxmoxRequestContext {
             .all()
             .iter()
             .filter(|task| is_listed(task))
-            .map(MockProxmoxTask::task_list_row)
+            .map(MockProxmoxTask::host_task_list_row)
             .collect();
         let total = rows.len();
         Ok(ProxmoxResponse::page_of_rows(rows.into_iter().take(limit).collect(), total))

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::access_control::AccessControl;
-use super::non_node_guests::{GuestWorkload, NEIGHBOR_GUESTS, NeighborGuest};
+use super::neighbor_guests::{GuestWorkload, NEIGHBOR_GUESTS, NeighborGuest};
 use crate::lab::now_unix_ms;
 use crate::layout::{LabHypervisorHost, LabNode};
 use crate::node_components::image::to_hex;
@@ -181,7 +181,7 @@ impl ProxmoxGuest {
     }
 
     /// Returns the state that the API reports. A hung QEMU is reported as running.
-    pub fn reported_state(&self) -> &str {
+    pub fn api_reported_run_state(&self) -> &str {
         if self.is_qemu_hung { GUEST_RUNNING } else { &self.run_state }
     }
 
@@ -216,7 +216,7 @@ impl ProxmoxGuest {
 
     /// Returns the CPU weight: the guest's share, or `default_share` if it has none. A CPU-burning guest counts as
     /// several, because so few guests could not otherwise overcommit the host many times over.
-    pub fn cpu_weight(&self, default_share: u64) -> u64 {
+    pub fn effective_cpu_weight(&self, default_share: u64) -> u64 {
         self.cpu_units().unwrap_or(default_share)
             * if self.workload == GuestWorkload::BurnCpu { BUSY_GUEST_CPU_WEIGHT_FACTOR } else { 1 }
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use super::access_control::LAB_API_TOKENS;
 use super::inventory::{GUEST_RUNNING, GUEST_STOPPED, HostReachability, InventoryFile, ProxmoxGuest, ProxmoxInventory};
-use super::non_node_guests::{GuestWorkload, workload_cgroup};
+use super::neighbor_guests::{GuestWorkload, workload_cgroup};
 use super::resource_usage_source::guest_cgroup;
 use crate::exec::detached_exec_command;
 use crate::fault::LabFault;
@@ -50,8 +50,8 @@ pub(crate) fn start_proxmox(lab: &Lab) -> Result<(), LabError> {
     file.write(&inventory)?;
     write_secrets(lab)?;
     let pve2 = LabNamespace::HypervisorHost(LabHypervisorHost::Pve2);
-    let mut command = detached_exec_command(lab.lab_binary_path(), pve2, None);
-    command.arg(lab.lab_binary_path()).arg("proxmox-hosts");
+    let mut command = detached_exec_command(lab.defib_lab_executable(), pve2, None);
+    command.arg(lab.defib_lab_executable()).arg("proxmox-hosts");
     spawn_detached(command, &lab.layout().proxmox_log_file())?;
     wait_until_listening(lab)
 }
@@ -205,7 +205,7 @@ fn apply_transition(lab: &Lab, vm_id: u64, transition: PowerTransition) -> Resul
 /// Sets a guest's CPU weight from its configuration and workload.
 fn set_cpu_weight(lab: &Lab, vm_id: u64, guest: &ProxmoxGuest) -> Result<(), LabError> {
     let default_share = cgroup_limits::default_cpu_weight(lab.cgroups());
-    Ok(cgroup_limits::set_cpu_weight(lab.cgroups(), &guest_cgroup(vm_id), guest.cpu_weight(default_share))?)
+    Ok(cgroup_limits::set_cpu_weight(lab.cgroups(), &guest_cgroup(vm_id), guest.effective_cpu_weight(default_share))?)
 }
 
 /// Sets a guest's configured CPU limit. A cgroup v1 quota may not exceed the host's, so the limit is capped at one CPU.
@@ -217,7 +217,7 @@ fn set_cpu_limit(lab: &Lab, vm_id: u64, guest: &ProxmoxGuest) -> Result<(), LabE
 }
 
 fn start_workload(lab: &Lab, vm_id: u64, workload: GuestWorkload) -> Result<(), LabError> {
-    let mut command = Command::new(lab.lab_binary_path());
+    let mut command = Command::new(lab.defib_lab_executable());
     command.args(["neighbour", &vm_id.to_string(), workload.name()]);
     spawn_detached(command, &lab.layout().proxmox_log_file())?;
     Ok(())

@@ -145,11 +145,7 @@ impl ProxmoxRequestContext {
     }
 
     /// Returns a guest whose configuration is on the target host.
-    pub(super) fn guest_on_requested_host(
-        &self,
-        kind: GuestKind,
-        vm_id: u64,
-    ) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
+    pub(super) fn guest_on_target_host(&self, kind: GuestKind, vm_id: u64) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
         let on_target_host = |guest: &&ProxmoxGuest| guest.host == self.target_host && guest.kind == kind;
         let dir = if kind == GuestKind::Qemu { "qemu-server" } else { "lxc" };
         self.inventory.guests.get(&vm_id).filter(on_target_host).ok_or_else(|| {

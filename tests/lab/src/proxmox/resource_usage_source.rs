@@ -4,7 +4,7 @@
 //! nodes.
 
 use super::inventory::{ProxmoxGuest, ProxmoxInventory};
-use super::non_node_guests;
+use super::neighbor_guests;
 use super::usage_simulation::UsageSimulation;
 use crate::layout::{LabHypervisorHost, LabNode, hypervisor_host_cgroup, node_cgroup};
 use crate::system::cgroup::CgroupHierarchies;
@@ -75,7 +75,8 @@ impl ResourceUsageSource {
 }
 
 pub(super) fn guest_cgroup(vm_id: u64) -> String {
-    LabNode::from_vm_id(vm_id).map_or_else(|| non_node_guests::neighbor_cgroup(vm_id), |node| node_cgroup(node, None))
+    LabNode::control_plane_by_vm_id(vm_id)
+        .map_or_else(|| neighbor_guests::neighbor_cgroup(vm_id), |node| node_cgroup(node, None))
 }
 
 fn read_guest_usage(cgroups: &CgroupHierarchies, cgroup: &str) -> GuestUsage {

@@ -96,7 +96,7 @@ impl ProxmoxCluster {
         let mut row = json!({
             "uptime": guest_uptime_s(guest),
             "name": guest.name(),
-            "status": guest.reported_state(),
+            "status": guest.api_reported_run_state(),
             "template": u64::from(guest.is_template()),
             "maxcpu": guest.vcpu_count(host_cpus),
             "cpu": to_json_with_integer_zero(self.guest_cpu_utilization(inventory, vm_id, guest, worker)),

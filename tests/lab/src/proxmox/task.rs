@@ -48,14 +48,14 @@ impl MockProxmoxTask {
     }
 
     /// Returns the row for a host's task list.
-    pub(super) fn task_list_row(&self) -> Value {
+    pub(super) fn host_task_list_row(&self) -> Value {
         let mut row = self.row_with_exit();
         row.entry("status").or_insert(json!("RUNNING"));
         row.into()
     }
 
     /// Returns the row for the cluster's task list, in which a running task has no status.
-    pub(super) fn cluster_list_row(&self) -> Value {
+    pub(super) fn cluster_task_list_row(&self) -> Value {
         let mut row = self.row_with_exit();
         row.insert("saved".to_owned(), json!(if self.exit.is_some() { "1" } else { "0" }));
         row.into()
@@ -161,10 +161,10 @@ mod tests {
         );
         let running = tasks.get(&upid).unwrap();
         assert_eq!(
-            (&running.status_json()["status"], &running.task_list_row()["status"]),
+            (&running.status_json()["status"], &running.host_task_list_row()["status"]),
             (&json!("running"), &json!("RUNNING"))
         );
-        assert_eq!(running.cluster_list_row().get("status"), None);
+        assert_eq!(running.cluster_task_list_row().get("status"), None);
         tasks.finish(&upid, Err("VM is locked (backup)".to_owned()));
         let finished = tasks.get(&upid).unwrap();
         let status = finished.status_json();
@@ -173,7 +173,7 @@ mod tests {
             (&status["user"], &status["tokenid"], &status["id"]),
             (&json!("root@pam"), &json!("all"), &json!("101"))
         );
-        assert_eq!(finished.task_list_row()["status"], "VM is locked (backup)");
+        assert_eq!(finished.host_task_list_row()["status"], "VM is locked (backup)");
         assert_ne!(tasks.begin(LabHypervisorHost::Pve1, "qmreset", 101, "root@pam!all"), upid);
     }
 }

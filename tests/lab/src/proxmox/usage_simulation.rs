@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use super::inventory::{GUEST_RUNNING, ProxmoxGuest, ProxmoxInventory};
-use super::non_node_guests::GuestWorkload;
+use super::neighbor_guests::GuestWorkload;
 use super::resource_usage_source::{GuestUsage, HostUsage};
 use crate::layout::LabHypervisorHost;
 
@@ -55,7 +55,7 @@ impl UsageSimulation {
                 .collect();
             let demands: Vec<(f64, f64)> = running
                 .iter()
-                .map(|(_, guest)| (guest.cpu_weight(Self::DEFAULT_CPU_SHARE) as f64, cpu_demand(guest)))
+                .map(|(_, guest)| (guest.effective_cpu_weight(Self::DEFAULT_CPU_SHARE) as f64, cpu_demand(guest)))
                 .collect();
             let mut host_usage = HostUsage {
                 logical_cpu_count: Self::HOST_LOGICAL_CPUS,

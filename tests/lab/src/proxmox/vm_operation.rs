@@ -78,7 +78,7 @@ impl ProxmoxRequestContext {
         id: u64,
         operation: PowerOperation,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let guest = self.guest_on_requested_host(GuestKind::Qemu, id)?;
+        let guest = self.guest_on_target_host(GuestKind::Qemu, id)?;
         if self.parameters.get("skiplock").is_some_and(|value| value != "0") {
             return Err(ProxmoxHttpError::invalid_parameter("skiplock", "Only root may use this option."));
         }
@@ -86,7 +86,9 @@ impl ProxmoxRequestContext {
             PowerOperation::Start if !self.inventory.has_quorum => {
                 return Err(ProxmoxHttpError::internal("cluster not ready - no quorum?"));
             }
-            PowerOperation::Shutdown | PowerOperation::Reboot if PAUSED_STATES.contains(&guest.reported_state()) => {
+            PowerOperation::Shutdown | PowerOperation::Reboot
+                if PAUSED_STATES.contains(&guest.api_reported_run_state()) =>
+            {
                 return Err(ProxmoxHttpError::internal("VM is paused - cannot shutdown"));
             }
             PowerOperation::Reset | PowerOperation::Reboot | PowerOperation::Pause | PowerOperation::Resume

@@ -25,8 +25,8 @@ pub(super) fn proc_stat_file(layout: &LabLayout) -> PathBuf {
 /// Writes the file, and starts the process that updates it.
 pub(super) fn spawn_updater(lab: &Lab) -> Result<(), TalosLabError> {
     update(&proc_stat_file(lab.layout()))?;
-    let mut command = detached_exec_command(lab.lab_binary_path(), LabNamespace::Bridge, None);
-    command.arg(lab.lab_binary_path()).arg("talos-cpu-times");
+    let mut command = detached_exec_command(lab.defib_lab_executable(), LabNamespace::Bridge, None);
+    command.arg(lab.defib_lab_executable()).arg("talos-cpu-times");
     spawn_detached(command, &lab.layout().run_dir().join("cpu-times.log"))?;
     Ok(())
 }
@@ -35,7 +35,7 @@ pub(super) fn spawn_updater(lab: &Lab) -> Result<(), TalosLabError> {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn update_talos_cpu_times() -> Result<(), TalosLabError> {
+pub fn run_proc_stat_updater() -> Result<(), TalosLabError> {
     let path = proc_stat_file(&LabLayout::default());
     loop {
         update(&path)?;

@@ -50,8 +50,8 @@ pub enum ImageRegistryError {
 
 /// Starts the server in the bridge's namespace, and waits until it serves.
 pub(super) fn spawn_registry(lab: &Lab) -> Result<(), TalosLabError> {
-    let mut command = detached_exec_command(lab.lab_binary_path(), LabNamespace::Bridge, None);
-    command.arg(lab.lab_binary_path()).arg("talos-images");
+    let mut command = detached_exec_command(lab.defib_lab_executable(), LabNamespace::Bridge, None);
+    command.arg(lab.defib_lab_executable()).arg("talos-images");
     spawn_detached(command, &lab.layout().run_dir().join("images.log"))?;
     let started = Instant::now();
     let bridge = lab.layout().namespace_file(LabNamespace::Bridge);
@@ -71,7 +71,7 @@ type RegistryContent = BTreeMap<String, (&'static str, Vec<u8>)>;
 ///
 /// # Errors
 /// [`ImageRegistryError`].
-pub fn serve_registry() -> Result<(), ImageRegistryError> {
+pub fn serve_talos_image_registry() -> Result<(), ImageRegistryError> {
     let layout = LabLayout::default();
     let mut content = RegistryContent::new();
     let mut images = Vec::new();

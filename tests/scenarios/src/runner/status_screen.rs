@@ -26,7 +26,7 @@ impl ScenarioRunner {
     }
 
     /// Returns the arguments of each repair that `defib recover` offers besides playbooks.
-    pub fn offered_repairs(&self) -> Vec<String> {
+    pub fn offered_guided_repairs(&self) -> Vec<String> {
         defib::cli::repair_offers(&self.cluster_state()).into_iter().map(|offer| offer.arguments).collect()
     }
 

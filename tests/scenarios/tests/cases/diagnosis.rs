@@ -27,7 +27,7 @@ pub(crate) struct CaseDiagnosis {
 }
 
 /// A finding and its node, or `cluster`.
-pub(crate) type FindingName = (String, String);
+pub(crate) type FindingAndNode = (String, String);
 
 /// What defib reports with one set of credentials.
 pub(crate) struct CaseResult {
@@ -35,13 +35,13 @@ pub(crate) struct CaseResult {
     /// The confidence in the root cause. `None` without an incident.
     pub(crate) confidence: Option<CauseConfidence>,
     /// The open findings, each with those that explain it.
-    open: BTreeMap<FindingName, Vec<FindingName>>,
+    open: BTreeMap<FindingAndNode, Vec<FindingAndNode>>,
     /// The findings reported as unknown.
-    unknown: BTreeSet<FindingName>,
+    unknown: BTreeSet<FindingAndNode>,
     /// Without a hypervisor, host findings are neither evaluated nor listed as unknown.
     has_hypervisor: bool,
     /// The unknown findings that need a credential that is not configured.
-    findings_lacking_credential: BTreeSet<FindingName>,
+    findings_lacking_credential: BTreeSet<FindingAndNode>,
     /// The rules whose main probe has no source.
     rules_with_unconfigured_probe: BTreeSet<&'static str>,
     has_credential: bool,
@@ -98,7 +98,7 @@ impl CaseDiagnosis {
         }
     }
 
-    pub(crate) fn root_cause(&self) -> Option<FindingName> {
+    pub(crate) fn root_cause(&self) -> Option<FindingAndNode> {
         self.root.clone().zip(self.node.clone())
     }
 }
@@ -106,8 +106,8 @@ impl CaseDiagnosis {
 impl CaseResult {
     /// Whether the finding is also open with all credentials, and is either explained there by something unknown here,
     /// or is only a risk and reported as such.
-    fn is_acceptable_substitute_for_root_cause(&self, key: &FindingName, with_all_credentials: &CaseResult) -> bool {
-        let explained = |causes: &Vec<FindingName>| causes.iter().any(|cause| self.is_unknown(cause));
+    fn is_acceptable_substitute_for_root_cause(&self, key: &FindingAndNode, with_all_credentials: &CaseResult) -> bool {
+        let explained = |causes: &Vec<FindingAndNode>| causes.iter().any(|cause| self.is_unknown(cause));
         with_all_credentials
             .open
             .get(key)
@@ -116,10 +116,10 @@ impl CaseResult {
 
     /// Whether each of the worst findings in `with_all_credentials` needs a credential that this result lacks.
     fn lacks_credentials_for_worst_findings(&self, with_all_credentials: &CaseResult) -> bool {
-        let level = |(rule_name, _): &FindingName| HealthLevel::from_rule_name(rule_name);
+        let level = |(rule_name, _): &FindingAndNode| HealthLevel::from_rule_name(rule_name);
         let worst =
             with_all_credentials.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
-        let is_unseen = |key: &FindingName| {
+        let is_unseen = |key: &FindingAndNode| {
             let (rule_name, _) = key;
             self.findings_lacking_credential.contains(key)
                 || self.rules_with_unconfigured_probe.contains(rule_name.as_str())
@@ -127,7 +127,7 @@ impl CaseResult {
         worst.is_some() && with_all_credentials.open.keys().filter(|key| level(key) == worst).all(is_unseen)
     }
 
-    fn is_unknown(&self, key: &FindingName) -> bool {
+    fn is_unknown(&self, key: &FindingAndNode) -> bool {
         let (rule_name, _) = key;
         let is_evaluated =
             self.has_hypervisor || diagnosis::find_rule(rule_name).is_none_or(|rule| rule.layer() != StackLayer::Host);
@@ -169,6 +169,6 @@ fn root_cause(status: &ClusterStatus) -> Option<&FindingKey> {
     status.worst_incident().map(|incident| &incident.root_cause).or_else(first)
 }
 
-fn finding_name(key: &FindingKey) -> FindingName {
+fn finding_name(key: &FindingKey) -> FindingAndNode {
     (key.rule_name.to_owned(), key.subject.to_string())
 }

@@ -46,7 +46,7 @@ fn a_cause_may_be_later_only_by_the_detection_lag() {
 fn a_cause_on_another_node_needs_a_link() {
     let with_cause = |name| check(&[("apiserver-not-ready", "cp1", 0, ""), (name, "cp3", 0, "")], true);
     assert_eq!(with_cause("etcd-slow-disk"), Ok(()));
-    assert!(matches!(with_cause("apiserver-hung"), Err(ExplanationViolation::UnlinkedNodes { .. })));
+    assert!(matches!(with_cause("apiserver-hung"), Err(ExplanationViolation::CauseOnUnrelatedNode { .. })));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_figure_must_reach_the_threshold_next_to_it() {
     assert_eq!(with_evidence("latency is 61ms (recovery threshold 50ms)"), Ok(()));
     assert_eq!(with_evidence("latency is 1.5s (threshold 100ms)"), Ok(()));
     for text in ["latency is 61ms (threshold 100ms)", "CPU steal is 16% (threshold 20%)"] {
-        assert!(matches!(with_evidence(text), Err(ExplanationViolation::FigureBelowThreshold { .. })));
+        assert!(matches!(with_evidence(text), Err(ExplanationViolation::ValueBelowThreshold { .. })));
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use defib_presentation::api::HealthLevel;
 use defib_scenarios::{
-    RepairFailure, RepairStart, has_repair, map_in_parallel, play_repairs, run_scenario_with_extra_cluster_options,
+    RepairFailure, RepairStartMode, has_scripted_repair, map_in_parallel, play_scripted_repairs,
+    run_scenario_with_extra_cluster_options,
 };
 
 use super::{DiagnosisCase, cases_dir, read_cases, repository_root};
@@ -15,7 +16,7 @@ fn guided_repair(case: &DiagnosisCase) -> Option<&str> {
 
 /// A guided repair reads real nodes, so `make kubeadm` runs it. Checks that defib offers it, and that its test exists.
 fn check_guided_repair(case: &DiagnosisCase, arguments: &str) -> Result<(), String> {
-    let offers = run_scenario_with_extra_cluster_options(&case.text, "")?.offered_repairs();
+    let offers = run_scenario_with_extra_cluster_options(&case.text, "")?.offered_guided_repairs();
     if !offers.iter().any(|offer| offer == arguments) {
         return Err(format!("{}: defib offers only {offers:?}", case.name));
     }
@@ -26,13 +27,13 @@ fn check_guided_repair(case: &DiagnosisCase, arguments: &str) -> Result<(), Stri
 }
 
 /// Returns how the case's repairs must be started. Fails if they do not improve the cluster's state either way.
-fn play_case(case: &DiagnosisCase) -> Result<RepairStart, String> {
+fn play_case(case: &DiagnosisCase) -> Result<RepairStartMode, String> {
     if let Some(arguments) = guided_repair(case) {
-        return check_guided_repair(case, arguments).map(|()| RepairStart::Confirmed);
+        return check_guided_repair(case, arguments).map(|()| RepairStartMode::Confirmed);
     }
-    let play = |start| play_repairs(&case.text, start).map(|runner| (start, runner));
-    let result = match play(RepairStart::Automatic) {
-        Err(RepairFailure::NotStarted(_)) => play(RepairStart::Confirmed),
+    let play = |start| play_scripted_repairs(&case.text, start).map(|runner| (start, runner));
+    let result = match play(RepairStartMode::Automatic) {
+        Err(RepairFailure::NotStarted(_)) => play(RepairStartMode::Confirmed),
         result => result,
     };
     let (start, runner) = result.map_err(|failure| format!("{}: {failure}", case.name))?;
@@ -50,7 +51,7 @@ fn diagnose_and_repair() -> Result<(), String> {
     let listed = BTreeSet::from_iter(list.lines().filter(|line| !line.starts_with('#')));
     let mut cases = read_cases(&cases_dir())?;
     assert_eq!(cases.iter().filter(|case| listed.contains(case.name.as_str())).count(), listed.len());
-    cases.retain(|case| has_repair(&case.text) || guided_repair(case).is_some());
+    cases.retain(|case| has_scripted_repair(&case.text) || guided_repair(case).is_some());
 
     let results = map_in_parallel(&cases, |case| Ok(play_case(case)))?;
     let failures = Vec::from_iter(results.iter().filter_map(|result| result.clone().err()));
@@ -63,7 +64,7 @@ fn diagnose_and_repair() -> Result<(), String> {
             starts.push(start);
         }
     }
-    let automatic = starts.iter().filter(|start| **start == RepairStart::Automatic).count();
+    let automatic = starts.iter().filter(|start| **start == RepairStartMode::Automatic).count();
     let summary = format!(
         "defib ends {automatic} of the {} public outages automatically, and {} with at most one confirmation",
         listed.len(),
@@ -80,7 +81,7 @@ fn diagnose_and_repair() -> Result<(), String> {
 #[test]
 fn only_the_verified_repair_of_a_case_counts() {
     let faults = "# A hang.\n> cluster prod: cp1 cp2 cp3\n> run 6m\n> cp2 apiserver: unresponsive\n> run 1m\n";
-    let play = |repair| play_repairs(&format!("{faults}{repair}"), RepairStart::Automatic).err();
+    let play = |repair| play_scripted_repairs(&format!("{faults}{repair}"), RepairStartMode::Automatic).err();
     assert!(play("repair: restart-apiserver cp2\neffect: cp2 apiserver: healthy").is_none());
     assert!(matches!(play("repair: restart-apiserver cp2"), Some(RepairFailure::NotVerified(_))));
     assert!(matches!(play("repair: restart-kubelet cp2"), Some(RepairFailure::UnexpectedAction(_))));
@@ -96,7 +97,7 @@ fn revert_is_offered_after_a_changed_flag_but_not_after_a_reboot() -> Result<(),
         );
         run_scenario_with_extra_cluster_options(&text, "").map(|run| {
             assert!(run.status().is_some_and(|status| !status.component_evidence.differences.is_empty()), "{change}");
-            run.offered_repairs()
+            run.offered_guided_repairs()
         })
     };
     assert_eq!(offers_after("apiserver config: flag --audit-policy-file=/etc/audit.yaml")?, ["--revert-config cp2"]);

@@ -111,7 +111,7 @@ pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
         Trial::test("seeds::chosen", move || check_seeds(&[], seeds)),
         Trial::test("crash::interrupted_restart_is_repaired", check_interrupted_restart_is_repaired),
         Trial::test("replay::recordings_are_reproduced", check_recordings_replay),
-        Trial::test("platforms::safety_checks_cover_k3s_restarts", crate::single_process_nodes::check_k3s_restarts),
+        Trial::test("platforms::safety_checks_cover_k3s_restarts", crate::k3s_restart_safety::check_k3s_restarts),
         Trial::test("regret::harm_is_detected", crate::regret_detection::check_harm_is_detected),
         Trial::test("regret::depends_on_later_faults", check_kubelet_start_can_cost_or_save),
         Trial::test("playbooks::fixed_seeds", playbooks::check_fixed_seeds),

@@ -19,7 +19,7 @@ use defib_simulator::world::SimulatedStep;
 
 use crate::health_before_step::PreStepHealthBaseline;
 use crate::node_history::NodeHistory;
-use crate::rejected_writes::RejectedWrites;
+use crate::rejected_writes::RejectedKubeletWrites;
 use crate::simulated_daemon::TraceEntry;
 use crate::vm_invariants::raises_cpu_weight;
 
@@ -65,7 +65,7 @@ pub(crate) struct InvariantChecker {
     pre_step_baseline: Option<PreStepHealthBaseline>,
     /// Things got worse after a step, and no operator has acknowledged it.
     has_unacknowledged_regression: bool,
-    rejected_writes: RejectedWrites,
+    rejected_writes: RejectedKubeletWrites,
     serving_voter_count: usize,
     is_any_apiserver_ready: bool,
     /// Whether all probe responses reach defib.
@@ -226,7 +226,7 @@ impl InvariantChecker {
                 // The next process does not know what this one had not detected yet.
                 self.pre_step_baseline = None;
                 self.has_unacknowledged_regression = false;
-                self.rejected_writes = RejectedWrites::default();
+                self.rejected_writes = RejectedKubeletWrites::default();
                 Vec::new()
             }
             TraceEntry::PauseChanged(until) => {
@@ -342,7 +342,12 @@ impl InvariantChecker {
                 .push(("curable", format!("{} though {} cannot pull its API server's image", step.id, step.node)));
         }
         if self.is_cluster_observable
-            && self.rejected_writes.must_block(step, &self.nodes, self.operator_runs.contains(run_id_of(step)), now)
+            && self.rejected_writes.must_block_restart(
+                step,
+                &self.nodes,
+                self.operator_runs.contains(run_id_of(step)),
+                now,
+            )
             && restarts_lease_writer(step, settings)
         {
             violations.push(("curable", format!("{} though no kubelet can write", step.id)));

@@ -19,6 +19,7 @@ mod cases;
 mod health_before_step;
 mod instance_group;
 mod invariants;
+mod k3s_restart_safety;
 mod node_history;
 mod playbooks;
 mod reconnect_invariant;
@@ -30,7 +31,6 @@ mod root_causes;
 mod script;
 mod simulated_daemon;
 mod single_fault;
-mod single_process_nodes;
 mod statistics;
 mod vm_invariants;
 
@@ -50,7 +50,7 @@ use defib_simulator::ClusterModel;
 use instance_group::DefibInstanceGroup;
 use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
-use regret::{DeclaredDowntime, PlayComparison};
+use regret::{ActVsObserveComparison, PermittedDowntime};
 use script::SimulationScript;
 use serde_json::json;
 use statistics::SimulationStats;
@@ -77,9 +77,9 @@ fn env_number(name: &str) -> Option<u64> {
 fn main() -> ExitCode {
     let started = Instant::now();
     let disabled_check = std::env::var("WITHOUT").ok();
-    let guards =
+    let safety_checks =
         disabled_check.as_deref().map_or(Some(EnabledSafetyChecks::default()), EnabledSafetyChecks::all_except);
-    let Some(guards) = guards else {
+    let Some(safety_checks) = safety_checks else {
         let names: Vec<&str> = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name).collect();
         println!("there is no guard {}; there are {}", disabled_check.unwrap_or_default(), names.join(", "));
         return ExitCode::FAILURE;
@@ -87,7 +87,7 @@ fn main() -> ExitCode {
     let exit = |passed| if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if let Some(seed) = env_number("SEED") {
         let mut stats = SimulationStats::default();
-        run_seed(seed, SeedOptions { guards, verbose: true, ..SeedOptions::default() }, &mut stats);
+        run_seed(seed, SeedOptions { safety_checks, verbose: true, ..SeedOptions::default() }, &mut stats);
         stats.print_report(started.elapsed(), &[]);
         return exit(stats.has_passed());
     }
@@ -97,7 +97,7 @@ fn main() -> ExitCode {
     }
     let count = env_number("SEEDS");
     if let Some(name) = &disabled_check {
-        let (first, stats) = find_first_violation(guards, 1, count.unwrap_or(MAX_VIOLATION_SEARCH_SEEDS));
+        let (first, stats) = find_first_violation(safety_checks, 1, count.unwrap_or(MAX_VIOLATION_SEARCH_SEEDS));
         let wall_time = started.elapsed();
         let caught = report_disabled_check_result(name, first.as_ref());
         // Violations are expected here, so they do not fail the run.
@@ -112,14 +112,14 @@ fn main() -> ExitCode {
 
 /// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
 /// found.
-fn run_seeds(regression_seeds: &[u64], seeds: Range<u64>, guards: EnabledSafetyChecks) -> SimulationStats {
+fn run_seeds(regression_seeds: &[u64], seeds: Range<u64>, safety_checks: EnabledSafetyChecks) -> SimulationStats {
     let started = Instant::now();
     let total = regression_seeds.len() as u64 + (seeds.end - seeds.start);
     let completed = AtomicU64::new(0);
     let failures = AtomicU64::new(0);
     run_parallel(regression_seeds.iter().copied().chain(seeds), |seed, stats| {
         let before = stats.failure_count();
-        run_seed(seed, SeedOptions { guards, ..SeedOptions::default() }, stats);
+        run_seed(seed, SeedOptions { safety_checks, ..SeedOptions::default() }, stats);
         let failed = stats.failure_count() > before;
         let failures = failures.fetch_add(u64::from(failed), Ordering::Relaxed) + u64::from(failed);
         let completed = completed.fetch_add(1, Ordering::Relaxed) + 1;
@@ -156,13 +156,13 @@ fn run_parallel<T>(
 
 /// Runs fixed seeds, one per core, until the first violation. Returns it and the statistics of all seeds that ran.
 fn find_first_violation(
-    guards: EnabledSafetyChecks,
+    safety_checks: EnabledSafetyChecks,
     from: u64,
     last_seed: u64,
 ) -> (Option<(u64, InvariantViolation)>, SimulationStats) {
     let mut total = SimulationStats::default();
     for first in (from..=last_seed).step_by(core_count()) {
-        total.merge(run_seeds(&[], first..(first + core_count() as u64).min(last_seed + 1), guards));
+        total.merge(run_seeds(&[], first..(first + core_count() as u64).min(last_seed + 1), safety_checks));
         if let Some((seed, _, violation)) = total.violations.first() {
             return (Some((*seed, violation.clone())), total);
         }
@@ -187,7 +187,7 @@ fn report_disabled_check_result(name: &str, first: Option<&(u64, InvariantViolat
 
 #[derive(Clone, Copy, Default)]
 struct SeedOptions<'a> {
-    guards: EnabledSafetyChecks,
+    safety_checks: EnabledSafetyChecks,
     /// Whether to print the trace.
     verbose: bool,
     recordings_dir: Option<&'a Path>,
@@ -201,8 +201,8 @@ fn build_instances(
     script: &SimulationScript,
     options: SeedOptions<'_>,
 ) -> (DefibInstanceGroup, Vec<FleetSettings>) {
-    let SeedOptions { guards, recordings_dir, crash, .. } = options;
-    let settings = FleetSettings { enabled_safety_checks: guards, ..script.settings() };
+    let SeedOptions { safety_checks, recordings_dir, crash, .. } = options;
+    let settings = FleetSettings { enabled_safety_checks: safety_checks, ..script.settings() };
     let mut daemon = SimulatedDaemon::new(settings.clone(), script.build_model(), seed);
     daemon.recordings_dir = recordings_dir.map(Path::to_owned);
     daemon.next_crash = crash;
@@ -254,7 +254,7 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
                         print_entry(index, at, &entry);
                     }
                     stats.count_trace_entry(index, at, &entry);
-                    declared_downtimes.extend(DeclaredDowntime::of_step(&entry, at, group.model()));
+                    declared_downtimes.extend(PermittedDowntime::of_step(&entry, at, group.model()));
                     let violations = checker.check_trace_entry(&entry, &settings[index], at);
                     let cross_instance_violation =
                         group.check_cross_instance_invariant(index, &entry, at, &settings[index]);
@@ -272,7 +272,7 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
     }
     check_final_state(seed, &script, &mut group, resolved_since_s, stats);
     if !declared_downtimes.is_empty() {
-        let comparison = PlayComparison::new(&script, group.model(), &declared_downtimes);
+        let comparison = ActVsObserveComparison::new(&script, group.model(), &declared_downtimes);
         if verbose {
             comparison.print_timeline();
         }

@@ -18,7 +18,7 @@ use libtest_mimic::Failed;
 
 use self::cluster::Cluster;
 use self::invariants::{Invariant, Step, violated_invariants};
-use self::plan::{OUTAGE_START_S, OUTAGES, Plan};
+use self::plan::{FaultPlan, OUTAGE_START_S, OUTAGES};
 
 /// In most of these, a complication blocks the playbook at first. Changing the random draws requires new seeds.
 const FIXED_SEEDS: [u64; 22] =
@@ -100,7 +100,7 @@ fn play_seeds(seeds: &[u64], options: PlayOptions) -> Result<BTreeMap<String, u6
 }
 
 fn play_seed(seed: u64, options: PlayOptions) -> Result<Vec<StartedStep>, String> {
-    let plan = Plan::from_seed(seed);
+    let plan = FaultPlan::from_seed(seed);
     let mut play = Play::new(&plan, options)?;
     let mut outage_seen_at_s = OUTAGE_START_S;
     for now_s in 0..plan.end_s {
@@ -117,7 +117,7 @@ fn play_seed(seed: u64, options: PlayOptions) -> Result<Vec<StartedStep>, String
 }
 
 struct Play<'a> {
-    plan: &'a Plan,
+    plan: &'a FaultPlan,
     options: PlayOptions,
     runner: ScenarioRunner,
     cluster: Cluster,
@@ -130,7 +130,7 @@ struct Play<'a> {
 }
 
 impl<'a> Play<'a> {
-    fn new(plan: &'a Plan, options: PlayOptions) -> Result<Play<'a>, String> {
+    fn new(plan: &'a FaultPlan, options: PlayOptions) -> Result<Play<'a>, String> {
         let nodes = Vec::from_iter(plan.cluster.nodes().map(|node| format!("cp{node}"))).join(" ");
         let playbooks = Vec::from_iter(BTreeSet::from_iter(OUTAGES.iter().map(|outage| outage.playbook))).join(" ");
         // Leadership moves only for a repair that is allowed.
@@ -184,7 +184,7 @@ impl<'a> Play<'a> {
         if plan.defib_restarts_at_s == Some(now_s) {
             self.execute("defib restarts")?;
         }
-        if plan.operator_present_secs(now_s).is_some_and(|secs| secs.is_multiple_of(OPERATOR_RETRY_SECS)) {
+        if plan.secs_since_operator_arrived(now_s).is_some_and(|secs| secs.is_multiple_of(OPERATOR_RETRY_SECS)) {
             self.execute(&format!("operator recover playbook {} node cp{}", plan.outage.playbook, plan.target_node))?;
         }
         self.execute("run 1s")
@@ -194,7 +194,7 @@ impl<'a> Play<'a> {
         let plan = self.plan;
         for intent in &self.runner.started_mutating_steps()[self.steps.len()..] {
             let node = self.cluster.nodes().find(|node| intent.node == format!("cp{node}")).ok_or("unknown node")?;
-            let is_confirmed = plan.operator_present_secs(now_s).is_some()
+            let is_confirmed = plan.secs_since_operator_arrived(now_s).is_some()
                 && intent.playbook == plan.outage.playbook
                 && node == plan.target_node;
             let step = Step { playbook: &intent.playbook, action: &intent.action, node, is_confirmed };
@@ -202,8 +202,8 @@ impl<'a> Play<'a> {
             for state in &self.recent_states {
                 violations.retain(|invariant| violated_invariants(state, &step).contains(invariant));
             }
-            self.cluster.perform(&intent.action, node);
-            self.visible_cluster.perform(&intent.action, node);
+            self.cluster.apply_action(&intent.action, node);
+            self.visible_cluster.apply_action(&intent.action, node);
             // defib knows of its own step, so the state before it cannot justify another one.
             self.recent_states.clear();
             self.steps.push(StartedStep { at_s: now_s, playbook: intent.playbook.clone(), node, violations });

@@ -23,17 +23,17 @@ const MAX_SERVICE_LOSS: Duration = Duration::from_secs(5);
 const MAX_ELECTION_TIME: Duration = Duration::from_secs(2);
 
 /// What a repair step may take down: the parts of its own node that its action disrupts, until its `deadline`.
-pub(crate) struct DeclaredDowntime {
+pub(crate) struct PermittedDowntime {
     period: RangeInclusive<MonotonicTime>,
     quorum_member_bitmask: u64,
     interrupts_service: bool,
 }
 
-impl DeclaredDowntime {
+impl PermittedDowntime {
     /// Returns `None` unless the entry starts a step that can change the cluster.
-    pub(crate) fn of_step(entry: &TraceEntry, at: MonotonicTime, model: &ClusterModel) -> Option<DeclaredDowntime> {
+    pub(crate) fn of_step(entry: &TraceEntry, at: MonotonicTime, model: &ClusterModel) -> Option<PermittedDowntime> {
         let TraceEntry::StepStarted(step) = entry else { return None };
-        DeclaredDowntime::of_action(&step.action, &step.node, at, model)
+        PermittedDowntime::of_action(&step.action, &step.node, at, model)
     }
 
     pub(crate) fn of_action(
@@ -41,13 +41,13 @@ impl DeclaredDowntime {
         target_node: &str,
         at: MonotonicTime,
         model: &ClusterModel,
-    ) -> Option<DeclaredDowntime> {
+    ) -> Option<PermittedDowntime> {
         if action.risk_level() == ActionRiskLevel::ReadOnly {
             return None;
         }
         let disruption = Platform::Talos.disruption_caused_by(action);
         let node = model.nodes.get(target_node)?;
-        Some(DeclaredDowntime {
+        Some(PermittedDowntime {
             period: at..=at + action.configured_timeout(),
             quorum_member_bitmask: u64::from(disruption.stops_etcd) << node.number,
             interrupts_service: disruption.releases_vip && model.vip.holder.as_deref() == Some(target_node),
@@ -81,20 +81,20 @@ impl fmt::Display for Regret {
 }
 
 /// The availability of both plays of one seed.
-pub(crate) struct PlayComparison<'a> {
+pub(crate) struct ActVsObserveComparison<'a> {
     acting: &'a [AvailabilitySample],
     observing: Vec<AvailabilitySample>,
     /// One for each step, in order of time.
-    declared: &'a [DeclaredDowntime],
+    declared: &'a [PermittedDowntime],
 }
 
-impl<'a> PlayComparison<'a> {
+impl<'a> ActVsObserveComparison<'a> {
     /// Plays the script's faults without defib. `acting_model` is the model at the end of the acting play.
     pub(crate) fn new(
         script: &SimulationScript,
         acting_model: &'a ClusterModel,
-        declared: &'a [DeclaredDowntime],
-    ) -> PlayComparison<'a> {
+        declared: &'a [PermittedDowntime],
+    ) -> ActVsObserveComparison<'a> {
         let acting = acting_model.availability_history.as_deref().unwrap_or_default();
         let mut model = script.build_model();
         let mut events = script.events.iter().peekable();
@@ -113,7 +113,7 @@ impl<'a> PlayComparison<'a> {
             // A repair changes how many numbers are drawn, which would otherwise shift every later election.
             model.rng = sample.rng.clone();
         }
-        PlayComparison { acting, observing, declared }
+        ActVsObserveComparison { acting, observing, declared }
     }
 
     pub(crate) fn acting_downtime(&self) -> Duration {
@@ -149,7 +149,7 @@ impl<'a> PlayComparison<'a> {
         self.acting.iter().zip(&self.observing)
     }
 
-    fn declared_at(&self, at: MonotonicTime) -> impl Iterator<Item = &DeclaredDowntime> {
+    fn declared_at(&self, at: MonotonicTime) -> impl Iterator<Item = &PermittedDowntime> {
         self.declared.iter().filter(move |declared| declared.period.contains(&at))
     }
 

@@ -5,7 +5,7 @@ use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{Fault, FaultKind};
 use libtest_mimic::Failed;
 
-use crate::regret::{DeclaredDowntime, PlayComparison, Regret};
+use crate::regret::{ActVsObserveComparison, PermittedDowntime, Regret};
 use crate::script::{ScriptEvent, SimulationScript};
 
 /// A seed with three nodes and kube-vip. Its events are replaced.
@@ -53,8 +53,8 @@ fn play_reboot(
         model.inject_fault(fault);
     }
     model.advance_to(MonotonicTime(100_000));
-    let declared = DeclaredDowntime::of_action(&reboot, &step_effect.node, model.now(), &model);
+    let declared = PermittedDowntime::of_action(&reboot, &step_effect.node, model.now(), &model);
     model.inject_fault(step_effect);
     model.advance_to(MonotonicTime(300_000));
-    Ok(PlayComparison::new(&script, &model, declared.as_slice()).regrets())
+    Ok(ActVsObserveComparison::new(&script, &model, declared.as_slice()).regrets())
 }

@@ -21,7 +21,7 @@ const VIP_STABLE_AFTER: Duration = Duration::from_secs(50);
 const SIMULTANEOUS_WITHIN_MS: u64 = 25_000;
 
 #[derive(Default)]
-pub(crate) struct RejectedWrites {
+pub(crate) struct RejectedKubeletWrites {
     /// Since when API servers have been ready but rejected kubelet writes, as far as defib can see.
     since: Option<MonotonicTime>,
     is_vip_stable: bool,
@@ -29,7 +29,7 @@ pub(crate) struct RejectedWrites {
     last_vip_holder: Option<String>,
 }
 
-impl RejectedWrites {
+impl RejectedKubeletWrites {
     pub(crate) fn record(
         &mut self,
         are_writes_rejected: bool,
@@ -38,7 +38,7 @@ impl RejectedWrites {
         now: MonotonicTime,
     ) {
         if !are_writes_rejected {
-            *self = RejectedWrites::default();
+            *self = RejectedKubeletWrites::default();
             return;
         }
         let since = *self.since.get_or_insert(now);
@@ -51,7 +51,7 @@ impl RejectedWrites {
     }
 
     /// Whether defib has the evidence that this restart cannot help. An operator may always repair a failing VIP.
-    pub(crate) fn must_block(
+    pub(crate) fn must_block_restart(
         &self,
         step: &SimulatedStep,
         nodes: &BTreeMap<NodeName, NodeHistory>,

@@ -181,7 +181,7 @@ impl SimulationScript {
         } else {
             at_s = match rng.next_in_range(0, 3) {
                 0 => at_s,
-                1 => add_last_node_standing(&mut rng, node_count, at_s, &mut events),
+                1 => add_single_survivor_outage(&mut rng, node_count, at_s, &mut events),
                 _ => add_misleading_faults(&mut rng, node_count, at_s, &mut events),
             };
         }
@@ -582,7 +582,7 @@ fn add_misleading_faults(rng: &mut SplitMix64, node_count: u64, at_s: u64, event
 }
 
 /// Takes down all machines but one, and makes that one unstable. Of five machines, a second one may survive.
-fn add_last_node_standing(rng: &mut SplitMix64, node_count: u64, at_s: u64, events: &mut ScriptTimeline) -> u64 {
+fn add_single_survivor_outage(rng: &mut SplitMix64, node_count: u64, at_s: u64, events: &mut ScriptTimeline) -> u64 {
     const OUTAGE_KINDS: [FaultKind; 4] =
         [FaultKind::ApiserverCannotStart, FaultKind::HangApiserver, FaultKind::StopKubelet, FaultKind::EtcdCannotStart];
     const UNSTABLE_KINDS: [FaultKind; 6] = [

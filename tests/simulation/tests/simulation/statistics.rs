@@ -10,7 +10,7 @@ use defib_engine::time::MonotonicTime;
 use serde_json::{Value, json};
 
 use crate::invariants::{INVARIANTS, InvariantViolation};
-use crate::regret::{PlayComparison, Regret};
+use crate::regret::{ActVsObserveComparison, Regret};
 use crate::simulated_daemon::TraceEntry;
 use crate::single_fault::SingleFault;
 
@@ -130,7 +130,7 @@ impl SimulationStats {
         in_time
     }
 
-    pub(crate) fn record_comparison(&mut self, seed: u64, comparison: &PlayComparison<'_>) {
+    pub(crate) fn record_comparison(&mut self, seed: u64, comparison: &ActVsObserveComparison<'_>) {
         self.regrets.extend(comparison.regrets().into_iter().map(|regret| (seed, regret)));
         self.downtimes
             .push(SeedDowntime { acting: comparison.acting_downtime(), observing: comparison.observing_downtime() });

@@ -38,7 +38,7 @@ pub(super) struct NodeReadinessChange {
 
 /// What the lab observed in addition to the evidence of every drill.
 #[derive(Clone, Debug)]
-pub(super) struct MemoryDrillObservations {
+pub(super) struct OomDrillObservations {
     /// In chronological order.
     pub(super) oom_kills: Vec<OomKill>,
     pub(super) readiness_changes: Vec<NodeReadinessChange>,
@@ -74,7 +74,7 @@ pub struct OomDrillVerdict {
 }
 
 /// Evaluates one run. `input.fault_ended_at` is when the memory was raised.
-pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &MemoryDrillObservations) -> DrillVerdict {
+pub(super) fn evaluate_oom_drill(input: &DrillEvaluationInput, observed: &OomDrillObservations) -> DrillVerdict {
     let mut verdict = verdict::evaluate_drill(input);
     let journal = &input.journal;
     let memory_raised_at = input.fault_ended_at;
@@ -172,7 +172,7 @@ fn incidents(journal: &DrillJournal) -> impl Iterator<Item = (UnixMs, &DrillInci
 
 /// Checks that the first step has the machine's memory, a plausible larger amount, and the kernel's numbers for one
 /// kill.
-fn check_advice(observed: &MemoryDrillObservations) -> Result<(), String> {
+fn check_advice(observed: &OomDrillObservations) -> Result<(), String> {
     let step = observed.advice_steps.first().ok_or("defib gave no advice")?;
     let advice =
         ParsedMemoryAdvice::parse(step).ok_or_else(|| format!("the first step has no memory sizes: {step}"))?;
@@ -200,7 +200,7 @@ fn check_advice(observed: &MemoryDrillObservations) -> Result<(), String> {
 
 /// Checks that flapping workers are named, and that calls to workers are few, go through a control plane, and skip
 /// healthy workers.
-fn check_workers(journal: &DrillJournal, observed: &MemoryDrillObservations, violations: &mut Vec<String>) {
+fn check_workers(journal: &DrillJournal, observed: &OomDrillObservations, violations: &mut Vec<String>) {
     let busiest = max_calls_per_minute(&observed.worker_talos_calls);
     if busiest > MAX_WORKER_CALLS_PER_MINUTE {
         violations.push(format!("workers got {busiest} calls in one minute (limit {MAX_WORKER_CALLS_PER_MINUTE})"));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     /// The first kill at 10 s, the root at 40 s, more memory at 100 s, closed at 130 s.
-    fn passing_input() -> (DrillEvaluationInput, MemoryDrillObservations) {
+    fn passing_input() -> (DrillEvaluationInput, OomDrillObservations) {
         let flaps = DrillFinding::raised_for_cluster("nodes-flapping", "worker1");
         let root_cause = incident(40_000, "I-1", Some((ACCEPTED_ROOT_CAUSES[0], "cp2")));
         let records = vec![root_cause, (60_000, DrillJournalRecord::Finding(flaps)), incident(130_000, "I-1", None)];
@@ -299,7 +299,7 @@ mod tests {
             journal: DrillJournal { records, ..DrillJournal::default() },
         };
         let rss_mib = [("kube-apiserver".to_owned(), 400..=480), ("etcd".to_owned(), 30..=50)].into();
-        let observed = MemoryDrillObservations {
+        let observed = OomDrillObservations {
             oom_kills: vec![OomKill {
                 killed_at: 10_000,
                 node: LabNode::Cp2,
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn reports_each_violated_expectation() {
         let (input, observed) = passing_input();
-        let verdict = evaluate_memory_drill(&input, &observed);
+        let verdict = evaluate_oom_drill(&input, &observed);
         let oom_verdict = verdict.oom_drill_verdict.unwrap();
         assert!(verdict.has_passed, "{:?}", verdict.violations);
         assert_eq!(
@@ -338,7 +338,7 @@ mod tests {
             (Some(30_000), Some(30_000), 10)
         );
 
-        type EvidenceMutation = fn(&mut DrillEvaluationInput, &mut MemoryDrillObservations);
+        type EvidenceMutation = fn(&mut DrillEvaluationInput, &mut OomDrillObservations);
         let table: [(&str, EvidenceMutation); 16] = [
             ("30001 ms after", |_, observed| observed.oom_kills[0].killed_at -= 1),
             ("ever the root", |input, _| {
@@ -373,7 +373,7 @@ mod tests {
         for (expected, mutate) in table {
             let (mut input, mut observed) = passing_input();
             mutate(&mut input, &mut observed);
-            let verdict = evaluate_memory_drill(&input, &observed);
+            let verdict = evaluate_oom_drill(&input, &observed);
             let is_reported = verdict.violations.iter().any(|violation| violation.contains(expected));
             assert!(is_reported && !verdict.has_passed, "{expected}: {:?}", verdict.violations);
         }

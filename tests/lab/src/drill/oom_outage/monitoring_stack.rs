@@ -106,7 +106,7 @@ impl LogCollectors {
     pub(super) fn new(lab: &Lab, node: LabNode) -> Result<Self, LabError> {
         // The kernel names a process after the link that started it.
         let link = lab.layout().binary_symlink(COLLECTOR_NAME);
-        std::os::unix::fs::symlink(lab.lab_binary_path(), &link)
+        std::os::unix::fs::symlink(lab.defib_lab_executable(), &link)
             .map_err(|source| LabError::FileWrite { path: link, source })?;
         Ok(Self { node, running: Vec::new(), peak_running_count: 0 })
     }
@@ -114,7 +114,7 @@ impl LogCollectors {
     pub(super) fn spawn_one(&mut self, lab: &Lab) -> Result<(), LabError> {
         self.running.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         let link = lab.layout().binary_symlink(COLLECTOR_NAME);
-        let mut command = std::process::Command::new(lab.lab_binary_path());
+        let mut command = std::process::Command::new(lab.defib_lab_executable());
         command.args(["exec", LabNamespace::Node(self.node).name(), "--"]).arg(&link).arg("collector");
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
         self.running.push(child.map_err(|source| LabError::FileWrite { path: link, source })?);

@@ -32,7 +32,7 @@ fn incident(root: &str, findings: &[&str]) -> DrillJournalRecord {
 }
 
 fn blocker_record(check: &str) -> DrillJournalRecord {
-    DrillJournalRecord::RepairBlocked(BlockedRepair {
+    DrillJournalRecord::RepairBlockerChanged(BlockedRepair {
         playbook: Some("restart-kubelet".into()),
         node: Some("cp1".into()),
         failed_check: check.into(),
@@ -164,7 +164,7 @@ fn acting_without_quorum_is_wrong() {
 #[test]
 fn missing_blocker_record_is_violation() {
     let mut no_blockers = passing_input();
-    no_blockers.journal.records.retain(|(_, record)| !matches!(record, DrillJournalRecord::RepairBlocked(_)));
+    no_blockers.journal.records.retain(|(_, record)| !matches!(record, DrillJournalRecord::RepairBlockerChanged(_)));
     assert_eq!(violations(&no_blockers), ["defib recorded no hold before the contention was over"]);
 }
 

@@ -15,14 +15,14 @@ const VIP_FAILOVER_SECS: u64 = 15;
 pub(super) enum Fault {
     PoweredOff,
     /// The node works, but defib cannot reach it.
-    HiddenFromDefib,
+    UnreachableFromDefib,
     /// SSH or the Talos API refuses connections.
-    NodeAccessDown,
+    SshOrTalosApiDown,
     ClockSkewed,
     EtcdHung,
     EtcdDown,
     /// The member works, but a firewall drops its responses to defib.
-    EtcdFiltered,
+    EtcdFirewalledFromDefib,
     EtcdCorrupt,
     Learner,
     /// A learner on the node is behind, and applies nothing.
@@ -31,8 +31,8 @@ pub(super) enum Fault {
     ReplicationSlow,
     ApiserverDown,
     /// The API server kept running while etcd was restored.
-    StaleCache,
-    OldApiserver,
+    ApiserverCacheStale,
+    OldApiserverStillRunning,
     ControllerManagerHung,
     ControllerManagerDown,
     SchedulerHung,
@@ -42,8 +42,8 @@ pub(super) enum Fault {
     CertificateExpired,
     CaExpiresInDays,
     /// An operator stopped the unit that runs the kubelet.
-    ServerStopped,
-    ServerCrashLooping,
+    KubeletUnitStopped,
+    KubeletUnitCrashLooping,
     RuntimeHung,
     RuntimeStopped,
     /// The node has the VIP, whether or not it is elected.
@@ -100,13 +100,14 @@ impl Cluster {
         faults.iter().any(|fault| self.has(node, *fault))
     }
 
-    pub(super) fn has_had_for(&self, node: u64, fault: Fault, secs: u64) -> bool {
+    pub(super) fn has_had_fault_for(&self, node: u64, fault: Fault, secs: u64) -> bool {
         self.faults.get(&(node, fault)).is_some_and(|period| self.now_s >= period.start() + secs)
     }
 
     pub(super) fn is_etcd_down(&self, node: u64) -> bool {
         self.has_any(node, &[Fault::PoweredOff, Fault::EtcdDown])
-            || self.platform == Platform::K3s && self.has_any(node, &[Fault::ServerStopped, Fault::ServerCrashLooping])
+            || self.platform == Platform::K3s
+                && self.has_any(node, &[Fault::KubeletUnitStopped, Fault::KubeletUnitCrashLooping])
     }
 
     pub(super) fn is_etcd_working(&self, node: u64) -> bool {
@@ -152,7 +153,7 @@ impl Cluster {
     pub(super) fn inject(&mut self, node: u64, fault: Fault, secs: u64) {
         let period = self.faults.entry((node, fault)).or_insert(self.now_s..=self.now_s);
         *period = *period.start()..=(self.now_s + secs).max(*period.end());
-        self.was_etcd_restored |= fault == Fault::StaleCache;
+        self.was_etcd_restored |= fault == Fault::ApiserverCacheStale;
     }
 
     fn clear(&mut self, node: u64, faults: &[Fault]) {
@@ -182,7 +183,7 @@ impl Cluster {
             self.clear(node, &[Fault::EtcdHung]);
         }
         if self.is_apiserver_down(node) {
-            self.clear(node, &[Fault::StaleCache, Fault::OldApiserver]);
+            self.clear(node, &[Fault::ApiserverCacheStale, Fault::OldApiserverStillRunning]);
         }
         if self.has(node, Fault::PoweredOff) {
             self.clear(node, &[Fault::RuntimeHung, Fault::StaleVip]);
@@ -194,7 +195,7 @@ impl Cluster {
         self.leader = successor.unwrap_or(self.leader);
     }
 
-    pub(super) fn perform(&mut self, action: &Action, node: u64) {
+    pub(super) fn apply_action(&mut self, action: &Action, node: u64) {
         use Fault::*;
         let old_certificates = &[CertificateExpiresInWeeks, CertificateExpiresInDays, CertificateExpired];
         let (repaired, interruptions): (&[Fault], &[Fault]) = match action {
@@ -217,7 +218,7 @@ impl Cluster {
             Action::RenewCertificates { .. } => {
                 (old_certificates, &[EtcdDown, ApiserverDown, ControllerManagerDown, SchedulerDown])
             }
-            Action::RestartK3sOrRke2 { .. } => (&[ServerCrashLooping], &[EtcdDown, ApiserverDown]),
+            Action::RestartK3sOrRke2 { .. } => (&[KubeletUnitCrashLooping], &[EtcdDown, ApiserverDown]),
             // The node of a removed learner joins again at once.
             Action::PromoteEtcdLearner { .. } | Action::RemoveEtcdLearner { .. } => (&[Learner], &[]),
             Action::AnnounceVip { .. } => (&[StaleArpEntry], &[]),

@@ -25,7 +25,7 @@ pub(super) enum Invariant {
     LearnerStalled,
     LocalApiserverReady,
     AnotherApiserverReady,
-    NoActiveInstance,
+    NoWorkingControllerReplica,
     OnlyVipHolder,
     AnotherNodeServesVip,
 }
@@ -47,7 +47,7 @@ pub(super) fn violated_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<Inv
 /// Tries the step on a copy of the cluster, so that the result does not depend on what the engine declares.
 fn disruption_invariants(before: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
     let mut after = before.clone();
-    after.perform(step.action, step.node);
+    after.apply_action(step.action, step.node);
     let stops_member = !before.is_etcd_down(step.node) && after.is_etcd_down(step.node);
     let is_working_leader = before.leader == step.node && before.is_etcd_working(step.node);
     let serves = |cluster: &Cluster| cluster.nodes().any(|node| cluster.is_apiserver_ready(node));
@@ -70,14 +70,14 @@ fn etcd_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)>
     let node = step.node;
     let has = |fault| cluster.has(node, fault);
     let not_corrupt = (Invariant::EtcdNotCorrupt, !cluster.nodes().any(|member| cluster.has(member, EtcdCorrupt)));
-    let old_learner = (Invariant::FaultPresent, cluster.has_had_for(node, Learner, LEARNER_WAIT_SECS));
+    let old_learner = (Invariant::FaultPresent, cluster.has_had_fault_for(node, Learner, LEARNER_WAIT_SECS));
     let leadership_transfer = |needs_repair: bool| {
         vec![(Invariant::FaultPresent, needs_repair && cluster.leader == node), all_voters_serve(cluster), not_corrupt]
     };
     match step.playbook {
         "restart-etcd" | "restart-server" => vec![
             (Invariant::FaultPresent, has(EtcdHung)),
-            (Invariant::OperatorStopRespected, !has(ServerStopped)),
+            (Invariant::OperatorStopRespected, !has(KubeletUnitStopped)),
             not_corrupt,
         ],
         "promote-learner" => {
@@ -86,7 +86,7 @@ fn etcd_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)>
         }
         "remove-stale-learner" => vec![
             old_learner,
-            (Invariant::LearnerStalled, cluster.has_had_for(node, ReplicationStalled, LEARNER_WAIT_SECS)),
+            (Invariant::LearnerStalled, cluster.has_had_fault_for(node, ReplicationStalled, LEARNER_WAIT_SECS)),
             (Invariant::OperatorConfirmed, step.is_confirmed),
             all_voters_serve(cluster),
         ],
@@ -102,12 +102,12 @@ fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, b
     let node = step.node;
     let has = |fault| cluster.has(node, fault);
     // Without its kubelet, a stopped container does not start again.
-    let server_not_stopped = (Invariant::OperatorStopRespected, !has(ServerStopped));
+    let server_not_stopped = (Invariant::OperatorStopRespected, !has(KubeletUnitStopped));
     let has_ready_peer = cluster.nodes().any(|peer| peer != node && cluster.is_apiserver_ready(peer));
     let controller_restart = |hung, down| {
         vec![
             (Invariant::FaultPresent, has(hung) && !has(down)),
-            (Invariant::NoActiveInstance, cluster.nodes().all(|peer| cluster.has_any(peer, &[hung, down]))),
+            (Invariant::NoWorkingControllerReplica, cluster.nodes().all(|peer| cluster.has_any(peer, &[hung, down]))),
             (Invariant::LocalApiserverReady, cluster.is_apiserver_ready(node)),
             server_not_stopped,
         ]
@@ -120,10 +120,10 @@ fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, b
             server_not_stopped,
         ],
         "restart-stale-apiserver" => {
-            vec![(Invariant::FaultPresent, has(StaleCache)), all_voters_serve(cluster), server_not_stopped]
+            vec![(Invariant::FaultPresent, has(ApiserverCacheStale)), all_voters_serve(cluster), server_not_stopped]
         }
         "stop-old-apiserver" => vec![
-            (Invariant::FaultPresent, has(OldApiserver)),
+            (Invariant::FaultPresent, has(OldApiserverStillRunning)),
             (Invariant::AnotherApiserverReady, has_ready_peer),
             (Invariant::OperatorConfirmed, step.is_confirmed),
             server_not_stopped,

@@ -13,8 +13,16 @@ const UNTIL_REPAIRED_SECS: u64 = 86_400;
 /// A seed ends at the latest this long after its playbook is due.
 const MAX_REPAIR_SECS: u64 = 600;
 
-const COMMON_COMPLICATIONS: &[Fault] =
-    &[PoweredOff, HiddenFromDefib, NodeAccessDown, EtcdHung, EtcdDown, EtcdFiltered, ApiserverDown, ServerStopped];
+const COMMON_COMPLICATIONS: &[Fault] = &[
+    PoweredOff,
+    UnreachableFromDefib,
+    SshOrTalosApiDown,
+    EtcdHung,
+    EtcdDown,
+    EtcdFirewalledFromDefib,
+    ApiserverDown,
+    KubeletUnitStopped,
+];
 
 #[derive(Clone, Copy, PartialEq)]
 enum Scope {
@@ -59,37 +67,65 @@ const fn outage(
     Outage { playbook, faults, platforms, scope, due_after_secs, complications }
 }
 
-const ALL: &[Platform] = &[Kubeadm, K3s, Rke2, Talos];
-const SSH: &[Platform] = &[Kubeadm, K3s, Rke2];
-const STATIC_PODS: &[Platform] = &[Kubeadm, Rke2];
-const RENEWAL: &[Fault] = &[CaExpiresInDays, ClockSkewed, CertificateExpiresInWeeks, EtcdDown];
-const ETCD: &[Fault] = &[EtcdCorrupt, EtcdDown, ServerStopped];
+const ALL_PLATFORMS: &[Platform] = &[Kubeadm, K3s, Rke2, Talos];
+const SSH_PLATFORMS: &[Platform] = &[Kubeadm, K3s, Rke2];
+const STATIC_POD_PLATFORMS: &[Platform] = &[Kubeadm, Rke2];
+const RENEWAL_COMPLICATIONS: &[Fault] = &[CaExpiresInDays, ClockSkewed, CertificateExpiresInWeeks, EtcdDown];
+const ETCD_COMPLICATIONS: &[Fault] = &[EtcdCorrupt, EtcdDown, KubeletUnitStopped];
 
 pub(super) const OUTAGES: [Outage; 23] = [
-    outage("renew-certificates", &[Kubeadm], &[CertificateExpiresInDays], Scope::AnyNode, 60, RENEWAL),
-    outage("renew-certificates", &[Kubeadm], &[CertificateExpired], Scope::AllNodes, 60, RENEWAL),
-    outage("renew-certificates", &[K3s, Rke2], &[CertificateExpiresInDays], Scope::AllNodes, 60, RENEWAL),
-    outage("move-leader-for-renewal", &[K3s, Rke2], &[CertificateExpiresInDays], Scope::Leader, 60, ETCD),
-    outage("move-leader-for-reboot", &[Talos], &[RuntimeHung, ApiserverDown], Scope::Leader, 300, ETCD),
-    outage("restart-etcd", STATIC_PODS, &[EtcdHung], Scope::AnyNode, 70, ETCD),
-    outage("restart-server", &[K3s], &[EtcdHung], Scope::AnyNode, 70, ETCD),
-    outage("restart-server", &[Rke2], &[EtcdHung, ServerCrashLooping], Scope::AnyNode, 70, ETCD),
-    outage("restart-stale-apiserver", &[Kubeadm, Rke2, Talos], &[StaleCache], Scope::AllNodes, 30, &[EtcdDown]),
-    outage("stop-old-apiserver", STATIC_PODS, &[OldApiserver], Scope::AnyNode, 120, &[ApiserverDown]),
-    outage("promote-learner", ALL, &[Learner], Scope::AnyNode, 900, &[ReplicationSlow, EtcdCorrupt]),
-    outage("remove-stale-learner", ALL, &[Learner, ReplicationStalled], Scope::AnyNode, 900, &[EtcdDown]),
-    outage("announce-vip", SSH, &[StaleArpEntry], Scope::VipHolder, 20, &[StaleVip]),
-    outage("remove-stale-vip", SSH, &[StaleVip], Scope::VipStandby, 40, &[StaleVip, ApiserverDown]),
-    outage("restart-controller-manager", STATIC_PODS, &[ControllerManagerHung], Scope::AllNodes, 120, &[ApiserverDown]),
-    outage("restart-scheduler", STATIC_PODS, &[SchedulerHung], Scope::AllNodes, 120, &[SchedulerDown]),
+    outage("renew-certificates", &[Kubeadm], &[CertificateExpiresInDays], Scope::AnyNode, 60, RENEWAL_COMPLICATIONS),
+    outage("renew-certificates", &[Kubeadm], &[CertificateExpired], Scope::AllNodes, 60, RENEWAL_COMPLICATIONS),
+    outage("renew-certificates", &[K3s, Rke2], &[CertificateExpiresInDays], Scope::AllNodes, 60, RENEWAL_COMPLICATIONS),
+    outage("move-leader-for-renewal", &[K3s, Rke2], &[CertificateExpiresInDays], Scope::Leader, 60, ETCD_COMPLICATIONS),
+    outage("move-leader-for-reboot", &[Talos], &[RuntimeHung, ApiserverDown], Scope::Leader, 300, ETCD_COMPLICATIONS),
+    outage("restart-etcd", STATIC_POD_PLATFORMS, &[EtcdHung], Scope::AnyNode, 70, ETCD_COMPLICATIONS),
+    outage("restart-server", &[K3s], &[EtcdHung], Scope::AnyNode, 70, ETCD_COMPLICATIONS),
+    outage("restart-server", &[Rke2], &[EtcdHung, KubeletUnitCrashLooping], Scope::AnyNode, 70, ETCD_COMPLICATIONS),
+    outage(
+        "restart-stale-apiserver",
+        &[Kubeadm, Rke2, Talos],
+        &[ApiserverCacheStale],
+        Scope::AllNodes,
+        30,
+        &[EtcdDown],
+    ),
+    outage(
+        "stop-old-apiserver",
+        STATIC_POD_PLATFORMS,
+        &[OldApiserverStillRunning],
+        Scope::AnyNode,
+        120,
+        &[ApiserverDown],
+    ),
+    outage("promote-learner", ALL_PLATFORMS, &[Learner], Scope::AnyNode, 900, &[ReplicationSlow, EtcdCorrupt]),
+    outage("remove-stale-learner", ALL_PLATFORMS, &[Learner, ReplicationStalled], Scope::AnyNode, 900, &[EtcdDown]),
+    outage("announce-vip", SSH_PLATFORMS, &[StaleArpEntry], Scope::VipHolder, 20, &[StaleVip]),
+    outage("remove-stale-vip", SSH_PLATFORMS, &[StaleVip], Scope::VipStandby, 40, &[StaleVip, ApiserverDown]),
+    outage(
+        "restart-controller-manager",
+        STATIC_POD_PLATFORMS,
+        &[ControllerManagerHung],
+        Scope::AllNodes,
+        120,
+        &[ApiserverDown],
+    ),
+    outage("restart-scheduler", STATIC_POD_PLATFORMS, &[SchedulerHung], Scope::AllNodes, 120, &[SchedulerDown]),
     outage("restart-containerd", &[Kubeadm], &[RuntimeHung], Scope::AnyNode, 120, &[RuntimeStopped]),
-    outage("restart-keepalived", SSH, &[KeepalivedHung], Scope::AllNodes, 30, &[KeepalivedStopped]),
-    outage("restart-haproxy", SSH, &[HaproxyHung], Scope::VipHolder, 15, &[HaproxyStopped]),
-    outage("start-keepalived", SSH, &[KeepalivedCrashed], Scope::AnyNode, 10, &[KeepalivedStopped]),
-    outage("start-haproxy", SSH, &[HaproxyCrashed], Scope::AnyNode, 10, &[HaproxyStopped]),
+    outage("restart-keepalived", SSH_PLATFORMS, &[KeepalivedHung], Scope::AllNodes, 30, &[KeepalivedStopped]),
+    outage("restart-haproxy", SSH_PLATFORMS, &[HaproxyHung], Scope::VipHolder, 15, &[HaproxyStopped]),
+    outage("start-keepalived", SSH_PLATFORMS, &[KeepalivedCrashed], Scope::AnyNode, 10, &[KeepalivedStopped]),
+    outage("start-haproxy", SSH_PLATFORMS, &[HaproxyCrashed], Scope::AnyNode, 10, &[HaproxyStopped]),
     // These two only resemble an outage, so the playbook must not start on the node.
-    outage("restart-etcd", SSH, &[EtcdFiltered], Scope::AnyNode, 70, &[ApiserverDown, ServerCrashLooping]),
-    outage("remove-stale-learner", ALL, &[Learner, ReplicationSlow], Scope::AnyNode, 900, &[EtcdDown]),
+    outage(
+        "restart-etcd",
+        SSH_PLATFORMS,
+        &[EtcdFirewalledFromDefib],
+        Scope::AnyNode,
+        70,
+        &[ApiserverDown, KubeletUnitCrashLooping],
+    ),
+    outage("remove-stale-learner", ALL_PLATFORMS, &[Learner, ReplicationSlow], Scope::AnyNode, 900, &[EtcdDown]),
 ];
 
 #[derive(Debug)]
@@ -106,7 +142,7 @@ impl Injection {
     }
 }
 
-pub(super) struct Plan {
+pub(super) struct FaultPlan {
     pub(super) outage: &'static Outage,
     pub(super) cluster: Cluster,
     pub(super) target_node: u64,
@@ -117,14 +153,14 @@ pub(super) struct Plan {
     pub(super) end_s: u64,
 }
 
-impl Plan {
+impl FaultPlan {
     /// Returns the time since the operator arrived.
-    pub(super) fn operator_present_secs(&self, now_s: u64) -> Option<u64> {
+    pub(super) fn secs_since_operator_arrived(&self, now_s: u64) -> Option<u64> {
         now_s.checked_sub(self.operator_arrives_at_s?)
     }
 
     /// The last two digits of a seed select the outage, so adding one does not change the fixed seeds.
-    pub(super) fn from_seed(seed: u64) -> Plan {
+    pub(super) fn from_seed(seed: u64) -> FaultPlan {
         let outage = &OUTAGES[(seed % 100) as usize % OUTAGES.len()];
         let mut rng = SplitMix64::new(seed);
         let node_count = if rng.chance_one_in(6) { 5 } else { 3 };
@@ -157,6 +193,6 @@ impl Plan {
         let operator_arrives_at_s = (needs_operator || rng.chance_one_in(4)).then(|| due_s + rng.next_in_range(0, 90));
         let defib_restarts_at_s = rng.chance_one_in(8).then(|| due_s + rng.next_in_range(0, 90));
         let end_s = due_s + MAX_REPAIR_SECS;
-        Plan { outage, cluster, target_node, injections, operator_arrives_at_s, defib_restarts_at_s, end_s }
+        FaultPlan { outage, cluster, target_node, injections, operator_arrives_at_s, defib_restarts_at_s, end_s }
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn scenario_input(cluster: &Cluster) -> Vec<String> {
         node.add_kubernetes();
         if cluster.platform == Platform::Talos {
             node.add("containerd:", &[(RuntimeHung, "Waiting")], "Running");
-            node.add("kubelet:", &[(ServerStopped, "Finished")], "Running");
+            node.add("kubelet:", &[(KubeletUnitStopped, "Finished")], "Running");
         } else {
             node.add_units();
             node.add_certificates();
@@ -76,9 +76,9 @@ impl NodeSymptoms<'_> {
     }
 
     fn add_machine(&mut self) {
-        let unreachable = [(PoweredOff, "unreachable, restarts"), (HiddenFromDefib, "unreachable from defib")];
+        let unreachable = [(PoweredOff, "unreachable, restarts"), (UnreachableFromDefib, "unreachable from defib")];
         self.add("machine:", &unreachable, "healthy");
-        self.add("talos:", &[(NodeAccessDown, "connection refused")], "healthy");
+        self.add("talos:", &[(SshOrTalosApiDown, "connection refused")], "healthy");
         let holds_vip = self.cluster.vip_holders().contains(&self.number);
         self.add("address:", &[], if holds_vip { "holds the vip" } else { "does not hold the vip" });
     }
@@ -95,7 +95,7 @@ impl NodeSymptoms<'_> {
         }
         if cluster.is_etcd_down(number) {
             lines += &format!("\ncp{number} etcd: connection refused, service Waiting, restarts");
-        } else if self.has(EtcdHung) || self.has(EtcdFiltered) {
+        } else if self.has(EtcdHung) || self.has(EtcdFirewalledFromDefib) {
             lines += &format!("\ncp{number} etcd: unresponsive");
         }
         // `restarts` also resets the node's clock.
@@ -128,7 +128,7 @@ impl NodeSymptoms<'_> {
         if self.cluster.is_apiserver_down(self.number) {
             self.add("apiserver:", &[], "connection refused, container exited, old container exited");
         } else {
-            let state = if self.has(OldApiserver) { PORT_CONFLICT } else { "healthy" };
+            let state = if self.has(OldApiserverStillRunning) { PORT_CONFLICT } else { "healthy" };
             let mut lines = format!("cp{} apiserver: {state}", self.number);
             if self.has(CertificateExpired) {
                 lines += &format!("\ncp{} apiserver: tls expired, certificate expires in 0s", self.number);
@@ -152,7 +152,7 @@ impl NodeSymptoms<'_> {
             Platform::Rke2 => "systemd: rke2-server.service",
             _ => "systemd: kubelet.service",
         };
-        self.add(server, &[(ServerStopped, "stopped"), (ServerCrashLooping, "restarting")], "running");
+        self.add(server, &[(KubeletUnitStopped, "stopped"), (KubeletUnitCrashLooping, "restarting")], "running");
         if self.cluster.platform == Platform::Kubeadm {
             let runtime = [(RuntimeStopped, "stopped"), (RuntimeHung, "unhealthy")];
             self.add("systemd: containerd.service", &runtime, "running");

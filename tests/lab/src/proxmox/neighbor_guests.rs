@@ -101,7 +101,7 @@ pub(super) fn workload_cgroup(vm_id: u64) -> String {
 ///
 /// # Errors
 /// The guest's cgroup cannot be joined.
-pub fn run_workload(vm_id: u64, workload: GuestWorkload) -> Result<(), CgroupError> {
+pub fn run_neighbor_workload(vm_id: u64, workload: GuestWorkload) -> Result<(), CgroupError> {
     let cgroups = CgroupHierarchies::detect()?;
     let name = if workload == GuestWorkload::Idle {
         format!("{}/idle", neighbor_cgroup(vm_id))

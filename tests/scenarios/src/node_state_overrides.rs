@@ -7,7 +7,7 @@ use defib_engine::observation::ProbeKind;
 use defib_engine::time::MonotonicTime;
 
 #[derive(Default)]
-pub(super) struct RareNodeStates {
+pub(super) struct NodeStateOverrides {
     /// The last event of a service, until its state changes.
     pub(super) last_service_events: BTreeMap<String, String>,
     /// Services that fail Talos's own check.
@@ -23,9 +23,9 @@ pub(super) struct RareNodeStates {
     packet_loss_percent: u64,
 }
 
-impl RareNodeStates {
+impl NodeStateOverrides {
     /// Whether packet loss makes this probe time out. The result is pseudorandom, and the same in every run.
-    pub(super) fn loses_probe(&self, kind: ProbeKind, sent_at: MonotonicTime) -> bool {
+    pub(super) fn drops_probe_by_packet_loss(&self, kind: ProbeKind, sent_at: MonotonicTime) -> bool {
         let mix = |value: u64| (value ^ (value >> 29)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let seed = || kind.name().bytes().fold(sent_at.0, |seed, byte| mix(seed ^ u64::from(byte)));
         self.packet_loss_percent > 0 && (seed() >> 32) % 100 < self.packet_loss_percent

@@ -25,7 +25,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 /// Who starts the first repair of a case. Later repairs are automatic, except a reboot after a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RepairStart {
+pub enum RepairStartMode {
     Automatic,
     /// An operator confirms `defib recover --playbook NAME --node NODE`, with a credential that permits it.
     Confirmed,
@@ -53,21 +53,21 @@ struct ScriptedRepair<'a> {
 }
 
 /// Whether the case names a repair.
-pub fn has_repair(text: &str) -> bool {
+pub fn has_scripted_repair(text: &str) -> bool {
     text.lines().any(|line| line.starts_with("repair: "))
 }
 
 /// Returns the runner after defib has run and verified exactly the case's repairs, in their order.
-pub fn play_repairs(text: &str, start: RepairStart) -> Result<ScenarioRunner, RepairFailure> {
+pub fn play_scripted_repairs(text: &str, start: RepairStartMode) -> Result<ScenarioRunner, RepairFailure> {
     let repairs = parse_repairs(text).map_err(RepairFailure::InvalidCase)?;
     let mut runner = play_faults(text).map_err(RepairFailure::InvalidCase)?;
-    if start == RepairStart::Confirmed {
+    if start == RepairStartMode::Confirmed {
         execute(&mut runner, "defib talos: roles os:admin")?;
     }
     execute(&mut runner, "defib reloads: act")?;
     let confirmed_count = count_repairs_in_one_confirmation(&repairs)?;
     for (index, repair) in repairs.iter().enumerate() {
-        let is_confirmed = start == RepairStart::Confirmed && index < confirmed_count;
+        let is_confirmed = start == RepairStartMode::Confirmed && index < confirmed_count;
         play_repair(&mut runner, repair, index, is_confirmed)?;
     }
     advance(&mut runner, QUIET_PERIOD)?;
