@@ -2,8 +2,6 @@
 //!
 //! They match text, not syntax: a name in a comment does not count, a name in a string does.
 
-use super::rust_tokenizer::{Token, tokenize};
-
 pub(crate) struct SourceFile {
     /// Relative to the repository root, with `/`.
     pub(crate) path: String,
@@ -62,7 +60,7 @@ impl SourceFile {
     }
 }
 
-fn is_ident_char(letter: char) -> bool {
+pub(crate) fn is_ident_char(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
@@ -462,72 +460,4 @@ fn is_compared(line: &str, operand: &str) -> bool {
     before.contains("matches!(")
         || BEFORE.iter().any(|operator| before.trim_end().ends_with(operator))
         || AFTER.iter().any(|operator| after.starts_with(operator))
-}
-
-/// Names that are not standard terms, each with an example of a name to use instead.
-const NONSTANDARD_NAMES: &[(&str, &str)] = &[
-    ("Aside", "SymptomOnly"),
-    ("Desk", "CommandQueue"),
-    ("Door", "LoginTokens"),
-    ("Held", "CachedConnection"),
-    ("Hold", "Blocker"),
-    ("Ill", "FailureMode"),
-    ("Kept", "CredentialCache"),
-    ("Lately", "TtlCache"),
-    ("Lift", "UnblockCondition"),
-    ("Looking", "ProbeTasks"),
-    ("Obeys", "VmPermissions"),
-    ("Owed", "PendingReplies"),
-    ("Patience", "AdaptiveTimeout"),
-    ("Place", "TemplateVars"),
-    ("Sight", "ObservedState"),
-    ("Told", "Message"),
-    ("Trouble", "ProbeError"),
-    ("Typed", "Args"),
-    ("VmDeed", "VmOperation"),
-    ("closely", "bypass_cache"),
-    ("hearing", "etcd_member_liveness"),
-    ("hearsay", "unverified_logs"),
-    ("heirs", "successors"),
-    ("lapses", "apiserver_failures"),
-    ("nets", "subsystem_health"),
-    ("only_tells", "is_read_only"),
-    ("patient", "target_node"),
-    ("told", "messages"),
-    ("wishes", "probe_requests"),
-];
-
-/// No identifier is one of [`NONSTANDARD_NAMES`], and no closure parameter is called `one`. Strings and comments may
-/// contain these words.
-pub(crate) fn banned_identifiers_are_not_used(sources: &[SourceFile]) -> Vec<String> {
-    let mut violations = Vec::new();
-    for source in sources {
-        let tokens = tokenize(&source.text);
-        for (index, Token { line_number: line, text }) in tokens.iter().enumerate() {
-            if is_published_json_key(&tokens, index) {
-                continue;
-            }
-            if let Some((_, example)) = NONSTANDARD_NAMES.iter().find(|(name, _)| name == text) {
-                violations.push(format!("{}:{line}: rename `{text}`, for example to `{example}`", source.path));
-            } else if *text == "one" && is_closure_parameter(&tokens, index) {
-                violations.push(format!("{}:{line}: name the closure parameter `one` after its value", source.path));
-            }
-        }
-    }
-    violations
-}
-
-/// Returns whether the token is the argument name in `reason!("…", patient = …)`. The API publishes it as a JSON key.
-fn is_published_json_key(tokens: &[Token<'_>], index: usize) -> bool {
-    let window = tokens.get(index.saturating_sub(1)..index + 2).unwrap_or_default();
-    window.iter().map(|token| token.text).eq([",", "patient", "="])
-}
-
-/// Returns whether only a pattern lies between the token and the `|` that starts a closure.
-fn is_closure_parameter(tokens: &[Token<'_>], index: usize) -> bool {
-    let mut before = tokens[..index].iter().rev().map(|token| token.text);
-    let is_pattern = |text: &&str| text.starts_with(is_ident_char) || "(),&:[]<>".contains(text);
-    let boundary = before.find(|text| !is_pattern(text));
-    boundary == Some("|")
-        && before.next().is_some_and(|text| ["(", ",", "=", "{", ">", ":", "&", "move"].contains(&text))
 }

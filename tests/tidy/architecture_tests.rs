@@ -1,7 +1,7 @@
 //! Applies the architecture rules to the repository, and to examples that violate them.
 
 use super::architecture::{self, SourceFile};
-use super::{read_file, read_rust_sources, repo_root};
+use super::{code_style, read_file, read_rust_sources, repo_root};
 
 /// An architecture rule, a source that violates it, and one that does not. Each source is a path and its text.
 type ArchitectureRuleCase =
@@ -169,19 +169,24 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/engine/safety_check/x.rs", "let shown = &service.state_name;"),
     ),
     (
-        architecture::banned_identifiers_are_not_used,
+        code_style::banned_identifiers_are_not_used,
         ("src/x.rs", "struct Desk;"),
         ("src/x.rs", r#"let desktop = "Desk"; // Desk"#),
     ),
     (
-        architecture::banned_identifiers_are_not_used,
+        code_style::banned_identifiers_are_not_used,
         ("tests/x.rs", "nodes.map(|(_, one)| 1)"),
         ("tests/x.rs", "nodes.map(|node| node + one)"),
     ),
     (
-        architecture::banned_identifiers_are_not_used,
+        code_style::banned_identifiers_are_not_used,
         ("src/x.rs", "let patient = node;"),
         ("src/x.rs", r#"reason!("{patient} is down", patient = node)"#),
+    ),
+    (
+        code_style::each_let_binds_one_variable,
+        ("src/x.rs", "let (view, mut node) =\n    (&ctx.view, first(a, b));"),
+        ("src/x.rs", "let (a, b) = (self.load)(x, y); let (Some(a), Some(b)) = (x, y) else { return };"),
     ),
 ];
 

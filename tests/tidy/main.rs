@@ -7,6 +7,7 @@
 mod architecture;
 mod architecture_tests;
 mod causal_map_page;
+mod code_style;
 mod config_keys;
 mod doc_claims;
 mod line_and_function_length;
