@@ -158,7 +158,9 @@ fn old_vm_observation_keeps_who_stopped_it() {
         .filter_map(|line| if let RecordingLine::EngineInput(input) = line { Some(input) } else { None });
     let vm = |event: &EngineEvent| match event {
         EngineEvent::ProbeCompleted(observation) => match &observation.outcome {
-            ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) if vm.state == VmState::Stopped => Some((**vm).clone()),
+            ProbeOutcome::Succeeded(ProbeData::HypervisorVm(vm)) if vm.state == VmState::Stopped => {
+                Some((**vm).clone())
+            }
             _ => None,
         },
         _ => None,

@@ -3,13 +3,13 @@
 //!
 //! Prometheus's definitions are implemented here on the raw samples. `tests/quantile.rs` covers its quantiles.
 //!
-//! `SampleWindows` is the engine's history of recent probe results.
+//! `ProbeHistory` is the engine's history of recent probe results.
 
 use defib_engine::observation::{
     APISERVER_POD_NAME, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer,
     ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, VipStatus,
 };
-use defib_engine::state::sample_windows::SampleWindows;
+use defib_engine::state::sample_windows::ProbeHistory;
 use defib_engine::time::MonotonicTime;
 use proptest::prelude::*;
 
@@ -17,7 +17,7 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 /// The interval between samples.
 const STEP_MS: u64 = 1_000;
 
-fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: ProbeKind, data: ProbeData) {
+fn observe(windows: &mut ProbeHistory, at: u64, target: ProbeTarget, kind: ProbeKind, data: ProbeData) {
     let at = MonotonicTime(at);
     windows.observe(&Observation {
         target,
@@ -25,7 +25,7 @@ fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: Prob
         kind,
         sent_at: at,
         finished_at: at,
-        outcome: ProbeOutcome::Healthy(data),
+        outcome: ProbeOutcome::Succeeded(data),
     });
 }
 
@@ -42,7 +42,7 @@ fn count_pairs<T>(samples: &[T], window_start: usize, predicate: impl Fn(&T, &T)
 proptest! {
     #[test]
     fn vip_moves_match_changes(holders in prop::collection::vec(0..3_usize, 1..60), window_start in 1..60_usize) {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         for name in NODES {
             let apiserver = ApiserverStatus { certificate_sha256: name.to_owned(), ..ApiserverStatus::default() };
             observe(&mut windows, 0, node_target(name), ProbeKind::Apiserver, ProbeData::Apiserver(apiserver));
@@ -57,7 +57,7 @@ proptest! {
 
     #[test]
     fn reboots_match_resets(times in prop::collection::vec(0..5_u32, 1..60), window_start in 1..60_usize) {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         for (index, idle_s) in times.iter().enumerate() {
             let cpu_times = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
             let metrics = MachineMetrics { cpu_times, ..MachineMetrics::default() };
@@ -73,7 +73,7 @@ proptest! {
         steps in prop::collection::vec((0..2_u64, any::<bool>()), 1..60),
         window_start in 1..60_usize,
     ) {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         let mut restarts = 0;
         // What a kubelet counts: a restart is seen once its container runs.
         let mut observed: Vec<u64> = Vec::new();
@@ -96,7 +96,7 @@ proptest! {
         rises in prop::collection::vec(0..3_u64, 1..60),
         window_start in 1..60_usize,
     ) {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         let mut term = 7;
         let mut terms = Vec::new();
         for (index, rise) in rises.iter().enumerate() {

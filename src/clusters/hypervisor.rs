@@ -115,5 +115,5 @@ pub async fn run_hypervisor_probe(
         }
         _ => vm.probe_vm(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorVm),
     };
-    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
 }

@@ -292,7 +292,7 @@ impl ClusterObserver {
             probe.client.probe(kind, timeouts, bypass_cache),
         )
         .await;
-        let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        let outcome = outcome.unwrap_or(ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
         let own_delay = || own_delay::max_request_delay_since(started_at);
@@ -327,9 +327,11 @@ fn discard_timeout_if_defib_was_late(
     own_delay: impl FnOnce() -> Duration,
 ) -> ProbeOutcome {
     let has_timed_out = match &outcome {
-        ProbeOutcome::Unhealthy(failure) => matches!(failure, ProbeFailure::Timeout(_)),
-        ProbeOutcome::Healthy(ProbeData::Apiserver(status)) => protocol_probes::apiserver::has_readyz_timed_out(status),
-        ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
+        ProbeOutcome::Failed(failure) => matches!(failure, ProbeFailure::Timeout(_)),
+        ProbeOutcome::Succeeded(ProbeData::Apiserver(status)) => {
+            protocol_probes::apiserver::has_readyz_timed_out(status)
+        }
+        ProbeOutcome::Succeeded(_) | ProbeOutcome::Unknown(_) => false,
     };
     if has_timed_out && waited < min_conclusive_wait(own_delay()) {
         return ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded);
@@ -397,7 +399,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
         ProbeConfigPrerequisite::EtcdCredential => etcd(),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => etcd().or_else(|| node?.talos.as_ref().and(node_driver())),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
-        ProbeConfigPrerequisite::KubernetesWithoutTalos => {
+        ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos => {
             Some(ProbeClient::ControlPlaneObjects(Arc::new(ControlPlaneObjectsProbe::new(cluster))))
         }
         ProbeConfigPrerequisite::EtcdMetricsPort => {
@@ -471,20 +473,20 @@ impl ProbeSlot {
         let mut timeout = self.lock_timeout();
         match outcome {
             // A response that waited for etcd does not measure the network latency to the API server.
-            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if !status.is_ready => {}
-            ProbeOutcome::Healthy(ProbeData::Vip(vip)) => {
+            ProbeOutcome::Succeeded(ProbeData::Apiserver(status)) if !status.is_ready => {}
+            ProbeOutcome::Succeeded(ProbeData::Vip(vip)) => {
                 timeout.record_response_latency(vip.connect_duration + vip.handshake_duration)
             }
-            ProbeOutcome::Healthy(_) => timeout.record_response_latency(elapsed),
-            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => timeout.record_timeout(),
-            ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus { code: 429, .. }) => {
+            ProbeOutcome::Succeeded(_) => timeout.record_response_latency(elapsed),
+            ProbeOutcome::Failed(ProbeFailure::Timeout(_)) => timeout.record_timeout(),
+            ProbeOutcome::Failed(ProbeFailure::ErrorStatus { code: 429, .. }) => {
                 let retry_after = match &self.client {
                     ProbeClient::Apiserver(client) => client.last_retry_after(),
                     _ => None,
                 };
                 timeout.record_throttled(retry_after);
             }
-            ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_) => {}
+            ProbeOutcome::Failed(_) | ProbeOutcome::Unknown(_) => {}
         }
     }
 }
@@ -511,7 +513,7 @@ impl ProbeClient {
             ProbeClient::ReceivedNodeLogs(received) => {
                 protocol_probes::received_node_logs::probe_received_logs(received, timeout).await
             }
-            ProbeClient::SubsystemHealth(cluster) => ProbeOutcome::Healthy(ProbeData::DefibSubsystems(
+            ProbeClient::SubsystemHealth(cluster) => ProbeOutcome::Succeeded(ProbeData::DefibSubsystems(
                 subsystem_health::failed_subsystems_for_cluster(cluster),
             )),
             ProbeClient::OwnNetworkCheck(address) => {
@@ -527,13 +529,13 @@ impl ProbeClient {
             ProbeClient::ControlPlaneObjects(objects) => objects.probe_objects(timeout).await,
             ProbeClient::ClusterApi(client, node, address) => {
                 let status = client.machine_status(node, *address, bypass_cache, timeout).await;
-                status.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+                status.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
             }
             ProbeClient::Workloads(client) => client
                 .poll_new_workloads(timeout)
                 .await
                 .map(ProbeData::NewWorkloads)
-                .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
+                .map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded),
             ProbeClient::TcpPortCheck(address, route) => {
                 protocol_probes::tcp_port::probe_tcp_port(address, route.as_deref(), timeout).await
             }

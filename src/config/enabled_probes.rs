@@ -51,7 +51,7 @@ impl ClusterConfig {
                     || self.talos_credential.is_some()
             }
             ProbeConfigPrerequisite::KubernetesCredential => self.kubernetes_credential.is_some(),
-            ProbeConfigPrerequisite::KubernetesWithoutTalos => {
+            ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos => {
                 self.kubernetes_credential.is_some() && self.talos_credential.is_none()
             }
             ProbeConfigPrerequisite::NodeAccess => self.talos_credential.is_some() || self.ssh.is_some(),

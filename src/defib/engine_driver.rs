@@ -65,7 +65,7 @@ impl<Io: EngineIo> EngineDriver<Io> {
         clusters_inheriting_state: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) {
-        self.fleet.inherit_safety_state(settings, saved, clusters_inheriting_state, now);
+        self.fleet.replace_pauses_and_limits(settings, saved, clusters_inheriting_state, now);
         self.fleet.reconfigure(settings, (saved, now), readdressed_clusters, now);
     }
 

@@ -147,7 +147,7 @@ fn not_allowed_reason<'a>(
         return Some(NotAllowedReason::TestedOnlyInSimulation);
     }
     let Some(ssh) = &cluster.ssh else { return candidate.requires_ssh().then_some(NotAllowedReason::NoSshOperatorKey) };
-    if !candidate.test_evidence.applicable_over_ssh(cluster.platform()).is_lab_tested_or_read_only()
+    if !candidate.test_evidence.for_ssh_platform(cluster.platform()).is_lab_tested_or_read_only()
         && cluster.allowed_playbooks.contains(&candidate.name)
     {
         return Some(NotAllowedReason::UntestedOnPlatform);

@@ -162,7 +162,7 @@ struct PollSchedule {
     has_new_event: bool,
     /// No outage is pending and nothing is in progress, so an insignificant observation waits for the next regular
     /// poll.
-    can_defer_minor_observations: bool,
+    has_no_pending_fault_or_run: bool,
     steady_state: SteadyStateTracker,
     wake_at: MonotonicTime,
 }
@@ -245,7 +245,7 @@ impl ClusterEngine {
     }
 
     /// Whether a probe just failed here and triggered extra probes of the whole cluster.
-    pub(crate) fn has_cluster_wide_probe_burst(&self) -> bool {
+    pub(crate) fn is_reprobing_after_failure(&self) -> bool {
         self.observation_state.probe_bursts.has_burst_after_failure()
     }
 
@@ -263,7 +263,7 @@ impl ClusterEngine {
             }
             EngineEvent::DefibProcessHealth(health) => {
                 if health.pause_reason_from_file.is_some() {
-                    self.past_runs.action_ledger.record_pause();
+                    self.past_runs.action_ledger.note_operator_may_be_working();
                 }
                 self.operator_commands.update_pause_file(health.pause_reason_from_file, now);
             }
@@ -298,7 +298,7 @@ impl ClusterEngine {
         }
         match self.needs_poll_in_steady_state(change, kind, node_index, now) {
             Some(needs_poll) => needs_poll,
-            None => is_significant || !self.poll_schedule.can_defer_minor_observations,
+            None => is_significant || !self.poll_schedule.has_no_pending_fault_or_run,
         }
     }
 
@@ -363,7 +363,7 @@ impl ClusterEngine {
             self.tracked_findings.get(key).is_some_and(|tracked| tracked.debouncer().open_since().is_some())
         };
         self.past_runs.escalations.retain_runs_with_open_findings(is_open, |key| {
-            self.tracked_findings.get(key).is_some_and(TrackedFinding::may_be_active)
+            self.tracked_findings.get(key).is_some_and(TrackedFinding::is_open_pending_or_unknown)
         });
         let evaluations = self.evaluate_playbooks(&poll);
         self.record_blockers(&evaluations, &mut poll);
@@ -397,7 +397,7 @@ impl ClusterEngine {
         output.has_status_changed = status != self.status;
         self.status = status;
         output.journal_batch = self.journal_outbox.mark_sent_unless_empty(batch, now.monotonic);
-        self.poll_schedule.can_defer_minor_observations &= self.run_state.active_run.is_none()
+        self.poll_schedule.has_no_pending_fault_or_run &= self.run_state.active_run.is_none()
             && self.observation_state.probe_bursts.next_probe_round_at().is_none()
             && !self.action_policy.is_one_shot_check;
         self.update_steady_state(fleet, now.monotonic);
@@ -432,7 +432,7 @@ impl ClusterEngine {
             .filter(|finding| finding.severity.is_outage_or_degraded())
             .map(|finding| finding.started_at)
             .min();
-        self.observation_state.store.change_tracker.sync_with_journal_records(
+        self.observation_state.store.change_tracker.emit_changes_and_track_actions(
             &mut poll.journal_batch.records,
             fault_since,
             poll.now,
@@ -443,7 +443,7 @@ impl ClusterEngine {
     fn next_wake_time(&self, unblock_at: Option<MonotonicTime>, now: MonotonicTime) -> MonotonicTime {
         let debounce_deadlines = self
             .tracked_findings
-            .detected()
+            .active_or_recent()
             .map(|(_, tracked)| tracked.debouncer().next_transition_at(self.debounce_timing(tracked.rule)));
         let other_deadlines = [
             self.observation_state.probe_bursts.next_probe_round_at(),
@@ -482,7 +482,7 @@ impl ClusterEngine {
             wall_clock_now: now.wall,
             is_one_shot_check: self.action_policy.is_one_shot_check,
             rejects_stale_observations: self.action_policy.safety_checks.requires_fresh_data(),
-            extends_timeout_freshness: false,
+            extends_max_age_of_timeouts: false,
             unauthenticated_kernel_log: None,
         }
     }
@@ -524,7 +524,7 @@ impl ClusterEngine {
             Some(finding) if finding.lacks_configured_probe() && unverifiable(key) => {
                 InheritedFindingState::Unmonitored
             }
-            Some(finding) if !finding.may_be_active() => InheritedFindingState::Absent,
+            Some(finding) if !finding.is_open_pending_or_unknown() => InheritedFindingState::Absent,
             Some(finding) if finding.lacks_configured_probe() => InheritedFindingState::AwaitingOtherProbes,
             Some(_) => InheritedFindingState::MayBePresent,
         };
@@ -541,7 +541,7 @@ impl ClusterEngine {
         let mut vip_lost = false;
         let mut lost_nodes = BTreeSet::new();
         for (key, tracked) in
-            self.tracked_findings.detected().filter(|(_, tracked)| tracked.debouncer().open_since().is_some())
+            self.tracked_findings.active_or_recent().filter(|(_, tracked)| tracked.debouncer().open_since().is_some())
         {
             vip_lost |= tracked.rule.has_tag(RuleTag::MakesDefibBypassVip);
             if tracked.rule.severity.is_outage_or_degraded()

@@ -30,7 +30,7 @@ const DELAY_AFTER_NEW_FAULT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct EvidenceTracker {
-    nodes: BTreeMap<NodeName, NodeReports>,
+    nodes: BTreeMap<NodeName, NodeLogsAndConfigs>,
     monitored_since: Option<UnixMs>,
     fault: Option<FaultScope>,
     fault_changed_at: MonotonicTime,
@@ -43,13 +43,13 @@ pub(crate) struct EvidenceTracker {
 
 /// The last readable summary of each program. It stays when the log is deleted or the node stops responding.
 #[derive(Debug, Default)]
-struct NodeReports {
+struct NodeLogsAndConfigs {
     /// Each log with the time at which it was read.
     logs: BTreeMap<NodeProgram, (UnixMs, LogSummary)>,
     /// Each configuration with the time at which it was read.
     configs: BTreeMap<NodeProgram, (UnixMs, ConfigSummary)>,
     /// When each message in the last report of the healthy node was first logged, by fingerprint.
-    messages_while_healthy: BTreeMap<u64, UnixMs>,
+    first_logged_at_while_healthy: BTreeMap<u64, UnixMs>,
     last_read_while_healthy_at: Option<UnixMs>,
     requested_at: Option<MonotonicTime>,
 }
@@ -67,7 +67,7 @@ impl EvidenceTracker {
         if self.fault.is_none() {
             reports.last_read_while_healthy_at = Some(read_at);
             let messages = report.logs.iter().flat_map(|log| &log.messages);
-            reports.messages_while_healthy = messages
+            reports.first_logged_at_while_healthy = messages
                 .filter(|message| {
                     Some(read_at.earlier_by(message.last_occurrence_age)) > self.last_outage_or_degradation_at
                 })
@@ -92,7 +92,8 @@ impl EvidenceTracker {
         if status.has_outage_or_degradation() {
             self.last_outage_or_degradation_at = Some(now.wall);
         }
-        let has_fault_changed = fault.as_ref().map(|new| &new.logs) != self.fault.as_ref().map(|old| &old.logs);
+        let has_fault_changed =
+            fault.as_ref().map(|new| &new.relevant_logs) != self.fault.as_ref().map(|old| &old.relevant_logs);
         if has_fault_changed {
             self.fault_changed_at = now.monotonic;
         }
@@ -102,9 +103,9 @@ impl EvidenceTracker {
         }
         self.fault = fault;
         if std::mem::take(&mut self.has_new_report) || has_fault_changed {
-            let (series_began_at, _) = self.fault_series.unwrap_or_default();
+            let (fault_series_began_at, _) = self.fault_series.unwrap_or_default();
             let collect = |fault| ComponentEvidence {
-                log_quotes: log_quotes::select_quotes(fault, series_began_at, &self.nodes, store),
+                log_quotes: log_quotes::select_quotes(fault, fault_series_began_at, &self.nodes, store),
                 differences: differences::compare_with_healthy_nodes(fault, &self.nodes, store),
             };
             self.evidence = Arc::new(self.fault.as_ref().map(collect).unwrap_or_default());
@@ -113,7 +114,7 @@ impl EvidenceTracker {
     }
 
     /// Returns whether to request a report from this node now, and records the request.
-    pub(crate) fn take_due_report_request(
+    pub(crate) fn should_request_report_now(
         &mut self,
         node: &NodeName,
         store: &ObservationStore,
@@ -137,7 +138,7 @@ impl EvidenceTracker {
         if requested_at < self.fault_changed_at {
             return (requested_at + MIN_INTERVAL_DURING_FAULT).max(self.fault_changed_at + DELAY_AFTER_NEW_FAULT);
         }
-        if self.fault.as_ref().is_some_and(|fault| fault.logs.keys().any(|(affected, _)| affected == node)) {
+        if self.fault.as_ref().is_some_and(|fault| fault.relevant_logs.keys().any(|(affected, _)| affected == node)) {
             let interval = requested_at.duration_since(self.fault_changed_at) / 4;
             return requested_at + interval.clamp(MIN_INTERVAL_DURING_FAULT, MAX_INTERVAL_DURING_FAULT);
         }
@@ -162,7 +163,7 @@ mod tests {
         store.observe(node_observation("cp1", ProbeKind::NodeServices, MonotonicTime(0), services));
         let mut tracker = EvidenceTracker { fault, ..EvidenceTracker::default() };
         let times = (0..3_600).map(|second| MonotonicTime(second * 1_000));
-        times.filter(|now| tracker.take_due_report_request(&"cp1".to_owned(), &store, false, *now)).count()
+        times.filter(|now| tracker.should_request_report_now(&"cp1".to_owned(), &store, false, *now)).count()
     }
 
     #[test]
@@ -187,17 +188,17 @@ mod tests {
 
     #[test]
     fn requests_are_rare_and_go_only_to_responding_nodes() {
-        let responding = || ProbeOutcome::Healthy(ProbeKind::NodeServices.empty_probe_data());
+        let responding = || ProbeOutcome::Succeeded(ProbeKind::NodeServices.empty_probe_data());
         let fault = || FaultScope {
             failing_nodes: ["cp1".to_owned()].into(),
             healthy_nodes: [].into(),
             nodes_without_apiserver: [].into(),
-            logs: [(("cp1".to_owned(), NodeProgram::Etcd), fault_scope::LogRelevance::RootCause)].into(),
+            relevant_logs: [(("cp1".to_owned(), NodeProgram::Etcd), fault_scope::LogRelevance::RootCause)].into(),
             began_at: UnixMs(0),
             predates_monitoring: false,
         };
         assert_eq!(requests_in_an_hour(responding(), None), 1);
         assert!((20..=30).contains(&requests_in_an_hour(responding(), Some(fault()))));
-        assert_eq!(requests_in_an_hour(ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), Some(fault())), 0);
+        assert_eq!(requests_in_an_hour(ProbeOutcome::Failed(ProbeFailure::ConnectionRefused), Some(fault())), 0);
     }
 }

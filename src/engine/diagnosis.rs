@@ -153,7 +153,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &workers::flapping::RULE,
     &apiserver::certificate_expiring::RULE,
     &machine::certificate_file_expiring::CONTROL_PLANE_RULE,
-    &machine::certificate_file_expiring::UNMANAGED_RULE,
+    &machine::certificate_file_expiring::CA_OR_CUSTOM_CERT_RULE,
     &apiserver::certificate_expired::RULE,
     &apiserver::single_node_certificate_expired::RULE,
     &apiserver::certificate_not_yet_valid::RULE,
@@ -189,6 +189,6 @@ pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
 }
 
 /// Whether the finding with this public name has [`RuleTag::PreventsObservingCluster`].
-pub fn finding_hides_cluster_state(name: &str) -> bool {
+pub fn finding_prevents_observing(name: &str) -> bool {
     find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::PreventsObservingCluster))
 }

@@ -178,17 +178,17 @@ pub struct Evidence {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CausalLinkModifiers {
     /// The finding is too minor to explain another.
-    pub is_too_minor_for_cause: bool,
+    pub is_too_minor_to_be_cause: bool,
     /// The onset is estimated from a sampled average, so the condition may have begun this much earlier.
     pub onset_uncertainty: Duration,
     /// The evidence already states the cause, so an earlier warning is not taken to be the cause.
-    pub evidence_names_cause: bool,
+    pub evidence_names_own_cause: bool,
     /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
     pub is_etcd_leader_fault: bool,
     /// The failed service starts etcd on this node, so it explains why etcd is not running.
     pub prevents_etcd_start: bool,
     /// The failed runtime reads etcd's log, so it explains an unresponsive etcd, which blocks when the pipe is full.
-    pub can_block_etcd_logging: bool,
+    pub can_hang_etcd: bool,
 }
 
 impl RuleVerdict {
@@ -224,9 +224,9 @@ impl RuleVerdict {
         }
     }
 
-    /// See [`CausalLinkModifiers::is_too_minor_for_cause`].
+    /// See [`CausalLinkModifiers::is_too_minor_to_be_cause`].
     pub fn mark_not_a_cause_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_link_modifiers.is_too_minor_for_cause = condition)
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.is_too_minor_to_be_cause = condition)
     }
 
     /// See [`CausalLinkModifiers::onset_uncertainty`].
@@ -234,9 +234,9 @@ impl RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.onset_uncertainty = uncertainty)
     }
 
-    /// See [`CausalLinkModifiers::evidence_names_cause`].
-    pub fn mark_cause_identified_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_link_modifiers.evidence_names_cause = condition)
+    /// See [`CausalLinkModifiers::evidence_names_own_cause`].
+    pub fn mark_evidence_names_cause_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.evidence_names_own_cause = condition)
     }
 
     /// See [`CausalLinkModifiers::is_etcd_leader_fault`].
@@ -249,9 +249,9 @@ impl RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.prevents_etcd_start = condition)
     }
 
-    /// See [`CausalLinkModifiers::can_block_etcd_logging`].
-    pub fn mark_can_block_etcd_logging_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_link_modifiers.can_block_etcd_logging = condition)
+    /// See [`CausalLinkModifiers::can_hang_etcd`].
+    pub fn mark_can_hang_etcd_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.can_hang_etcd = condition)
     }
 
     fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {

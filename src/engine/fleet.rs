@@ -46,8 +46,8 @@ pub struct FleetEngine {
     /// toward the limits.
     removed_clusters: BTreeMap<ClusterId, ClusterEngine>,
     last_responses: LastClusterResponseTimes,
-    /// See [`CrossClusterContext::last_connected_at`].
-    last_connected_at: MonotonicTime,
+    /// See [`CrossClusterContext::last_answered_probe_sent_at`].
+    last_answered_probe_sent_at: MonotonicTime,
     latest_network_checks: BTreeMap<String, Option<Observation>>,
     /// See [`DefibProcessHealth::timer_lag`].
     timer_lag: Duration,
@@ -80,7 +80,7 @@ impl FleetEngine {
             engines: IndexedClusterEngines::new(settings.clusters.keys().map(new_cluster)),
             removed_clusters: removed_clusters.into_iter().map(|id| (id.clone(), new_cluster(id))).collect(),
             last_responses: LastClusterResponseTimes::default(),
-            last_connected_at: MonotonicTime::default(),
+            last_answered_probe_sent_at: MonotonicTime::default(),
             latest_network_checks: settings
                 .network_check_addresses
                 .iter()
@@ -150,7 +150,7 @@ impl FleetEngine {
     /// Replaces the pauses, limits and stops of these clusters with those in `saved`, after state was transferred
     /// between cluster names. Must be followed by [`FleetEngine::reconfigure`]. No run may be active in any of these
     /// clusters.
-    pub fn inherit_safety_state(
+    pub fn replace_pauses_and_limits(
         &mut self,
         settings: &FleetSettings,
         saved: &SavedState,
@@ -160,7 +160,7 @@ impl FleetEngine {
         let playbooks = shared_playbooks(settings);
         for id in clusters {
             let inherit = |cluster: &mut ClusterEngine| {
-                cluster.inherit_safety_state(restore_cluster_state(id, settings, &playbooks, saved, now))
+                cluster.replace_pauses_and_limits(restore_cluster_state(id, settings, &playbooks, saved, now))
             };
             match (self.engines.find(id), self.removed_clusters.get_mut(id)) {
                 (Some(index), _) => self.engines.update(index, inherit),
@@ -175,7 +175,7 @@ impl FleetEngine {
         let cluster = match &event {
             EngineEvent::ProbeCompleted(observation) => {
                 if is_network_response(observation) {
-                    self.last_connected_at = self.last_connected_at.max(observation.sent_at);
+                    self.last_answered_probe_sent_at = self.last_answered_probe_sent_at.max(observation.sent_at);
                 }
                 let Some(cluster) = observation.target.cluster() else {
                     self.record_network_check(observation);
@@ -256,7 +256,7 @@ impl FleetEngine {
             let budget = &mut self.probe_budget;
             let polled = self.engines.update(index, |cluster| cluster.poll(now, fleet_context, budget));
             let Some(mut output) = polled else { continue };
-            if self.engines.clusters[index].has_cluster_wide_probe_burst() {
+            if self.engines.clusters[index].is_reprobing_after_failure() {
                 output.probes_to_send.extend(self.due_network_checks(now));
             }
             output.command_replies = self.replies.aggregate(std::mem::take(&mut output.command_replies));
@@ -288,7 +288,7 @@ impl FleetEngine {
             let checks = self.latest_network_checks.values().flatten();
             checks.filter(|check| is_fresh(check.finished_at) && !check.outcome.is_due_to_defib_overload())
         };
-        let check_responded = recent_checks().any(|check| check.outcome.has_responded());
+        let check_responded = recent_checks().any(|check| check.outcome.proves_machine_up());
         let removed_clusters = || self.removed_clusters.values().map(|cluster| (None, cluster));
         let with_run_or_reservation = || {
             self.engines
@@ -299,17 +299,17 @@ impl FleetEngine {
         };
         CrossClusterContext {
             network_check_address_count: self.latest_network_checks.len(),
-            failed_network_check_count: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
+            failed_network_check_count: recent_checks().filter(|check| !check.outcome.proves_machine_up()).count(),
             has_response_outside_cluster: check_responded
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
-            last_connected_at: self.last_connected_at,
+            last_answered_probe_sent_at: self.last_answered_probe_sent_at,
             timer_lag: if index == OVERLOAD_REPORTING_CLUSTER { self.timer_lag } else { Duration::ZERO },
             is_defib_overloaded: self.timer_lag >= OVERLOAD_DELAY || now.monotonic < self.overloaded_until,
             has_disruptive_run_elsewhere: with_run_or_reservation()
                 .any(|(slot, cluster)| slot != Some(index) && cluster.has_disruptive_step_awaiting_verification(now)),
             disruption_limits: self.disruption_limits,
             disruption_limit_usage: RateLimitWindowUsage::from_run_ages(
-                with_run_or_reservation().flat_map(|(_, cluster)| cluster.disruption_ages(now)),
+                with_run_or_reservation().flat_map(|(_, cluster)| cluster.disruptive_run_ages(now)),
                 self.disruption_limits.per_fleet,
             ),
         }
@@ -459,7 +459,7 @@ impl LastClusterResponseTimes {
 
 /// Whether a target responded. A probe of a whole cluster proves nothing, because it may only read defib's own disk.
 fn is_network_response(observation: &Observation) -> bool {
-    observation.outcome.proves_connectivity() && !matches!(observation.target, ProbeTarget::WholeCluster(_))
+    observation.outcome.proves_own_network_works() && !matches!(observation.target, ProbeTarget::WholeCluster(_))
 }
 
 /// Collects the replies to multi-cluster commands until every cluster has replied.

@@ -88,7 +88,7 @@ pub struct IncidentTracker {
     /// Incidents that an earlier process left open and that this process has not seen yet.
     inherited_incidents: Vec<OpenIncident>,
     /// The IDs of inherited incidents that the journal already records as [`IncidentState::ResolutionUnknown`].
-    journaled_as_unknown: BTreeSet<String>,
+    resolution_unknown_incident_ids: BTreeSet<String>,
     /// The number of the newest incident.
     last_number: u64,
     /// Records of incidents that became part of another one, still to be written.
@@ -100,7 +100,7 @@ pub struct IncidentTracker {
 #[derive(Clone, Debug)]
 struct GroupingInput {
     graph: FindingGraph,
-    /// The run ID and `suspect_since` of the step that may have caused new findings.
+    /// The run ID and `blame_findings_since` of the step that may have caused new findings.
     suspect_step: Option<(String, MonotonicTime)>,
 }
 
@@ -131,7 +131,7 @@ struct FindingHistory {
     /// When it was last part of the incident.
     last_seen: MonotonicTime,
     /// How often it joined the incident.
-    join_count: u32,
+    times_joined_incident: u32,
 }
 
 /// A step of defib that may be to blame for new findings.
@@ -139,7 +139,7 @@ struct FindingHistory {
 pub struct RiskyStepAwaitingVerification<'a> {
     pub run_id: &'a str,
     /// Findings that began before this time are not caused by the step.
-    pub suspect_since: MonotonicTime,
+    pub blame_findings_since: MonotonicTime,
 }
 
 impl IncidentTracker {
@@ -187,7 +187,7 @@ impl IncidentTracker {
     }
 
     /// Marks a finding's incident to be written immediately, because defib acts on it. Returns the incident's ID.
-    pub fn mark_for_immediate_write(&mut self, key: &FindingKey) -> Option<String> {
+    pub fn expedite_write_and_get_id(&mut self, key: &FindingKey) -> Option<String> {
         let tracked = self.tracked.iter_mut().find(|tracked| tracked.current.open_findings.contains(key))?;
         tracked.is_write_urgent = true;
         Some(tracked.current.id.clone())
@@ -207,7 +207,7 @@ impl IncidentTracker {
         step: Option<RiskyStepAwaitingVerification<'_>>,
         now: MonotonicTime,
     ) {
-        let suspect = step.map(|step| (step.run_id, step.suspect_since));
+        let suspect = step.map(|step| (step.run_id, step.blame_findings_since));
         let is_unchanged = |last: &GroupingInput| {
             last.graph == *graph && last.suspect_step.as_ref().map(|(run, since)| (run.as_str(), *since)) == suspect
         };
@@ -235,7 +235,8 @@ impl IncidentTracker {
         for tracked in self.tracked.iter_mut().filter(|tracked| !tracked.current.open_findings.is_empty()) {
             for key in &tracked.current.open_findings {
                 let history = tracked.history.entry(key.clone()).or_default();
-                history.join_count += u32::from(history.join_count == 0 || history.last_seen < last_grouped_at);
+                history.times_joined_incident +=
+                    u32::from(history.times_joined_incident == 0 || history.last_seen < last_grouped_at);
                 history.last_seen = now;
             }
             tracked.update_root(graph, now);
@@ -279,7 +280,8 @@ impl IncidentTracker {
             .find(|tracked| tracked.had_finding_recently(key, last_grouped_at))
         {
             Some(tracked) => tracked.preceding_playbook_run_id.is_some(),
-            None => step.is_some_and(|step| graph.onset_at(key) >= Some(SignedMonotonicTime::from(step.suspect_since))),
+            None => step
+                .is_some_and(|step| graph.onset_at(key) >= Some(SignedMonotonicTime::from(step.blame_findings_since))),
         };
         graph.keys().filter(|key| is_outage_or_degraded(key)).filter(is_after_step).cloned().collect()
     }
@@ -342,11 +344,11 @@ impl IncidentTracker {
         finding_state: impl Fn(&FindingKey) -> InheritedFindingState,
     ) -> Vec<JournalRecord> {
         let mut records = std::mem::take(&mut self.pending_merge_records);
-        self.write_inherited(&state_of, &finding_state, &mut records);
+        self.close_or_keep_inherited(&state_of, &finding_state, &mut records);
         for tracked in self.tracked.iter_mut().filter(|tracked| tracked.current.state != IncidentState::Closed) {
             if tracked.current.open_findings.is_empty() {
                 tracked.has_unmonitored_finding |= tracked.predates_defib_restart
-                    && tracked.history.keys().any(|key| finding_state(key).lacks_probe());
+                    && tracked.history.keys().any(|key| finding_state(key).lacks_configured_probe());
                 tracked.close(now, &mut records);
                 continue;
             }
@@ -452,7 +454,7 @@ impl TrackedIncident {
             let merged = self.history.entry(key).or_default();
             *merged = FindingHistory {
                 last_seen: merged.last_seen.max(history.last_seen),
-                join_count: merged.join_count.max(history.join_count),
+                times_joined_incident: merged.times_joined_incident.max(history.times_joined_incident),
             };
         }
     }
@@ -461,7 +463,7 @@ impl TrackedIncident {
     fn update_root(&mut self, graph: &FindingGraph, now: MonotonicTime) {
         let subgroups = causal_groups(graph, |key| self.current.open_findings.contains(key));
         let ranked = |group: &BTreeSet<FindingKey>| {
-            let is_present = group.iter().any(|key| graph.is_present_failure(key));
+            let is_present = group.iter().any(|key| graph.is_ongoing_outage_or_degradation(key));
             Some((Reverse((is_present, highest_layer(group))), root_rank(&find_root(group, graph)?, graph)))
         };
         let Some((_, RootRank { key: root, .. })) = subgroups.iter().filter_map(ranked).min() else { return };
@@ -484,15 +486,15 @@ impl TrackedIncident {
                 }
                 _ => false,
             };
-        let stays = if history.join_count >= RECURRENCE_THRESHOLD {
+        let stays = if history.times_joined_incident >= RECURRENCE_THRESHOLD {
             // A recurring cause stays the root between its occurrences.
             current.rule_name == candidate.rule_name
-                || graph.absent_intermittent_findings.contains(candidate)
+                || graph.currently_clear_flapping_findings.contains(candidate)
                 || causes_candidate()
                     && graph.onset_at(candidate) <= Some((history.last_seen + graph::RECENT_CAUSE_WINDOW).into())
         } else {
-            let may_be_recovering =
-                !graph.is_present_failure(candidate) || now.duration_since(history.last_seen) < EFFECT_RECOVERY_TIME;
+            let may_be_recovering = !graph.is_ongoing_outage_or_degradation(candidate)
+                || now.duration_since(history.last_seen) < EFFECT_RECOVERY_TIME;
             // A warning that has ended stays the root of a failure that began while it lasted.
             !graph.contains_key(current)
                 && is_outage_or_degraded(candidate)
@@ -520,7 +522,7 @@ fn causal_groups_from(
         let mut group = BTreeSet::from([key.clone()]);
         let mut effects = vec![key];
         while let Some(effect) = effects.pop() {
-            for cause in graph.contributing_faults(effect) {
+            for cause in graph.causes_and_later_faults(effect) {
                 if include(cause) && group.insert(cause.clone()) {
                     effects.push(cause);
                 }
@@ -597,7 +599,7 @@ mod tests {
                 let graph = FindingGraph::from_journal(&self.open_since, 3, &Default::default(), false);
                 let step = self.step_since_s.map(|since_s| RiskyStepAwaitingVerification {
                     run_id: "R-1",
-                    suspect_since: MonotonicTime(since_s * 1_000),
+                    blame_findings_since: MonotonicTime(since_s * 1_000),
                 });
                 self.incidents.group_findings(&graph, step, now);
                 written.extend(self.incidents.take_records(
@@ -633,7 +635,7 @@ mod tests {
         );
         let three = [both[0], both[1], "etcd-member-down cp3"];
         assert_eq!(harness.advance(1, &three), [""; 0]);
-        assert_eq!(harness.incidents.mark_for_immediate_write(&key("etcd-member-down cp3")), Some("I-2".to_owned()));
+        assert_eq!(harness.incidents.expedite_write_and_get_id(&key("etcd-member-down cp3")), Some("I-2".to_owned()));
         assert_eq!(harness.advance(1, &three), ["I-2 open: root cause is etcd-member-down on cp3"]);
         assert_eq!(harness.advance(1, &both), ["I-2 closed: resolved after 2s"]);
         assert_eq!(harness.advance(1, &[both[0], both[1], "etcd-member-hung cp2"]), [""; 0]);

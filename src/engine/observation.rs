@@ -142,7 +142,7 @@ pub struct Observation {
 impl Observation {
     /// Returns the node and its data, if the target is a node and responded with data.
     pub(crate) fn node_and_data(&self) -> Option<(&NodeName, &ProbeData)> {
-        let ProbeOutcome::Healthy(data) = &self.outcome else { return None };
+        let ProbeOutcome::Succeeded(data) = &self.outcome else { return None };
         Some((self.target.node()?, data))
     }
 }
@@ -151,9 +151,9 @@ impl Observation {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeOutcome {
     /// The target responded. The data may still show a fault.
-    Healthy(ProbeData),
+    Succeeded(ProbeData),
     /// The target failed in a known way.
-    Unhealthy(ProbeFailure),
+    Failed(ProbeFailure),
     /// The state of the target is unknown, and why.
     Unknown(UnknownStateCause),
 }
@@ -161,20 +161,20 @@ pub enum ProbeOutcome {
 impl ProbeOutcome {
     /// Whether defib's own network worked. A response timeout does not prove that: a request on an existing connection
     /// also times out if defib's network has failed since.
-    pub(crate) fn proves_connectivity(&self) -> bool {
-        self.has_responded() && *self != ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))
+    pub(crate) fn proves_own_network_works(&self) -> bool {
+        self.proves_machine_up() && *self != ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response))
     }
 
     /// Whether anything at the target responded, at least its kernel.
-    pub fn has_responded(&self) -> bool {
+    pub fn proves_machine_up(&self) -> bool {
         match self {
-            ProbeOutcome::Healthy(_)
+            ProbeOutcome::Succeeded(_)
             | ProbeOutcome::Unknown(
                 UnknownStateCause::Unauthorized(_)
                 | UnknownStateCause::NoCredential
                 | UnknownStateCause::UnsupportedStorageFormat(_),
             ) => true,
-            ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
+            ProbeOutcome::Failed(failure) => failure.proves_machine_up(),
             ProbeOutcome::Unknown(
                 UnknownStateCause::LocalError(_) | UnknownStateCause::SshSetup(_) | UnknownStateCause::DefibOverloaded,
             ) => false,
@@ -400,7 +400,7 @@ pub struct KernelLog {
     /// The failing disks and filesystems, each once.
     pub disk_errors: Vec<DiskError>,
     /// The newest hang or similar fault of each kind, such as a hung task or a CPU lockup.
-    pub stalls: Vec<KernelLogFault>,
+    pub kernel_faults: Vec<KernelLogFault>,
     /// When Talos last got a machine configuration, by the machine's clock; `None`: the log does not say.
     pub machine_config_applied_at: Option<UnixMs>,
 }

@@ -40,7 +40,7 @@ pub struct Playbook {
     /// Its YAML text, for recordings. No decision reads it.
     pub source_yaml: String,
     /// The run whose interrupted restart it completes. Only defib itself makes such playbooks; no file can.
-    pub interrupted_run_id: Option<String>,
+    pub resumed_run_id: Option<String>,
 }
 
 impl Playbook {
@@ -98,7 +98,7 @@ impl Playbook {
     }
 
     /// Whether it transfers etcd leadership so that another playbook can repair its finding.
-    pub fn moves_leader_before_repair(&self) -> bool {
+    pub fn is_preparatory_leader_move(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::MoveEtcdLeader { .. }))
             && self.requires_check(leadership_blocks_repair::CHECK.name)
     }

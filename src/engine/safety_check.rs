@@ -226,7 +226,7 @@ pub struct SafetyCheckContext<'a> {
     /// If the playbook transfers etcd leadership to prepare a repair, the repairs that are due on the node.
     pub repairs_awaiting_leader_move: &'a [&'a Playbook],
     /// Whether this run already counts against the rate limits.
-    pub has_reservation: bool,
+    pub has_reserved_rate_limit: bool,
     /// Evaluates a repair as if leadership had left the node. Such a result never starts that repair.
     pub assumes_target_is_follower: bool,
     pub now: ClockReading,

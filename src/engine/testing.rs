@@ -34,7 +34,7 @@ pub(crate) fn node_observation(node: &str, kind: ProbeKind, at: MonotonicTime, o
 
 /// Builds a response of the Talos API on `cp1`.
 pub(crate) fn cp1_talos_response(kind: ProbeKind, at: MonotonicTime, data: ProbeData) -> Observation {
-    let observation = node_observation("cp1", kind, at, ProbeOutcome::Healthy(data));
+    let observation = node_observation("cp1", kind, at, ProbeOutcome::Succeeded(data));
     Observation { access_route: ProbeAccessRoute::TalosApi, ..observation }
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn single_step_playbook(step: Action, limits: PlaybookLimits) -> Play
         next_playbook_on_failure: None,
         test_evidence: PlaybookTestEvidence::SimulatedOnly,
         source_yaml: String::new(),
-        interrupted_run_id: None,
+        resumed_run_id: None,
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn cluster_view<'a>(
         wall_clock_now: now.wall,
         is_one_shot_check: false,
         rejects_stale_observations: true,
-        extends_timeout_freshness: false,
+        extends_max_age_of_timeouts: false,
         unauthenticated_kernel_log: None,
     }
 }
@@ -115,7 +115,7 @@ pub(crate) fn automatic_run_context<'a>(
         other_active_run: None,
         now: ClockReading { monotonic: view.now, wall: view.wall_clock_now },
         repairs_awaiting_leader_move: &[],
-        has_reservation: false,
+        has_reserved_rate_limit: false,
         assumes_target_is_follower: false,
         check_duration_argument: Duration::ZERO,
         required_probes: &[],

@@ -162,17 +162,17 @@ fn record_observation(observation: &Observation) {
     let cluster = observation.target.cluster().cloned().unwrap_or_default();
     let target = observation.target.to_string();
     let outcome = match &observation.outcome {
-        ProbeOutcome::Healthy(_) => "healthy",
+        ProbeOutcome::Succeeded(_) => "healthy",
         ProbeOutcome::Unknown(_) => "unknown",
-        ProbeOutcome::Unhealthy(failure) => failure.name(),
+        ProbeOutcome::Failed(failure) => failure.name(),
     };
-    if let ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus { newest_snapshot: Some(newest), .. })) =
+    if let ProbeOutcome::Succeeded(ProbeData::Snapshots(SnapshotStatus { newest_snapshot: Some(newest), .. })) =
         &observation.outcome
     {
         gauge!(SNAPSHOT_TIMESTAMP, "cluster" => cluster.clone()).set(newest.taken_at.0 as f64 / 1000.0);
         gauge!(SNAPSHOT_BYTES, "cluster" => cluster.clone()).set(newest.size_bytes as f64);
     }
-    if let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = &observation.outcome {
+    if let ProbeOutcome::Succeeded(ProbeData::HypervisorHost(host)) = &observation.outcome {
         for (name, percent) in
             [(HYPERVISOR_MEMORY_METRIC, host.memory_used_percent()), (HYPERVISOR_CPU_METRIC, host.cpu_percent)]
         {
@@ -185,7 +185,7 @@ fn record_observation(observation: &Observation) {
         record_latency(&[("cluster", cluster.clone()), ("target", target.clone()), ("kind", kind.to_owned())], seconds);
     }
     // A refused connection is fast, but not healthy.
-    let seconds = if matches!(observation.outcome, ProbeOutcome::Healthy(_)) { seconds } else { f64::NAN };
+    let seconds = if matches!(observation.outcome, ProbeOutcome::Succeeded(_)) { seconds } else { f64::NAN };
     // A hypervisor host is probed once for all its nodes, and a cached response has no latency.
     if observation.kind.spec().scope != ProbeScope::AllNodesOnHypervisorHost
         && observation.access_route != ProbeAccessRoute::Cached

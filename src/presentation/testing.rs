@@ -42,7 +42,7 @@ pub(crate) fn open_incident(root_cause: FindingKey, findings: &[Finding]) -> Inc
 pub(crate) fn status_with_closed_apiserver_port(evidence: Option<WorkingApiEvidence>) -> ClusterStatus {
     let key = node_finding_key("apiserver-down", "cp1");
     let findings = vec![open_finding(key.clone(), "the port is closed")];
-    let observed_node_conditions = Vec::from_iter(evidence.map(ObservedNodeCondition::ApiWorksDespiteDownPorts));
+    let observed_node_conditions = Vec::from_iter(evidence.map(ObservedNodeCondition::ApiWorksDespiteFailedProbes));
     ClusterStatus {
         open_incidents: vec![open_incident(key, &findings)],
         findings,

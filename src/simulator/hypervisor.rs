@@ -231,7 +231,7 @@ impl ClusterModel {
     /// Returns the latency and the outcome of a probe of a node's hypervisor.
     pub(super) fn probe_hypervisor(&self, name: &NodeName, kind: ProbeKind) -> (Duration, ProbeOutcome) {
         let timeout =
-            |stage, delay: Duration| (delay.min(kind.timeout()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)));
+            |stage, delay: Duration| (delay.min(kind.timeout()), ProbeOutcome::Failed(ProbeFailure::Timeout(stage)));
         let Some(hypervisor) = &self.hypervisor else { return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT) };
         let (Some(guest), Some(host), Some(node)) =
             (hypervisor.guests.get(name), hypervisor.host(name), self.nodes.get(name))
@@ -242,7 +242,7 @@ impl ClusterModel {
             // Another host of the cluster responds and reports this one as unreachable.
             if kind == ProbeKind::HypervisorVm && hypervisor.hosts.values().any(|host| !host.down) {
                 let no_route = ProbeFailure::ErrorStatus { code: 595, detail: "No route to host".to_owned() };
-                return (PEER_PROXY_TIMEOUT, ProbeOutcome::Unhealthy(no_route));
+                return (PEER_PROXY_TIMEOUT, ProbeOutcome::Failed(no_route));
             }
             return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT);
         }
@@ -251,7 +251,7 @@ impl ClusterModel {
         }
         if kind == ProbeKind::HypervisorHost {
             let facts = self.host_probe_data(hypervisor, &guest.host, host);
-            return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(facts))));
+            return (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::HypervisorHost(Box::new(facts))));
         }
         let mut vm = vm_probe_data(guest, node);
         if host.no_metrics {
@@ -259,7 +259,7 @@ impl ClusterModel {
             vm.pressure_cpu_percent = None;
         }
         let delay = if guest.qemu_hung { QMP_STATUS_TIMEOUT } else { Duration::ZERO };
-        (delay, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
+        (delay, ProbeOutcome::Succeeded(ProbeData::HypervisorVm(Box::new(vm))))
     }
 
     fn host_probe_data(&self, hypervisor: &SimulatedHypervisor, name: &str, host: &SimulatedHost) -> HypervisorHost {
@@ -516,7 +516,7 @@ mod tests {
 
     fn vm(model: &ClusterModel, node: &str) -> VirtualMachine {
         match model.probe_hypervisor(&node.to_owned(), ProbeKind::HypervisorVm).1 {
-            ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => *vm,
+            ProbeOutcome::Succeeded(ProbeData::HypervisorVm(vm)) => *vm,
             other => panic!("{other:?}"),
         }
     }
@@ -535,7 +535,7 @@ mod tests {
         for (fault, operation) in cases {
             let mut model = new_model(1);
             model.set_vm_fault(&"cp1".to_owned(), fault, true);
-            assert!(vm(&model, "cp1").describe_problem().is_some(), "{fault:?}");
+            assert!(vm(&model, "cp1").describe_if_down_or_hung().is_some(), "{fault:?}");
             model.set_vm_fault(&"cp1".to_owned(), VmFault::LockedByBackup, true);
             assert!(vm(&model, "cp1").active_operations().next().is_some(), "{operation:?}");
             let resumed = succeeds(&mut model, operation);
@@ -543,7 +543,10 @@ mod tests {
             model.set_vm_fault(&"cp1".to_owned(), VmFault::LockedByBackup, false);
             assert!(resumed || succeeds(&mut model, operation), "{operation:?}");
             model.advance_to(MonotonicTime(200_000));
-            assert!(model.is_healthy() && vm(&model, "cp1").describe_problem().is_none(), "{operation:?}: {model:?}");
+            assert!(
+                model.is_healthy() && vm(&model, "cp1").describe_if_down_or_hung().is_none(),
+                "{operation:?}: {model:?}"
+            );
         }
         let mut model = new_model(1);
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Paused(MachineState::PausedOnDiskError), true);
@@ -587,7 +590,7 @@ mod tests {
         assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine_state == MachineState::Off));
         assert!(model.nodes["cp3"].is_userspace_running() && !succeeds(&mut model, VmOperation::Start));
         let (_, outcome) = model.probe_hypervisor(&"cp1".to_owned(), ProbeKind::HypervisorHost);
-        assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)));
+        assert_eq!(outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect)));
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), false);
         model.advance_to(MonotonicTime(200_000));
         assert!(model.nodes["cp1"].is_userspace_running() && model.nodes["cp2"].machine_state == MachineState::Off);

@@ -46,13 +46,13 @@ impl ClusterModel {
         let timeout = |stage| {
             let delay =
                 if stage == TimeoutStage::Connect { CONNECT_TIMEOUT.min(kind.timeout()) } else { kind.timeout() };
-            (delay, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
+            (delay, ProbeOutcome::Failed(ProbeFailure::Timeout(stage)))
         };
         if self.is_defib_network_isolated {
             return timeout(TimeoutStage::Connect);
         }
         match target {
-            ProbeTarget::NetworkCheck(_) => (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::NetworkCheck)),
+            ProbeTarget::NetworkCheck(_) => (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::NetworkCheck)),
             ProbeTarget::Vip(_) => {
                 match self.vip.holder.as_ref().and_then(|name| Some((name, self.nodes.get(name)?))) {
                     Some((name, _)) if self.unreachable_from_defib.contains(name) => timeout(TimeoutStage::Connect),
@@ -73,12 +73,12 @@ impl ClusterModel {
                 _ => timeout(TimeoutStage::Connect),
             },
             ProbeTarget::WholeCluster(_) if kind == ProbeKind::Workers => {
-                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Workers(self.worker_pool())))
+                (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::Workers(self.worker_pool())))
             }
             ProbeTarget::WholeCluster(_) if kind == ProbeKind::NewWorkloads => {
-                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::NewWorkloads(self.new_workloads())))
+                (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::NewWorkloads(self.new_workloads())))
             }
-            ProbeTarget::WholeCluster(_) => (Duration::ZERO, ProbeOutcome::Healthy(kind.empty_probe_data())),
+            ProbeTarget::WholeCluster(_) => (Duration::ZERO, ProbeOutcome::Succeeded(kind.empty_probe_data())),
         }
     }
 
@@ -88,85 +88,85 @@ impl ClusterModel {
         }
         let delay = if node.faults.lacks_cpu() { Duration::from_millis(400) } else { Duration::ZERO };
         match kind {
-            ProbeKind::NodeServices => (delay, ProbeOutcome::Healthy(ProbeData::NodeServices(services(node)))),
+            ProbeKind::NodeServices => (delay, ProbeOutcome::Succeeded(ProbeData::NodeServices(services(node)))),
             ProbeKind::NodeContainers => {
-                (delay, ProbeOutcome::Healthy(ProbeData::NodeContainers(containers(name, node, self.vip.provider))))
+                (delay, ProbeOutcome::Succeeded(ProbeData::NodeContainers(containers(name, node, self.vip.provider))))
             }
-            ProbeKind::KubeletLog => (delay, ProbeOutcome::Healthy(ProbeData::KubeletLog(self.kubelet_log(node)))),
-            ProbeKind::KernelLog => (delay, ProbeOutcome::Healthy(ProbeData::KernelLog(node.kernel_log(self.now)))),
+            ProbeKind::KubeletLog => (delay, ProbeOutcome::Succeeded(ProbeData::KubeletLog(self.kubelet_log(node)))),
+            ProbeKind::KernelLog => (delay, ProbeOutcome::Succeeded(ProbeData::KernelLog(node.kernel_log(self.now)))),
             ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
                 let (etcd_delay, outcome) = self.probe_etcd(name, node, kind);
                 (delay + etcd_delay, outcome)
             }
             ProbeKind::Apiserver => self.probe_apiserver(name, node, kind),
             ProbeKind::MachineMetrics => {
-                (delay, ProbeOutcome::Healthy(ProbeData::MachineMetrics(Box::new(self.machine_metrics(node)))))
+                (delay, ProbeOutcome::Succeeded(ProbeData::MachineMetrics(Box::new(self.machine_metrics(node)))))
             }
             ProbeKind::EtcdMembers if self.etcd.serves_linearizable_reads(name) => {
-                (delay, ProbeOutcome::Healthy(ProbeData::EtcdMembers(self.member_list())))
+                (delay, ProbeOutcome::Succeeded(ProbeData::EtcdMembers(self.member_list())))
             }
             ProbeKind::EtcdMembers | ProbeKind::EtcdMetrics if !node.etcd.is_running() => {
                 self.probe_etcd(name, node, kind)
             }
             ProbeKind::EtcdMembers => {
-                (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
+                (kind.timeout(), ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)))
             }
             ProbeKind::EtcdMetrics => {
-                (delay, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(self.etcd_metrics(name, node)))))
+                (delay, ProbeOutcome::Succeeded(ProbeData::EtcdMetrics(Box::new(self.etcd_metrics(name, node)))))
             }
             ProbeKind::EtcdNodeLeases => match self.probe_etcd(name, node, ProbeKind::EtcdReadLinearizable) {
-                (_, ProbeOutcome::Healthy(_)) => {
-                    (delay, ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(self.node_leases())))
+                (_, ProbeOutcome::Succeeded(_)) => {
+                    (delay, ProbeOutcome::Succeeded(ProbeData::EtcdNodeLeases(self.node_leases())))
                 }
                 failed => failed,
             },
             ProbeKind::LeaderLeasesFromEtcd => match self.probe_etcd(name, node, ProbeKind::EtcdReadLinearizable) {
-                (_, ProbeOutcome::Healthy(_)) => {
-                    (delay, ProbeOutcome::Healthy(ProbeData::LeaderLeasesFromEtcd(self.leader_election_leases())))
+                (_, ProbeOutcome::Succeeded(_)) => {
+                    (delay, ProbeOutcome::Succeeded(ProbeData::LeaderLeasesFromEtcd(self.leader_election_leases())))
                 }
                 failed => failed,
             },
             ProbeKind::LifecycleStage => {
-                (delay, ProbeOutcome::Healthy(ProbeData::LifecycleStage(lifecycle_stage(node))))
+                (delay, ProbeOutcome::Succeeded(ProbeData::LifecycleStage(lifecycle_stage(node))))
             }
             ProbeKind::MachineIdentity => {
-                (delay, ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine_identity(name, node))))
+                (delay, ProbeOutcome::Succeeded(ProbeData::MachineIdentity(machine_identity(name, node))))
             }
             // An API server responds to every other request as it does to `/readyz`.
             _ if kind.spec().config_prerequisite == ProbeConfigPrerequisite::KubernetesCredential => {
                 match self.probe_apiserver(name, node, kind) {
-                    (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(kind.empty_probe_data())),
+                    (_, ProbeOutcome::Succeeded(_)) => (delay, ProbeOutcome::Succeeded(kind.empty_probe_data())),
                     failed => failed,
                 }
             }
             // Nothing in the model changes these.
-            _ => (delay, ProbeOutcome::Healthy(kind.empty_probe_data())),
+            _ => (delay, ProbeOutcome::Succeeded(kind.empty_probe_data())),
         }
     }
 
     fn probe_etcd(&self, name: &NodeName, node: &SimulatedNode, kind: ProbeKind) -> (Duration, ProbeOutcome) {
         match node.etcd {
             ProcessState::ExitedAt(_) => {
-                return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+                return (Duration::ZERO, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
             }
             ProcessState::Hung => {
-                return (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+                return (kind.timeout(), ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
             }
             ProcessState::RunningSince(_) => {}
         }
         if node.faults.etcd_cert_expired_at.is_some() {
-            return (Duration::ZERO, ProbeOutcome::Unhealthy(expired_certificate()));
+            return (Duration::ZERO, ProbeOutcome::Failed(expired_certificate()));
         }
         let latency = if node.faults.slow_disk { SLOW_DISK_DELAY } else { Duration::from_millis(1) };
         match kind {
             ProbeKind::EtcdReadLinearizable if !self.etcd.serves_linearizable_reads(name) => {
-                (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
+                (kind.timeout(), ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)))
             }
-            ProbeKind::EtcdReadLinearizable => (latency, ProbeOutcome::Healthy(ProbeData::EtcdRead { latency })),
+            ProbeKind::EtcdReadLinearizable => (latency, ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency })),
             ProbeKind::EtcdReadSerializable => {
-                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::ZERO }))
+                (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::ZERO }))
             }
-            _ => (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdStatus(self.etcd_status(name, node)))),
+            _ => (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::EtcdStatus(self.etcd_status(name, node)))),
         }
     }
 
@@ -204,27 +204,27 @@ impl ClusterModel {
             || node.apiserver == ProcessState::Hung
             || self.blackholed_apiservers.contains(name)
         {
-            return (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+            return (kind.timeout(), ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
         }
         if !node.is_apiserver_listening(self.now) {
-            return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+            return (Duration::ZERO, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
         }
         if node.faults.apiserver_cert_expired {
-            return (Duration::ZERO, ProbeOutcome::Unhealthy(expired_certificate()));
+            return (Duration::ZERO, ProbeOutcome::Failed(expired_certificate()));
         }
         if node.faults.apiserver_overloaded {
             let failure = ProbeFailure::ErrorStatus {
                 code: 429,
                 detail: "Too many requests, please try again later.".to_owned(),
             };
-            return (Duration::ZERO, ProbeOutcome::Unhealthy(failure));
+            return (Duration::ZERO, ProbeOutcome::Failed(failure));
         }
         let is_ready = node.is_apiserver_ready(self.etcd.serves_linearizable_reads(name), self.now);
         let certificate_sha256 = format!("{:064x}", node.number);
         if kind == ProbeKind::Vip {
             let certificate_not_after = Some(CERTIFICATE_EXPIRY);
             let status = VipStatus { is_ready, certificate_sha256, certificate_not_after, ..VipStatus::default() };
-            return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Vip(status)));
+            return (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::Vip(status)));
         }
         let failing_checks = match (is_ready, self.etcd.serves_linearizable_reads(name)) {
             (true, _) => Vec::new(),
@@ -241,7 +241,7 @@ impl ClusterModel {
             certificate_sha256,
             certificate_not_after,
         };
-        (delay, ProbeOutcome::Healthy(ProbeData::Apiserver(status)))
+        (delay, ProbeOutcome::Succeeded(ProbeData::Apiserver(status)))
     }
 
     /// The back-off that the kubelet's log shows. A hung kubelet logs nothing.
@@ -348,7 +348,7 @@ fn services(node: &SimulatedNode) -> NodeServices {
     ];
     if node.runs_single_process_kubernetes {
         services.retain(|service| service.role != ServiceRole::Etcd);
-        services[0] = NodeService { id: "k3s".to_owned(), role: ServiceRole::AllInOne, ..services[0].clone() };
+        services[0] = NodeService { id: "k3s".to_owned(), role: ServiceRole::K3sServer, ..services[0].clone() };
     }
     NodeServices { os_version: "v1.13.2".to_owned(), services }
 }

@@ -295,11 +295,11 @@ impl SimulatedWorld {
         }
         let leaderless = kind == ProbeKind::EtcdMembers && !self.model.etcd.serves_linearizable_reads(&name);
         match outcome {
-            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect) | ProbeFailure::Unreachable) => {
+            ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect) | ProbeFailure::Unreachable) => {
                 (delay, outcome)
             }
-            ProbeOutcome::Healthy(_) if !leaderless => (delay, outcome),
-            _ => (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))),
+            ProbeOutcome::Succeeded(_) if !leaderless => (delay, outcome),
+            _ => (kind.timeout(), ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response))),
         }
     }
 

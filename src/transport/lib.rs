@@ -59,7 +59,7 @@ impl From<ProbeFailure> for ProbeError {
 impl From<ProbeError> for ProbeOutcome {
     fn from(error: ProbeError) -> ProbeOutcome {
         match error {
-            ProbeError::ServerFailed(failure) => ProbeOutcome::Unhealthy(failure),
+            ProbeError::ServerFailed(failure) => ProbeOutcome::Failed(failure),
             ProbeError::ServerStateUnknown(cause) => ProbeOutcome::Unknown(cause),
         }
     }

@@ -119,7 +119,7 @@ pub(crate) fn suggested_steps_of_all_rules() -> BTreeMap<&'static str, &'static 
     let mut steps = BTreeMap::new();
     for environment in ClusterEnvironment::all() {
         for rule in diagnosis::ALL_RULES {
-            for observed_node_conditions in rule.facts_of_all_step_variants() {
+            for observed_node_conditions in rule.condition_sets_for_step_variants() {
                 let shown =
                     rule.next_steps(environment, &TemplateVars { observed_node_conditions, ..TemplateVars::default() });
                 steps.extend(shown.into_iter().map(|step| (step, rule.name)));

@@ -157,7 +157,7 @@ impl EngineIo for CrashingIo {
 /// During the fault, cp1's API server is in back-off; the others run and are not ready. etcd serves. No repair helps.
 fn probe_outcome(node: &str, kind: ProbeKind, is_fault_active: bool) -> ProbeOutcome {
     let is_crash_looping = is_fault_active && node == "cp1";
-    ProbeOutcome::Healthy(match kind {
+    ProbeOutcome::Succeeded(match kind {
         ProbeKind::NodeServices => ProbeData::NodeServices(NodeServices {
             os_version: "v1.13.0".to_owned(),
             services: ["kubelet", "etcd"]
@@ -200,7 +200,7 @@ fn probe_outcome(node: &str, kind: ProbeKind, is_fault_active: bool) -> ProbeOut
         ProbeKind::EtcdStatus => {
             ProbeData::EtcdStatus(EtcdStatus { cluster_id: 1, leader_id: 1, raft_term: 2, ..EtcdStatus::default() })
         }
-        ProbeKind::Apiserver if is_crash_looping => return ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused),
+        ProbeKind::Apiserver if is_crash_looping => return ProbeOutcome::Failed(ProbeFailure::ConnectionRefused),
         ProbeKind::Apiserver => ProbeData::Apiserver(ApiserverStatus {
             is_ready: !is_fault_active,
             is_live: true,

@@ -39,7 +39,7 @@ async fn probe(
     };
     let observation = observer.probe_bypassing_result_cache(&target, kind).await;
     match observation.outcome {
-        ProbeOutcome::Healthy(data) => data,
+        ProbeOutcome::Succeeded(data) => data,
         other => panic!("{} of {node}: {other:?}", kind.name()),
     }
 }

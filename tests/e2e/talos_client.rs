@@ -269,7 +269,7 @@ pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
             let mut killed = None;
             while let Some(event) = events.recv().await {
                 let EngineEvent::ProbeCompleted(observation) = event else { continue };
-                let ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) = &observation.outcome else {
+                let ProbeOutcome::Succeeded(ProbeData::NodeContainers(containers)) = &observation.outcome else {
                     continue;
                 };
                 let running = containers

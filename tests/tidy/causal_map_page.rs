@@ -89,9 +89,9 @@ fn describe_failure_mode(mode: FailureMode) -> &'static str {
         FailureMode::Unavailable => "unavailable",
         FailureMode::Exited => "exited",
         FailureMode::Unresponsive => "unresponsive",
-        FailureMode::ExhaustedOrErroring => "exhausted",
+        FailureMode::ResourceExhaustedOrFaulty => "exhausted",
         FailureMode::Slow => "slow",
-        FailureMode::SymptomOnly => "symptom only",
+        FailureMode::SymptomOfOtherFault => "symptom only",
         FailureMode::UnrelatedToOtherFindings => "standalone",
     }
 }

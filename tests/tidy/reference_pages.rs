@@ -171,7 +171,7 @@ fn write_playbook(page: &mut String, playbook: &Playbook, builtins: &[Playbook])
         next_playbook_on_failure,
         test_evidence,
         source_yaml: _,
-        interrupted_run_id: _,
+        resumed_run_id: _,
     } = playbook;
     let _ = write!(page, "\n## {name}\n\n");
     write_header_comment(page, name);

@@ -12,7 +12,7 @@ use defib_node_logs::parsers::talos_config_apply;
 pub(super) struct KernelLogParsers {
     pub(super) oom_kills: OomKillCollector,
     disks: DiskErrorCollector,
-    stalls: KernelStallCollector,
+    kernel_faults: KernelStallCollector,
     machine_config_applied_at: Option<UnixMs>,
 }
 
@@ -22,14 +22,14 @@ impl KernelLogParsers {
             talos_config_apply::parse_config_apply_time(line).or(self.machine_config_applied_at);
         self.oom_kills.push_line(line);
         self.disks.push_line(line);
-        self.stalls.push_line(line);
+        self.kernel_faults.push_line(line);
     }
 
     /// Ages are relative to `now_unix_ms`. `pods` names the victims that the log identifies only by their cgroup.
     pub(super) fn finish(self, pods: &[PodContainer], now_unix_ms: i64) -> KernelLog {
         KernelLog {
             disk_errors: self.disks.finish(now_unix_ms),
-            stalls: self.stalls.finish(now_unix_ms),
+            kernel_faults: self.kernel_faults.finish(now_unix_ms),
             machine_config_applied_at: self.machine_config_applied_at,
             ..self.oom_kills.finish(pods, now_unix_ms)
         }

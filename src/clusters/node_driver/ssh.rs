@@ -174,7 +174,7 @@ impl NodeDriver for SshDriver {
     fn probe(&self, kind: ProbeKind, _bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {
         Box::pin(async move {
             let result = self.fetch_probe_data(kind, StallAwareInstant::now() + timeout).await;
-            result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+            result.map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
         })
     }
 

@@ -121,7 +121,7 @@ async fn child_probes_under_memory_limit() {
             let sends_no_grpc = matches!(kind, ProbeKind::Certificates | ProbeKind::Workers)
                 || outcome == ProbeOutcome::Unknown(UnknownStateCause::NoCredential);
             assert!(
-                is_log || sends_no_grpc || outcome == ProbeOutcome::Unhealthy(ProbeFailure::ResponseTooLarge),
+                is_log || sends_no_grpc || outcome == ProbeOutcome::Failed(ProbeFailure::ResponseTooLarge),
                 "{}: {outcome:?}",
                 kind.name()
             );
@@ -133,8 +133,7 @@ async fn child_probes_under_memory_limit() {
 async fn probe_until_no_timeout(observer: &ClusterObserver, target: &ProbeTarget, kind: ProbeKind) -> ProbeOutcome {
     for _ in 0..MAX_ATTEMPTS {
         let outcome = observer.probe_bypassing_result_cache(target, kind).await.outcome;
-        if !matches!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_))) && !outcome.is_due_to_defib_overload()
-        {
+        if !matches!(outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(_))) && !outcome.is_due_to_defib_overload() {
             return outcome;
         }
     }

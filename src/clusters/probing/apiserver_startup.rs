@@ -32,13 +32,13 @@ impl ApiServerStartupTracker {
             return outcome;
         }
         match &outcome {
-            ProbeOutcome::Unhealthy(_) => self.failed_at = Some(now),
-            ProbeOutcome::Healthy(_) => *self = ApiServerStartupTracker::default(),
+            ProbeOutcome::Failed(_) => self.failed_at = Some(now),
+            ProbeOutcome::Succeeded(_) => *self = ApiServerStartupTracker::default(),
             ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message)) => {
                 self.rejects_credential |= message != HTTP_403_MESSAGE
                     || self.failed_at.is_none_or(|failed_at| now.duration_since(failed_at) > RBAC_LOAD_GRACE);
                 if !self.rejects_credential {
-                    return ProbeOutcome::Healthy(not_ready(kind));
+                    return ProbeOutcome::Succeeded(not_ready(kind));
                 }
             }
             ProbeOutcome::Unknown(_) => {}
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn only_403_right_after_start_means_not_ready() {
         let refusal = |message: &str| ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message.to_owned()));
-        let down = ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused);
+        let down = ProbeOutcome::Failed(ProbeFailure::ConnectionRefused);
         let forbidden = refusal(HTTP_403_MESSAGE);
         for kind in [ProbeKind::Apiserver, ProbeKind::Vip] {
             let last_outcome = |outcomes: &[(u64, &ProbeOutcome)]| {
@@ -82,7 +82,7 @@ mod tests {
             };
             assert_eq!(
                 last_outcome(&[(1, &down), (2, &forbidden), (11, &forbidden)]),
-                ProbeOutcome::Healthy(not_ready(kind))
+                ProbeOutcome::Succeeded(not_ready(kind))
             );
             assert_eq!(last_outcome(&[(1, &down), (12, &forbidden)]), forbidden);
             assert_eq!(last_outcome(&[(0, &forbidden), (1, &down), (2, &forbidden)]), forbidden);

@@ -68,8 +68,8 @@ impl ControlPlaneObjectsProbe {
     pub(super) fn record_apiserver_readiness(&self, observation: &Observation) {
         let (Some(node), ProbeKind::Apiserver) = (observation.target.node(), observation.kind) else { return };
         let failure = match &observation.outcome {
-            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.is_ready => None,
-            ProbeOutcome::Healthy(_) => Some(ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus {
+            ProbeOutcome::Succeeded(ProbeData::Apiserver(status)) if status.is_ready => None,
+            ProbeOutcome::Succeeded(_) => Some(ProbeOutcome::Failed(ProbeFailure::ErrorStatus {
                 code: 500,
                 detail: "no API server is ready".to_owned(),
             })),
@@ -83,14 +83,14 @@ impl ControlPlaneObjectsProbe {
         let started = StallAwareInstant::now();
         let (poller, first_index) = &mut *self.state.lock().await;
         if poller.is_in_denial_backoff(Instant::now()) {
-            return ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
+            return ProbeOutcome::Succeeded(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
         }
         let readiness = self.wait_for_readiness(started, timeout).await;
         let is_ready = |name: &NodeName| readiness.get(name).is_some_and(|(_, failure)| failure.is_none());
         let mut rotated = self.apiservers.iter().enumerate().cycle().skip(*first_index).take(self.apiservers.len());
         let Some((index, ApiServerNode { client, .. })) = rotated.find(|(_, node)| is_ready(&node.name)) else {
             let failure = readiness.values().find_map(|(_, failure)| failure.clone());
-            return failure.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+            return failure.unwrap_or(ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
         };
         let nodes: Vec<ConfiguredNode<'_>> = self
             .apiservers
@@ -103,7 +103,7 @@ impl ControlPlaneObjectsProbe {
             .collect();
         let result = poller.read_objects(&mut ObjectReader::new(client, started + timeout), &nodes).await;
         *first_index = if result.is_ok() { index } else { index + 1 };
-        result.map(ProbeData::ControlPlaneObjects).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+        result.map(ProbeData::ControlPlaneObjects).map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
     }
 
     /// A one-shot check starts all probes at once. Waits briefly for every API server, then for the first ready one.

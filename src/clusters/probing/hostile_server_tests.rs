@@ -235,7 +235,7 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
         assert_eq!(probes.len(), behaviors.len() * kinds, "every kind of every protocol");
         while !probes.is_empty() {
             let healthy = observer.probe_bypassing_result_cache(&healthy_node, ProbeKind::EtcdMetrics).await;
-            assert!(matches!(healthy.outcome, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(_))), "{healthy:?}");
+            assert!(matches!(healthy.outcome, ProbeOutcome::Succeeded(ProbeData::EtcdMetrics(_))), "{healthy:?}");
             let next = tokio::time::timeout(Duration::from_millis(100), probes.join_next()).await;
             if let Ok(Some(result)) = next {
                 errors.extend(result.unwrap().err());
@@ -267,9 +267,9 @@ async fn expect_failure(
         }
         match outcome {
             // The server presented its certificate before it misbehaved.
-            ProbeOutcome::Healthy(ProbeData::Certificates(_)) => return Ok(()),
-            ProbeOutcome::Unhealthy(failure) if behavior.expected_failures().contains(&failure.name()) => return Ok(()),
-            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => {}
+            ProbeOutcome::Succeeded(ProbeData::Certificates(_)) => return Ok(()),
+            ProbeOutcome::Failed(failure) if behavior.expected_failures().contains(&failure.name()) => return Ok(()),
+            ProbeOutcome::Failed(ProbeFailure::Timeout(_)) => {}
             _ => break,
         }
     }

@@ -169,7 +169,7 @@ impl ProbeRunner {
             self.observer.probe_bypassing_result_cache(&target, kind).await
         };
         let outcome = &observation.outcome;
-        let is_vip_down = kind == ProbeKind::Vip && matches!(outcome, ProbeOutcome::Unhealthy(_));
+        let is_vip_down = kind == ProbeKind::Vip && matches!(outcome, ProbeOutcome::Failed(_));
         let finished = FinishedProbe {
             index,
             apiserver_running: is_apiserver_running(&observation),
@@ -317,7 +317,7 @@ impl ProbeScheduler {
 /// Whether the API server's container runs, if this observation shows it.
 fn is_apiserver_running(observation: &Observation) -> Option<bool> {
     match &observation.outcome {
-        ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => {
+        ProbeOutcome::Succeeded(ProbeData::NodeContainers(containers)) => {
             Some(apiserver_runs_without_port_conflict(containers))
         }
         _ => None,
@@ -445,7 +445,7 @@ mod tests {
         ];
         for (containers, apiserver_running) in cases {
             let (target, kind) = probe(ProbeKind::NodeContainers);
-            let outcome = ProbeOutcome::Healthy(ProbeData::NodeContainers(containers));
+            let outcome = ProbeOutcome::Succeeded(ProbeData::NodeContainers(containers));
             let access_route = ProbeAccessRoute::TalosApi;
             let mut observation = Observation {
                 target,
@@ -456,7 +456,7 @@ mod tests {
                 outcome,
             };
             assert_eq!(is_apiserver_running(&observation), Some(apiserver_running));
-            observation.outcome = ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::ConnectionRefused);
+            observation.outcome = ProbeOutcome::Failed(defib_engine::observation::ProbeFailure::ConnectionRefused);
             assert_eq!(is_apiserver_running(&observation), None);
         }
     }

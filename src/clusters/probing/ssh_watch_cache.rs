@@ -147,12 +147,12 @@ fn max_result_age(kind: ProbeKind) -> Duration {
 /// Whether a result may be reused. No event marks the end of maintenance, or the recovery of a service.
 fn is_steady_state(outcome: &ProbeOutcome) -> bool {
     match outcome {
-        ProbeOutcome::Healthy(ProbeData::LifecycleStage(stage)) => *stage == LifecycleStage::Running,
-        ProbeOutcome::Healthy(ProbeData::NodeServices(listed)) => {
+        ProbeOutcome::Succeeded(ProbeData::LifecycleStage(stage)) => *stage == LifecycleStage::Running,
+        ProbeOutcome::Succeeded(ProbeData::NodeServices(listed)) => {
             listed.services.iter().all(|service| service.is_running())
         }
-        ProbeOutcome::Healthy(_) => true,
-        ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_) => false,
+        ProbeOutcome::Succeeded(_) => true,
+        ProbeOutcome::Failed(_) | ProbeOutcome::Unknown(_) => false,
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
     fn watched_results() -> WatchedResults {
         let mut results = WatchedResults::default();
         results.record_event(SshWatchEvent::Heartbeat, MonotonicTime(0));
-        results.record_observation(&observation(KIND, ProbeOutcome::Healthy(KIND.empty_probe_data())));
+        results.record_observation(&observation(KIND, ProbeOutcome::Succeeded(KIND.empty_probe_data())));
         results
     }
 
@@ -213,7 +213,7 @@ mod tests {
     fn fault_on_the_node_invalidates_the_result() {
         for (failed_kind, is_valid) in [(ProbeKind::EtcdMetrics, true), (ProbeKind::Apiserver, false), (KIND, false)] {
             let mut results = watched_results();
-            let outcome = ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused);
+            let outcome = ProbeOutcome::Failed(ProbeFailure::ConnectionRefused);
             results.record_observation(&observation(failed_kind, outcome));
             assert_eq!(results.valid_result(KIND, MonotonicTime(3_000)).is_some(), is_valid, "{failed_kind:?}");
         }

@@ -138,7 +138,7 @@ fn local_load_is_not_reported_as_server_failure() {
 
 /// Without a credential for a server, an open port counts as success.
 fn is_success(outcome: &ProbeOutcome) -> bool {
-    matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::NoCredential))
+    matches!(outcome, ProbeOutcome::Succeeded(_) | ProbeOutcome::Unknown(UnknownStateCause::NoCredential))
 }
 
 /// Observes until stdin closes. Fails if any probe was unsuccessful.

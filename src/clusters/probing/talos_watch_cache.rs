@@ -103,7 +103,7 @@ impl TalosWatchCache {
             kind,
             sent_at,
             finished_at,
-            outcome: ProbeOutcome::Healthy(probe_data),
+            outcome: ProbeOutcome::Succeeded(probe_data),
         })
     }
 
@@ -202,14 +202,14 @@ impl WatchCacheState {
             self.faulty_until = *finished_at + FAULT_HOLD_TIME;
         }
         match (kind, outcome) {
-            (ProbeKind::MachineMetrics, ProbeOutcome::Healthy(_)) => self.last_response_at = *finished_at,
+            (ProbeKind::MachineMetrics, ProbeOutcome::Succeeded(_)) => self.last_response_at = *finished_at,
             (
                 ProbeKind::MachineMetrics | ProbeKind::NodeServices,
-                ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_),
+                ProbeOutcome::Failed(_) | ProbeOutcome::Unknown(_),
             ) => {
                 return !std::mem::take(&mut self.responses).is_empty();
             }
-            (_, ProbeOutcome::Healthy(probe_data)) if kind.max_result_age_with_talos_watch().is_some() => {
+            (_, ProbeOutcome::Succeeded(probe_data)) if kind.max_result_age_with_talos_watch().is_some() => {
                 self.responses.insert(*kind, (*sent_at, probe_data.clone()));
             }
             _ => drop(self.responses.remove(kind)),
@@ -258,19 +258,19 @@ fn is_relevant_event(source: TalosWatchSource, event: TalosWatchEvent<'_>) -> bo
 /// running.
 pub(super) fn shows_control_plane_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
     match outcome {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.is_ready,
-        ProbeOutcome::Healthy(ProbeData::NodeServices(services)) => services
+        ProbeOutcome::Succeeded(ProbeData::Apiserver(server)) => !server.is_ready,
+        ProbeOutcome::Succeeded(ProbeData::NodeServices(services)) => services
             .etcd_and_kubelet()
             .chain(services.container_runtimes())
             .any(|service| !service.is_running() || service.is_healthy == Some(false)),
-        ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => {
+        ProbeOutcome::Succeeded(ProbeData::NodeContainers(containers)) => {
             [APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME].iter().any(|name| {
                 let matching = || containers.iter().filter(|container: &&PodContainer| container.name == *name);
                 matching().next().is_some() && !matching().any(|container| container.is_running)
             })
         }
-        ProbeOutcome::Unhealthy(_) => matches!(kind, ProbeKind::Apiserver | ProbeKind::EtcdStatus),
-        ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
+        ProbeOutcome::Failed(_) => matches!(kind, ProbeKind::Apiserver | ProbeKind::EtcdStatus),
+        ProbeOutcome::Succeeded(_) | ProbeOutcome::Unknown(_) => false,
     }
 }
 
@@ -308,7 +308,7 @@ mod tests {
         }
 
         fn succeed_at(&mut self, second: u64, kind: ProbeKind) {
-            self.record_at(second, kind, ProbeOutcome::Healthy(kind.empty_probe_data()));
+            self.record_at(second, kind, ProbeOutcome::Succeeded(kind.empty_probe_data()));
         }
 
         fn record_at(&mut self, second: u64, kind: ProbeKind, outcome: ProbeOutcome) -> bool {
@@ -370,16 +370,16 @@ mod tests {
         state.watches[&TalosWatchSource::Addresses].connection.mark_closed_without_notifying();
         *lock_ignoring_poison(&state.watches[&TalosWatchSource::LifecycleStage].last_change_at) = None;
         assert_eq!(state.uncached_at(6), [LifecycleStage, MachineIdentity]);
-        assert!(state.record_at(7, MachineMetrics, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)));
+        assert!(state.record_at(7, MachineMetrics, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused)));
         assert_eq!(state.uncached_at(7), WATCHED_KINDS);
     }
 
     #[tokio::test]
     async fn fault_disables_cache_for_services_and_containers() {
         let dead = PodContainer { name: SCHEDULER_POD_NAME.to_owned(), ..PodContainer::default() };
-        let dead = ProbeOutcome::Healthy(ProbeData::NodeContainers(vec![dead]));
+        let dead = ProbeOutcome::Succeeded(ProbeData::NodeContainers(vec![dead]));
         for (kind, outcome) in
-            [(Apiserver, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)), (NodeContainers, dead)]
+            [(Apiserver, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused)), (NodeContainers, dead)]
         {
             let mut state = WatchCacheState::all_cached();
             state.record_at(6, kind, outcome);

@@ -203,7 +203,7 @@ async fn serializes_concurrent_probes_of_one_target() {
         observer.probe_bypassing_result_cache(&target, kind),
         observer.probe_bypassing_result_cache(&target, kind)
     );
-    assert_eq!(first.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Handshake)));
+    assert_eq!(first.outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
     assert!(second.sent_at >= first.finished_at);
     // The bound is generous for busy machines. Without a deadline the request would last for minutes.
     assert!(first.finished_at.duration_since(first.sent_at) < kind.timeout() * 10);
@@ -251,7 +251,7 @@ async fn requested_probe_runs_immediately_despite_unresponsive_target() {
     let mut running = start_observer(observer);
     // The scheduled probe runs within a fifth of its 5 s interval, before the unresponsive ones time out.
     let first = running.next_observation(ProbeKind::NetworkCheck).await;
-    assert_eq!(first.outcome, ProbeOutcome::Healthy(ProbeData::NetworkCheck));
+    assert_eq!(first.outcome, ProbeOutcome::Succeeded(ProbeData::NetworkCheck));
     // The schedule alone yields at most one result every 4 s, so more results prove that requests are served.
     let started = Instant::now();
     let mut results = 0;
@@ -315,11 +315,11 @@ fn timeout_is_unknown_if_defib_took_more_than_half_of_the_wait() {
     let waited = Duration::from_millis(1_000);
     let outcome = |failure: &ProbeFailure, own_delay_ms| {
         let own_delay = Duration::from_millis(own_delay_ms);
-        super::discard_timeout_if_defib_was_late(ProbeOutcome::Unhealthy(failure.clone()), waited, || own_delay)
+        super::discard_timeout_if_defib_was_late(ProbeOutcome::Failed(failure.clone()), waited, || own_delay)
     };
     let timeout = ProbeFailure::Timeout(TimeoutStage::Response);
-    assert_eq!(outcome(&timeout, 500), ProbeOutcome::Unhealthy(timeout.clone()));
+    assert_eq!(outcome(&timeout, 500), ProbeOutcome::Failed(timeout.clone()));
     assert_eq!(outcome(&timeout, 501), ProbeOutcome::Unknown(UnknownStateCause::DefibOverloaded));
     let refused = ProbeFailure::ConnectionRefused;
-    assert_eq!(outcome(&refused, 1_000), ProbeOutcome::Unhealthy(refused.clone()), "a delay cannot cause a refusal");
+    assert_eq!(outcome(&refused, 1_000), ProbeOutcome::Failed(refused.clone()), "a delay cannot cause a refusal");
 }

@@ -133,12 +133,12 @@ impl WorkersProbe {
         }
         let Some(index) = self.control_planes.iter().position(|node| Some(&node.name) == target.node()) else { return };
         let has_failed = match outcome {
-            ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver)) => !apiserver.is_ready,
-            ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
-            ProbeOutcome::Unhealthy(_) => true,
+            ProbeOutcome::Succeeded(ProbeData::Apiserver(apiserver)) => !apiserver.is_ready,
+            ProbeOutcome::Succeeded(_) | ProbeOutcome::Unknown(_) => false,
+            ProbeOutcome::Failed(_) => true,
         };
         let mut state = self.lock_state();
-        if let (ProbeKind::Apiserver, ProbeOutcome::Unhealthy(failure)) = (kind, outcome) {
+        if let (ProbeKind::Apiserver, ProbeOutcome::Failed(failure)) = (kind, outcome) {
             state.last_apiserver_failure = Some(failure.clone());
         }
         if has_failed {
@@ -202,13 +202,13 @@ impl WorkersProbe {
         }
         let pool = state.registry.to_worker_pool(now);
         if pool.total_count.is_none() && state.is_list_too_large {
-            return ProbeOutcome::Unhealthy(ProbeFailure::ResponseTooLarge);
+            return ProbeOutcome::Failed(ProbeFailure::ResponseTooLarge);
         }
         let no_data = pool.total_count.is_none() && state.next_node_list.is_none();
         if no_data && let Some(failure) = state.last_apiserver_failure.clone() {
-            return ProbeOutcome::Unhealthy(failure);
+            return ProbeOutcome::Failed(failure);
         }
-        ProbeOutcome::Healthy(ProbeData::Workers(pool))
+        ProbeOutcome::Succeeded(ProbeData::Workers(pool))
     }
 
     async fn list_nodes(

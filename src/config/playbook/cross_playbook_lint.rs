@@ -98,7 +98,7 @@ fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: 
             .any(|(first, second)| left.requires_check(first) && right.requires_check(second))
     };
     // A leadership transfer runs only while the repair that it prepares is blocked.
-    if excludes(a, b) || excludes(b, a) || a.moves_leader_before_repair() != b.moves_leader_before_repair() {
+    if excludes(a, b) || excludes(b, a) || a.is_preparatory_leader_move() != b.is_preparatory_leader_move() {
         return false;
     }
     same_finding && !a.is_manual_only() && !b.is_manual_only() && !escalates_to(a, b) && !escalates_to(b, a)

@@ -132,7 +132,7 @@ fn parse_document(
             next_playbook_on_failure: None,
             test_evidence: PlaybookTestEvidence::NotNeededForReadOnly,
             source_yaml: String::new(),
-            interrupted_run_id: None,
+            resumed_run_id: None,
         };
         return Some((playbook, trigger_key_position, root.position));
     }
@@ -171,7 +171,7 @@ fn parse_document(
         next_playbook_on_failure,
         test_evidence: PlaybookTestEvidence::default(),
         source_yaml: String::new(),
-        interrupted_run_id: None,
+        resumed_run_id: None,
     };
     Some((playbook, trigger_key_position, on_failure_node.map_or(root.position, |node| node.position)))
 }

@@ -139,7 +139,7 @@ fn local_address_for(node: IpAddr) -> Option<IpAddr> {
 
 fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
     // There is no advice for a host that defib cannot query, so such findings are listed too.
-    let is_monitoring_gap = |finding: &&OpenFindingJson| diagnosis::finding_hides_cluster_state(&finding.key.finding);
+    let is_monitoring_gap = |finding: &&OpenFindingJson| diagnosis::finding_prevents_observing(&finding.key.finding);
     let monitoring_gaps: Vec<&OpenFindingJson> = report.state.open_findings.iter().filter(is_monitoring_gap).collect();
     let summary = match report.advice.len() {
         0 if !monitoring_gaps.is_empty() => "no recommendations, but some checks could not run".to_owned(),

@@ -344,7 +344,7 @@ impl ClusterChecker<'_> {
         for observation in &mut observations {
             if let (
                 ProbeTarget::WholeCluster(cluster),
-                ProbeOutcome::Healthy(ProbeData::DefibSubsystems(subsystem_health)),
+                ProbeOutcome::Succeeded(ProbeData::DefibSubsystems(subsystem_health)),
             ) = (&observation.target, &mut observation.outcome)
             {
                 subsystem_health.problems.extend(failed_subsystems.remove(cluster));

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::renewal_verification::PreStepState;
+use super::renewal_verification::NodeStateBeforeStep;
 use crate::action::{Action, ActionRiskLevel};
 use crate::finding::FindingKey;
 use crate::interface::command::ManualRunOptions;
@@ -52,7 +52,7 @@ pub(crate) struct ActiveRun {
     pub(crate) step_index: usize,
     /// The boot time that the machine reported before the step, if any.
     pub(crate) pre_step_boot_time_s: Option<u64>,
-    pub(crate) pre_step_state: PreStepState,
+    pub(crate) node_state_before_step: NodeStateBeforeStep,
 }
 
 #[derive(Clone, Debug)]

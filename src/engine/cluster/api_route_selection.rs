@@ -180,14 +180,14 @@ impl RouteSelector {
 
 fn server_readiness(view: ClusterView<'_>, node: &NodeName) -> ServerReadiness {
     match view.lookup_node_probe(node, ProbeKind::Apiserver) {
-        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Apiserver(status)), .. }) => {
+        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Succeeded(ProbeData::Apiserver(status)), .. }) => {
             if status.is_ready {
                 ServerReadiness::Ready(status.readyz_latency)
             } else {
                 ServerReadiness::NotReady
             }
         }
-        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unhealthy(_), .. }) => ServerReadiness::NotReady,
+        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Failed(_), .. }) => ServerReadiness::NotReady,
         _ => ServerReadiness::Unknown,
     }
 }
@@ -195,7 +195,7 @@ fn server_readiness(view: ClusterView<'_>, node: &NodeName) -> ServerReadiness {
 /// Whether a ready server responds at the VIP. Rejected credentials count as healthy, because defib cannot learn more.
 fn is_vip_healthy(view: ClusterView<'_>) -> bool {
     match view.lookup_vip_probe() {
-        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Vip(status)), .. }) => {
+        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Succeeded(ProbeData::Vip(status)), .. }) => {
             status.is_ready
         }
         ProbeLookup::Fresh(Observation {

@@ -20,7 +20,7 @@ use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
 use crate::finding::FindingKey;
 use crate::incident::{FindingGraph, is_outage_or_degraded};
-use crate::interface::command::{ManualRunExemptions, ManualRunOptions, RecoveryRequest};
+use crate::interface::command::{ChecksRelaxedForOperator, ManualRunOptions, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::status::FollowUpRun;
 use crate::playbook::Playbook;
@@ -100,7 +100,7 @@ impl FollowUpCancellation {
 }
 
 /// Returns whether the blocker is a waiting period that ends while an approval given at `approved_at` is valid.
-pub(super) fn clears_within_plan_ttl(blocker: &Blocker, approved_at: MonotonicTime) -> bool {
+pub(super) fn clears_before_approval_expires(blocker: &Blocker, approved_at: MonotonicTime) -> bool {
     matches!(blocker.unblock_condition, UnblockCondition::AtTime(at) if at < approved_at + PLAN_TTL)
 }
 
@@ -150,7 +150,7 @@ impl ClusterEngine {
             let options = ManualRunOptions {
                 allows_manual_only_playbook: false,
                 declared_failed_nodes: Vec::new(),
-                exemptions: ManualRunExemptions::OnlyChecks(exempt_checks),
+                exemptions: ChecksRelaxedForOperator::OnlyChecks(exempt_checks),
                 ..run_options.clone()
             };
             queued_runs.push(QueuedRun { run_id, follow_up, options });
@@ -176,14 +176,14 @@ impl ClusterEngine {
     }
 
     /// Adds the blockers of an automatic run to those of an operator's run that is not exempt from them.
-    pub(super) fn add_non_exempt_blockers(
+    pub(super) fn add_automatic_run_blockers(
         &self,
         results: &mut SafetyCheckResults,
         ctx: &SafetyCheckContext<'_>,
         playbook: &Arc<Playbook>,
     ) {
         let exemptions = ctx.operator_request.map(|request| &request.exemptions);
-        let Some(ManualRunExemptions::OnlyChecks(exempt_checks)) = exemptions else { return };
+        let Some(ChecksRelaxedForOperator::OnlyChecks(exempt_checks)) = exemptions else { return };
         let automatic = self.evaluate_playbook(ctx.view, playbook, ctx.target_node, None, ctx.now);
         for blocker in automatic.check_results.blockers {
             let is_exempt = exempt_checks.contains(&blocker.check_name)
@@ -202,7 +202,7 @@ impl ClusterEngine {
     }
 
     /// Makes the plan wait for a run that was started in another way, and drops a follow-up that it duplicates.
-    pub(super) fn on_run_started_outside_plan(&mut self, run: &ActiveRun, poll: &mut PollContext) {
+    pub(super) fn defer_approved_follow_ups_for(&mut self, run: &ActiveRun, poll: &mut PollContext) {
         let Some(plan) = &mut self.run_state.approved_plan else { return };
         if run.playbook.is_read_only() {
             return;
@@ -217,7 +217,7 @@ impl ClusterEngine {
     }
 
     /// Lets the plan continue after a run that repaired its finding, fully or on its own node.
-    pub(super) fn on_run_helped(&mut self, run_id: &str, now: MonotonicTime) {
+    pub(super) fn continue_approved_plan_after(&mut self, run_id: &str, now: MonotonicTime) {
         if let Some(plan) = &mut self.run_state.approved_plan
             && plan.awaited_run_id.take_if(|awaited| awaited == run_id).is_some()
         {
@@ -272,7 +272,7 @@ impl ClusterEngine {
                 continue;
             }
             let mut blockers = evaluation.check_results.blockers.into_iter();
-            match blockers.find(|blocker| !clears_within_plan_ttl(blocker, plan.approved_at)) {
+            match blockers.find(|blocker| !clears_before_approval_expires(blocker, plan.approved_at)) {
                 Some(blocker) => blocked_runs.push((queued.run_id.clone(), blocker)),
                 None => plan.last_progress_at = now,
             }

@@ -74,7 +74,7 @@ impl LossState {
         *self = match *self {
             _ if !is_lost => LossState::Absent,
             LossState::Absent => LossState::SuspectedSince(view.now),
-            LossState::SuspectedSince(since) if view.fleet.last_connected_at >= since => {
+            LossState::SuspectedSince(since) if view.fleet.last_answered_probe_sent_at >= since => {
                 LossState::ConfirmedSince(view.now)
             }
             unchanged => unchanged,
@@ -181,7 +181,7 @@ impl CircuitBreaker {
                 (watch.unexpected_loss, unexpected_loss)
             };
             if let (LossState::ConfirmedSince(since), Some(loss)) = (state, loss)
-                && view.fleet.last_connected_at.duration_since(since) >= MIN_LOSS_DURATION
+                && view.fleet.last_answered_probe_sent_at.duration_since(since) >= MIN_LOSS_DURATION
             {
                 let regression = PostRepairRegression { kind: loss, ..watch.regression_template.clone() };
                 self.watches.clear();

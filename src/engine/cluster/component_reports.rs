@@ -12,7 +12,7 @@ const DELAY_AFTER_REPAIR: Duration = Duration::from_secs(15);
 
 impl ClusterEngine {
     pub(super) fn record_component_report(&mut self, observation: Observation, now: ClockReading) {
-        let ProbeOutcome::Healthy(ProbeData::ComponentReport(report)) = observation.outcome else { return };
+        let ProbeOutcome::Succeeded(ProbeData::ComponentReport(report)) = observation.outcome else { return };
         let Some(node) = observation.target.node() else { return };
         let read_at = now.wall.earlier_by(now.monotonic.duration_since(observation.sent_at));
         let changes = self.observation_state.component_evidence.record_report(node, report, read_at);
@@ -29,7 +29,7 @@ impl ClusterEngine {
         }
         let is_one_shot_check = self.action_policy.is_one_shot_check;
         for node in &self.settings.nodes {
-            if component_evidence.take_due_report_request(node, store, is_one_shot_check, poll.now.monotonic) {
+            if component_evidence.should_request_report_now(node, store, is_one_shot_check, poll.now.monotonic) {
                 let target = ProbeTarget::Node(self.id.clone(), node.clone());
                 poll.output.probes_to_send.push((target, ProbeKind::ComponentReport));
             }

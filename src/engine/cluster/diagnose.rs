@@ -82,7 +82,8 @@ impl ClusterEngine {
         let now = poll.now;
         let first_new_record = poll.journal_batch.records.len();
         let mut tracker = std::mem::take(&mut self.tracked_findings);
-        let view = ClusterView { extends_timeout_freshness: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
+        let view =
+            ClusterView { extends_max_age_of_timeouts: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
         let memory_increases = view.observations.memory_histories.memory_increases();
         let mut newly_suspect_targets = Vec::new();
         let mut unmonitored = Vec::new();
@@ -117,7 +118,7 @@ impl ClusterEngine {
         for target in newly_suspect_targets {
             self.observation_state.probe_bursts.on_rule_raised(target, now.monotonic);
         }
-        poll.journal_batch.records.extend(tracker.open_warnings_that_explain_failures(now));
+        poll.journal_batch.records.extend(tracker.open_explanatory_warnings_early(now));
         self.tracked_findings = tracker;
         for index in first_new_record..poll.journal_batch.records.len() {
             let Some(JournalRecord::FindingChanged { key, is_open: true, .. }) = poll.journal_batch.records.get(index)
@@ -141,16 +142,19 @@ impl ClusterEngine {
         let is_pending_fault = |(_, tracked): (&FindingKey, &TrackedFinding)| {
             tracked.rule.severity.is_outage_or_degraded() && tracked.debouncer().pending_since().is_some()
         };
-        self.poll_schedule.can_defer_minor_observations = !self.tracked_findings.detected().any(is_pending_fault);
+        self.poll_schedule.has_no_pending_fault_or_run =
+            !self.tracked_findings.active_or_recent().any(is_pending_fault);
     }
 
     /// Collects the open findings and groups them into incidents.
     pub(super) fn collect_open_findings(&mut self, poll: &PollContext) -> FindingGraph {
         let open_entries = || {
-            self.tracked_findings.detected().filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)))
+            self.tracked_findings
+                .active_or_recent()
+                .filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)))
         };
         let mut causal_nodes: Vec<CausalGraphNode<'_>> =
-            open_entries().map(|(key, tracked, _)| tracked.causal_node(key)).collect();
+            open_entries().map(|(key, tracked, _)| tracked.causal_graph_node(key)).collect();
         let open = FindingGraph::new(
             open_entries().map(|(key, _, since)| (key.clone(), since)).collect(),
             self.tracked_findings
@@ -178,9 +182,10 @@ impl ClusterEngine {
         let open = open.with_causal_links(&causal_nodes, topology);
         self.tracked_findings.record_causes(&open);
         let active_run = match &self.run_state.active_run {
-            Some(run) if run.has_started_risky_step() => {
-                Some(RiskyStepAwaitingVerification { run_id: &run.id, suspect_since: run.preflight_requested_at })
-            }
+            Some(run) if run.has_started_risky_step() => Some(RiskyStepAwaitingVerification {
+                run_id: &run.id,
+                blame_findings_since: run.preflight_requested_at,
+            }),
             _ => None,
         };
         self.incidents.group_findings(&open, active_run, poll.now.monotonic);
@@ -217,12 +222,16 @@ impl ClusterEngine {
                 explained_by,
             })
         };
-        self.tracked_findings.detected().filter_map(finding).collect()
+        self.tracked_findings.active_or_recent().filter_map(finding).collect()
     }
 
     /// Returns the nodes that share this root cause, if they are a majority, it began on them together, and nothing
     /// explains it.
-    pub(super) fn find_shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<FaultOnSeveralNodes> {
+    pub(super) fn find_fault_on_node_majority(
+        &self,
+        root: &FindingKey,
+        open: &FindingGraph,
+    ) -> Option<FaultOnSeveralNodes> {
         let rule = self.tracked_findings.get(root)?.rule;
         if !rule.severity.is_outage_or_degraded() {
             return None;

@@ -46,7 +46,7 @@ impl EscalationTracker {
     }
 
     /// Treats all failures as restored, as after a restart of defib, because the observations were discarded.
-    pub(crate) fn keep_failures_until_probed_again(&mut self) {
+    pub(crate) fn mark_failures_unconfirmed(&mut self) {
         self.unconfirmed_restored_failures.append(&mut self.open_findings_by_failed_playbook);
     }
 
@@ -70,19 +70,19 @@ impl EscalationTracker {
         FindingsLeftOpenByPlaybook { playbook: playbook.name.clone(), node: node.clone(), findings }
     }
 
-    /// Drops the entries whose findings have closed. A restored entry is also kept while `may_be_active` holds for one
+    /// Drops the entries whose findings have closed. A restored entry is also kept while `is_open_pending_or_unknown` holds for one
     /// of its findings, because this process may not have observed it yet.
     pub(crate) fn retain_runs_with_open_findings(
         &mut self,
         is_open: impl Fn(&FindingKey) -> bool,
-        may_be_active: impl Fn(&FindingKey) -> bool,
+        is_open_pending_or_unknown: impl Fn(&FindingKey) -> bool,
     ) {
         self.unconfirmed_restored_failures.retain(|key, findings| {
             let is_seen_open = findings.iter().any(&is_open);
             if is_seen_open {
                 self.open_findings_by_failed_playbook.entry(key.clone()).or_insert_with(|| findings.clone());
             }
-            !is_seen_open && findings.iter().any(&may_be_active)
+            !is_seen_open && findings.iter().any(&is_open_pending_or_unknown)
         });
         self.open_findings_by_failed_playbook.retain(|_, findings| findings.iter().any(&is_open));
     }

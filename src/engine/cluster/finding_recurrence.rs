@@ -64,10 +64,12 @@ impl RecentRepairs {
     pub(crate) fn find_unconfirmed_repair(
         &self,
         playbook: &str,
-        may_be_active: impl Fn(&FindingKey) -> bool,
+        is_open_pending_or_unknown: impl Fn(&FindingKey) -> bool,
     ) -> Option<(&str, FindingKey)> {
         for repair in self.0.iter().filter(|repair| repair.playbook.name == playbook) {
-            if let Some(finding) = repair.playbook.verification.finding_keys(&repair.node).find(&may_be_active) {
+            if let Some(finding) =
+                repair.playbook.verification.finding_keys(&repair.node).find(&is_open_pending_or_unknown)
+            {
                 return Some((repair.run_id.as_str(), finding));
             }
         }

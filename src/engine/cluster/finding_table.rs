@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::observation_significance::reads_volatile_values;
+use super::observation_significance::depends_on_volatile_values;
 use super::tracked_finding::TrackedFinding;
 use crate::diagnosis::Component;
 use crate::diagnosis::etcd::member_down;
@@ -24,8 +24,8 @@ pub(crate) struct FindingTable {
     entries: Vec<(FindingKey, TrackedFinding)>,
     /// Indices into `entries`, sorted by key.
     by_key: Vec<usize>,
-    /// The part of `by_key` for [`FindingTable::detected`]. A poll scans it a dozen times.
-    detected_by_key: Vec<usize>,
+    /// The part of `by_key` for [`FindingTable::active_or_recent`]. A poll scans it a dozen times.
+    active_or_recent_by_key: Vec<usize>,
     /// Indices into `entries` for [`FindingTable::findings_using_volatile_values`], by probe kind.
     volatile_value_readers: Vec<Box<[usize]>>,
 }
@@ -37,17 +37,18 @@ impl FindingTable {
         let mut by_key: Vec<usize> = (0..entries.len()).collect();
         by_key.sort_by_key(|&index| &entries[index].0);
         let readers_of = |kind: &ProbeKind| {
-            (0..entries.len()).filter(|&index| reads_volatile_values(entries[index].1.rule, *kind)).collect()
+            (0..entries.len()).filter(|&index| depends_on_volatile_values(entries[index].1.rule, *kind)).collect()
         };
         let volatile_value_readers = ProbeKind::ALL.iter().map(readers_of).collect();
-        let mut table = FindingTable { entries, by_key, detected_by_key: Vec::new(), volatile_value_readers };
-        table.index_detected();
+        let mut table = FindingTable { entries, by_key, active_or_recent_by_key: Vec::new(), volatile_value_readers };
+        table.index_active_or_recent();
         table
     }
 
-    fn index_detected(&mut self) {
-        self.detected_by_key.clear();
-        self.detected_by_key.extend(self.by_key.iter().filter(|&&index| self.entries[index].1.is_detected()));
+    fn index_active_or_recent(&mut self) {
+        self.active_or_recent_by_key.clear();
+        self.active_or_recent_by_key
+            .extend(self.by_key.iter().filter(|&&index| self.entries[index].1.is_active_or_recent()));
     }
 
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (FindingKey, TrackedFinding)> {
@@ -68,8 +69,11 @@ impl FindingTable {
     }
 
     /// Iterates in key order over the few findings that are raised, pending or open, or may count as recurring.
-    pub(crate) fn detected(&self) -> impl Iterator<Item = (&FindingKey, &TrackedFinding)> {
-        self.detected_by_key.iter().filter_map(|&index| self.entries.get(index)).map(|(key, tracked)| (key, tracked))
+    pub(crate) fn active_or_recent(&self) -> impl Iterator<Item = (&FindingKey, &TrackedFinding)> {
+        self.active_or_recent_by_key
+            .iter()
+            .filter_map(|&index| self.entries.get(index))
+            .map(|(key, tracked)| (key, tracked))
     }
 
     /// Iterates over the findings whose verdict may change with a value of this probe kind that changes constantly.
@@ -83,7 +87,7 @@ impl FindingTable {
 
     /// Opens pending warnings immediately if something that they explain has failed. The machine may stop responding
     /// before their debounce time is over.
-    pub(crate) fn open_warnings_that_explain_failures(&mut self, now: ClockReading) -> Vec<JournalRecord> {
+    pub(crate) fn open_explanatory_warnings_early(&mut self, now: ClockReading) -> Vec<JournalRecord> {
         let is_pending_risk = |tracked: &TrackedFinding| {
             tracked.rule.severity == Severity::Risk
                 && tracked.debouncer().pending_since().is_some()
@@ -91,12 +95,14 @@ impl FindingTable {
         };
         let explains = |(key, tracked): &(FindingKey, TrackedFinding)| {
             let mut failed = self
-                .detected()
+                .active_or_recent()
                 .filter(|(_, failure)| failure.is_raised && failure.rule.severity.is_outage_or_degraded());
             is_pending_risk(tracked)
-                && failed.any(|(effect, failure)| tracked.causal_node(key).can_explain(&failure.causal_node(effect)))
+                && failed.any(|(effect, failure)| {
+                    tracked.causal_graph_node(key).can_explain(&failure.causal_graph_node(effect))
+                })
         };
-        let mut due = self.detected_by_key.clone();
+        let mut due = self.active_or_recent_by_key.clone();
         due.retain(|&index| self.entries.get(index).is_some_and(explains));
         // The journal lists the lowest layer first.
         due.sort_unstable();
@@ -116,14 +122,17 @@ impl FindingTable {
         let is_observed =
             |tracked: &TrackedFinding| tracked.is_open_ignoring_flapping() && tracked.last_unknown_reason.is_none();
         let mut contradicted = Vec::new();
-        for (key, tracked) in self.detected() {
+        for (key, tracked) in self.active_or_recent() {
             let Some(last) = tracked.last_seen_if_stale() else { continue };
             let is_warning = !tracked.rule.severity.is_outage_or_degraded();
             // An etcd alarm is stored in the database, so the exit of the members does not put it in doubt.
             let is_member_exit = |(_, fault): (&FindingKey, &TrackedFinding)| {
                 fault.rule.name == member_down::RULE.name && is_observed(fault)
             };
-            if tracked.rule.component == Component::EtcdData && !is_warning && self.detected().any(is_member_exit) {
+            if tracked.rule.component == Component::EtcdData
+                && !is_warning
+                && self.active_or_recent().any(is_member_exit)
+            {
                 continue;
             }
             let same_rule = || {
@@ -149,7 +158,7 @@ impl FindingTable {
                     && !directly_follows_warning(fault)
             };
             // The lowest layer comes first in `entries`.
-            let masking_index = self.detected_by_key.iter().filter(|&&index| masks(&self.entries[index])).min();
+            let masking_index = self.active_or_recent_by_key.iter().filter(|&&index| masks(&self.entries[index])).min();
             let masked_by = masking_index.map(|&index| &self.entries[index].0);
             let is_confirmed = is_warning && same_rule().any(|(_, peer)| is_observed(peer));
             let is_contradicted = masked_by.is_some() || same_rule().any(|(_, peer)| closed_since(peer));
@@ -161,11 +170,8 @@ impl FindingTable {
     }
 
     /// Returns the keys of the detected findings that match `condition`, in key order.
-    pub(crate) fn detected_keys_where(
-        &self,
-        condition: fn(&TrackedFinding) -> bool,
-    ) -> impl Iterator<Item = FindingKey> {
-        self.detected().filter(move |(_, tracked)| condition(tracked)).map(|(key, _)| key.clone())
+    pub(crate) fn active_keys_where(&self, condition: fn(&TrackedFinding) -> bool) -> impl Iterator<Item = FindingKey> {
+        self.active_or_recent().filter(move |(_, tracked)| condition(tracked)).map(|(key, _)| key.clone())
     }
 
     /// Calls `update` for every entry, from the lowest layer up.
@@ -173,12 +179,12 @@ impl FindingTable {
         for (key, tracked) in &mut self.entries {
             update(key, tracked);
         }
-        self.index_detected();
+        self.index_active_or_recent();
     }
 
     /// Adds the current causes of each open finding to its `causes_since_opening`.
     pub(crate) fn record_causes(&mut self, graph: &FindingGraph) {
-        for &index in &self.detected_by_key {
+        for &index in &self.active_or_recent_by_key {
             let (key, tracked) = &mut self.entries[index];
             tracked.record_causes(key, graph);
         }

@@ -18,7 +18,7 @@ impl ClusterEngine {
         request: Option<&ManualRunOptions>,
         now: ClockReading,
     ) -> Vec<&Playbook> {
-        if !transfer.moves_leader_before_repair() {
+        if !transfer.is_preparatory_leader_move() {
             return Vec::new();
         }
         let Some(tracked) = self.tracked_findings.get(&transfer.trigger.rule.finding_key(node)) else {
@@ -28,7 +28,7 @@ impl ClusterEngine {
         let skips_escalation = request.is_some_and(|request| request.skip_trigger_wait);
         let is_due = |repair: &&Playbook| {
             repair.trigger.rule.name == transfer.trigger.rule.name
-                && !repair.moves_leader_before_repair()
+                && !repair.is_preparatory_leader_move()
                 && !repair.is_manual_only()
                 && self.trigger_blocker(repair, tracked, since, request, now).is_none()
                 && (skips_escalation || matches!(self.escalation_position(repair, node), EscalationPosition::Eligible))
@@ -39,7 +39,7 @@ impl ClusterEngine {
     /// Whether the evaluation is of a transfer that cannot start automatically. The blocked repair is reported instead.
     pub(super) fn is_non_automatic_leader_move(&self, evaluation: &PlaybookEvaluation) -> bool {
         let PlaybookEvaluation { playbook, node, .. } = evaluation;
-        playbook.moves_leader_before_repair()
+        playbook.is_preparatory_leader_move()
             && self.current_run_of(playbook, node).is_none()
             && (evaluation.is_unneeded_leader_move() || !self.settings.allowed_playbooks.contains(&playbook.name))
     }
@@ -48,7 +48,7 @@ impl ClusterEngine {
 impl PlaybookEvaluation {
     /// Whether the playbook prepares a repair, but etcd leadership blocks none on this node.
     pub(super) fn is_unneeded_leader_move(&self) -> bool {
-        self.playbook.moves_leader_before_repair() && self.check_results.is_not_applicable()
+        self.playbook.is_preparatory_leader_move() && self.check_results.is_not_applicable()
     }
 }
 

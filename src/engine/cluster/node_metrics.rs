@@ -72,12 +72,12 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
         commit_p50: window.and_then(|window| window.backend_commit_quantile(0.5)),
         peer_round_trip_p99: window.and_then(|window| window.peer_round_trip_quantile(0.99)),
         recent_election_count: status
-            .map(|_| view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW)),
+            .map(|_| view.observations.probe_history.election_count_since(view.now - ETCD_ELECTION_WINDOW)),
         db_size_bytes: status
             .map(|status| status.db_size_bytes as f64)
             .or(metrics.and_then(|metrics| metrics.db_size_bytes)),
         db_quota_bytes: metrics.and_then(|metrics| metrics.quota_bytes),
-        cpu_usage_percent: machine.and_then(|_| view.observations.sample_windows.cpu_usage_percent(node)),
+        cpu_usage_percent: machine.and_then(|_| view.observations.probe_history.cpu_usage_percent(node)),
         cpu_steal_percent: view.cpu_steal_percent(node).ok(),
         memory_available_percent: machine
             .and_then(|machine| percent(machine.memory_available_bytes, machine.memory_total_bytes)),

@@ -34,10 +34,10 @@ pub(crate) fn classify_change(previous: Option<&Observation>, current: &Observat
     match (&previous.outcome, &current.outcome) {
         (previous, current) if previous == current => ObservationChange::Unchanged,
         (
-            ProbeOutcome::Healthy(_),
-            ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(_) | ProbeData::LeaderLeasesFromEtcd(_)),
+            ProbeOutcome::Succeeded(_),
+            ProbeOutcome::Succeeded(ProbeData::EtcdNodeLeases(_) | ProbeData::LeaderLeasesFromEtcd(_)),
         ) => ObservationChange::LeaseAges,
-        (ProbeOutcome::Healthy(previous), ProbeOutcome::Healthy(current))
+        (ProbeOutcome::Succeeded(previous), ProbeOutcome::Succeeded(current))
             if !probe_data_differs_significantly(previous, current) =>
         {
             ObservationChange::VolatileValues
@@ -59,7 +59,7 @@ pub(crate) fn is_significant(change: ObservationChange, previous: Option<&Observ
 
 /// Whether a change that is not significant, in a probe of this kind, can change the rule's verdict. The volatile
 /// values of the liveness probes matter only to rules that compare them with a threshold.
-pub(crate) fn reads_volatile_values(rule: &DiagnosisRule, kind: ProbeKind) -> bool {
+pub(crate) fn depends_on_volatile_values(rule: &DiagnosisRule, kind: ProbeKind) -> bool {
     rule.probe_kinds.contains(&kind) && (kind.interval() > LIVENESS_PROBE_INTERVAL || !rule.thresholds.is_empty())
 }
 
@@ -69,7 +69,7 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         | (ProbeData::EtcdMetrics(_), ProbeData::EtcdMetrics(_))
         | (ProbeData::MachineMetrics(_), ProbeData::MachineMetrics(_))
         | (ProbeData::ControlPlaneObjects(_), ProbeData::ControlPlaneObjects(_))
-        | (ProbeData::Logs(_), ProbeData::Logs(_))
+        | (ProbeData::ReceivedLogs(_), ProbeData::ReceivedLogs(_))
         | (ProbeData::HypervisorHost(_), ProbeData::HypervisorHost(_)) => false,
         (ProbeData::EtcdStatus(old), ProbeData::EtcdStatus(new)) => {
             (old.cluster_id, old.member_id, old.leader_id, old.raft_term, old.is_learner)
@@ -97,7 +97,7 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
                 || exit_cause(old) != exit_cause(new)
         }
         (ProbeData::KernelLog(old), ProbeData::KernelLog(new)) => {
-            let counts = |log: &KernelLog| (log.oom_kills.len(), log.disk_errors.len(), log.stalls.len());
+            let counts = |log: &KernelLog| (log.oom_kills.len(), log.disk_errors.len(), log.kernel_faults.len());
             counts(old) != counts(new)
         }
         (ProbeData::Workers(old), ProbeData::Workers(new)) => {
@@ -107,7 +107,7 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
             (&old.host, &old.state, &old.config_lock, &old.running_task, &old.ha_state, old.cpu_units)
                 != (&new.host, &new.state, &new.config_lock, &new.running_task, &new.ha_state, new.cpu_units)
                 || (old.is_qemu_responding, &old.stopped_by) != (new.is_qemu_responding, &new.stopped_by)
-                || old.describe_problem().is_some() != new.describe_problem().is_some()
+                || old.describe_if_down_or_hung().is_some() != new.describe_if_down_or_hung().is_some()
         }
         (previous, current) => previous != current,
     }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     fn etcd_status(raft_index: u64, leader_id: u64) -> ProbeOutcome {
-        ProbeOutcome::Healthy(ProbeData::EtcdStatus(EtcdStatus { raft_index, leader_id, ..EtcdStatus::default() }))
+        ProbeOutcome::Succeeded(ProbeData::EtcdStatus(EtcdStatus { raft_index, leader_id, ..EtcdStatus::default() }))
     }
 
     #[test]
@@ -140,15 +140,15 @@ mod tests {
         assert!(!is_significant_change(Some(&first), &observation_at(1_000, kind, etcd_status(2, 7))));
         assert!(is_significant_change(Some(&first), &observation_at(1_000, kind, etcd_status(2, 8))));
         assert!(is_significant_change(Some(&first), &observation_at(60_000, kind, etcd_status(2, 7))));
-        let refused = observation_at(1_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+        let refused = observation_at(1_000, kind, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
         assert!(is_significant_change(Some(&first), &refused));
         assert!(!is_significant_change(
             Some(&refused),
-            &observation_at(2_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused))
+            &observation_at(2_000, kind, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused))
         ));
         assert!(is_significant_change(
             Some(&refused),
-            &observation_at(2_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionReset))
+            &observation_at(2_000, kind, ProbeOutcome::Failed(ProbeFailure::ConnectionReset))
         ));
         assert!(is_significant_change(
             Some(&refused),
@@ -161,7 +161,7 @@ mod tests {
         let kind = ProbeKind::Apiserver;
         let apiserver_status = |is_ready, latency_ms| {
             let readyz_latency = Duration::from_millis(latency_ms);
-            ProbeOutcome::Healthy(ProbeData::Apiserver(ApiserverStatus {
+            ProbeOutcome::Succeeded(ProbeData::Apiserver(ApiserverStatus {
                 is_ready,
                 readyz_latency,
                 ..ApiserverStatus::default()

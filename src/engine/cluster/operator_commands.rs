@@ -13,7 +13,7 @@ use super::escalation::EscalationTracker;
 use super::{ClusterEngine, PollContext, RestoredClusterState};
 use crate::action::ActionRiskLevel;
 use crate::interface::command::{
-    CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunExemptions, ManualRunOptions, OperatorCommand,
+    ChecksRelaxedForOperator, CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunOptions, OperatorCommand,
     OperatorCommandPayload, RecoveryPlan, RecoveryPreview, RecoveryRequest,
 };
 use crate::interface::event::PollOutput;
@@ -172,12 +172,12 @@ fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
 impl ClusterEngine {
     /// Takes over the pause, ledger, breaker and escalations that were saved under this cluster's previous name. No run
     /// may be in progress.
-    pub(crate) fn inherit_safety_state(&mut self, inherited: RestoredClusterState) {
+    pub(crate) fn replace_pauses_and_limits(&mut self, inherited: RestoredClusterState) {
         self.operator_commands.command_pause =
             CommandQueue::from_saved_pause(inherited.pause.as_ref(), inherited.now).command_pause;
         self.past_runs.action_ledger = inherited.action_ledger;
         if self.operator_commands.file_pause.is_some() {
-            self.past_runs.action_ledger.record_pause();
+            self.past_runs.action_ledger.note_operator_may_be_working();
         }
         self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(inherited.unacknowledged_regression);
         self.past_runs.escalations = EscalationTracker::from_unresolved_findings(inherited.unresolved_findings);
@@ -272,7 +272,7 @@ impl ClusterEngine {
         };
         self.operator_commands.command_pause =
             Some(CommandPause { pause, ends_at: now.monotonic + duration, applied_at: now.monotonic });
-        self.past_runs.action_ledger.record_pause();
+        self.past_runs.action_ledger.note_operator_may_be_working();
         let text = format!("automatic repairs on {} are paused for {}", self.id, HumanDuration(duration));
         Ok((RecordedCommand::Pause { reason, expires_at, applies_to_all_clusters }, text))
     }
@@ -356,7 +356,7 @@ impl ClusterEngine {
                 ignore_limits,
                 allows_manual_only_playbook,
                 declared_failed_nodes: request.declared_failed_nodes.clone(),
-                exemptions: ManualRunExemptions::AllChecks,
+                exemptions: ChecksRelaxedForOperator::AllChecks,
             };
             if let Some(reply) = self.preview_or_start_run(request_id, &request, execute, run_options, poll) {
                 self.operator_commands.replies.push((request_id, reply));

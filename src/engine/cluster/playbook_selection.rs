@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::active_run::{ActiveRun, RunPhase};
 use super::diagnose::MAJORITY_FAULT_ONSET_WINDOW;
 use super::escalation::EscalationPosition;
-use super::renewal_verification::PreStepState;
+use super::renewal_verification::NodeStateBeforeStep;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
 use crate::diagnosis::vip::holder_apiserver_not_ready;
@@ -61,7 +61,7 @@ impl ClusterEngine {
         let restart_completions = self.interrupted_restart_playbooks(now);
         let open_findings: Vec<_> = self
             .tracked_findings
-            .detected()
+            .active_or_recent()
             .filter(|(_, tracked)| tracked.debouncer().open_since().is_some())
             .collect();
         for playbook in restart_completions.iter().chain(self.action_policy.playbooks.iter()) {
@@ -146,9 +146,9 @@ impl ClusterEngine {
         let mut playbooks = Vec::new();
         let mut completing_run: Option<&str> = None;
         if let Some(run) = &self.run_state.active_run
-            && run.playbook.interrupted_run_id.is_some()
+            && run.playbook.resumed_run_id.is_some()
         {
-            completing_run = run.playbook.interrupted_run_id.as_deref();
+            completing_run = run.playbook.resumed_run_id.as_deref();
             playbooks.push(Arc::clone(&run.playbook));
         }
         for node in &self.settings.nodes {
@@ -199,7 +199,9 @@ impl ClusterEngine {
             unacknowledged_regression: self.past_runs.circuit_breaker.unacknowledged_regression(),
             other_active_run,
             repairs_awaiting_leader_move: &self.repairs_awaiting_leader_move(playbook, node, operator_request, now),
-            has_reservation: self.current_run_of(playbook, node).is_some_and(ActiveRun::has_reserved_rate_limit),
+            has_reserved_rate_limit: self
+                .current_run_of(playbook, node)
+                .is_some_and(ActiveRun::has_reserved_rate_limit),
             assumes_target_is_follower: false,
             now,
             check_duration_argument: Duration::ZERO,
@@ -207,14 +209,14 @@ impl ClusterEngine {
         };
         let mut probes = ctx.collect_required_probes();
         let mut check_results = SafetyCheckContext { required_probes: &probes, ..ctx }.evaluate_all_checks();
-        if ctx.has_reservation {
+        if ctx.has_reserved_rate_limit {
             // A run is not blocked by its own reservation, but it is by an unresponsive journal.
             check_results.blockers.retain(|blocker| {
                 blocker.check_name != RATE_LIMIT_CHECK_NAME
                     || blocker.unblock_condition == UnblockCondition::JournalWritable
             });
         }
-        self.add_non_exempt_blockers(&mut check_results, &ctx, playbook);
+        self.add_automatic_run_blockers(&mut check_results, &ctx, playbook);
         probes.retain(|(_, kind)| self.settings.enabled_probes.contains(kind));
         PlaybookEvaluation {
             playbook: Arc::clone(playbook),
@@ -307,10 +309,10 @@ impl ClusterEngine {
         if !results.blockers.is_empty() {
             return;
         }
-        let may_be_active =
-            |key: &FindingKey| self.tracked_findings.get(key).is_some_and(TrackedFinding::may_be_active);
+        let is_open_pending_or_unknown =
+            |key: &FindingKey| self.tracked_findings.get(key).is_some_and(TrackedFinding::is_open_pending_or_unknown);
         if let Some((run, finding)) =
-            self.past_runs.recent_repairs.find_unconfirmed_repair(&playbook.name, may_be_active)
+            self.past_runs.recent_repairs.find_unconfirmed_repair(&playbook.name, is_open_pending_or_unknown)
         {
             let finding = finding.to_string();
             let reason = reason!("it is too early to tell whether {run} fixed {finding}", run, finding);
@@ -396,12 +398,11 @@ impl ClusterEngine {
     ) -> Option<MonotonicTime> {
         let (target, kind) = request;
         let latest = self.observation_state.store.latest_observation(target, *kind)?;
-        let timed_out =
-            matches!(&latest.outcome, ProbeOutcome::Unhealthy(failure) if failure.is_process_unresponsive());
+        let timed_out = matches!(&latest.outcome, ProbeOutcome::Failed(failure) if failure.is_process_unresponsive());
         let responded_since = |kind: &ProbeKind| {
             let observation = self.observation_state.store.latest_observation(target, *kind);
             observation.is_some_and(|observation| {
-                observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Healthy(_))
+                observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Succeeded(_))
             })
         };
         let probes_node = |kind: &&ProbeKind| {
@@ -432,7 +433,7 @@ impl ClusterEngine {
         let key = chosen.trigger_finding_key();
         let mut run = ActiveRun {
             id,
-            incident_id: self.incidents.mark_for_immediate_write(&key),
+            incident_id: self.incidents.expedite_write_and_get_id(&key),
             playbook: Arc::clone(&chosen.playbook),
             target_node: chosen.node.clone(),
             operator_request,
@@ -443,7 +444,7 @@ impl ClusterEngine {
             },
             step_index: 0,
             pre_step_boot_time_s: None,
-            pre_step_state: PreStepState::default(),
+            node_state_before_step: NodeStateBeforeStep::default(),
         };
         if run.operator_request.is_some() || chosen.playbook.announcement_lead_time.is_zero() {
             run.start_preflight(&chosen.required_probes, now.monotonic, &mut poll.output);
@@ -464,7 +465,7 @@ impl ClusterEngine {
             });
         }
         self.withdraw_superseded_proposal(&run, poll);
-        self.on_run_started_outside_plan(&run, poll);
+        self.defer_approved_follow_ups_for(&run, poll);
         let id = run.id.clone();
         self.run_state.active_run = Some(run);
         id

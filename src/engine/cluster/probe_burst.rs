@@ -190,7 +190,7 @@ impl BurstScheduler {
         for observation in store.latest_by_node.values().filter_map(|kinds| kinds.get(&ProbeKind::Certificates)) {
             let last_checked = self.renewal_checked_at.get(&observation.target).copied();
             let expired = match &observation.outcome {
-                ProbeOutcome::Healthy(ProbeData::Certificates(certificates)) => {
+                ProbeOutcome::Succeeded(ProbeData::Certificates(certificates)) => {
                     certificates.iter().any(|certificate| certificate.not_after <= now.wall)
                 }
                 // The node's servers may be restarting with the new certificate.
@@ -208,7 +208,7 @@ impl BurstScheduler {
         let not_probed_yet =
             store.latest_by_node.values().filter(|kinds| kinds.get(&ProbeKind::Certificates).is_none());
         for observation in not_probed_yet.filter_map(|kinds| kinds.get(&ProbeKind::CertificateFiles)) {
-            if let ProbeOutcome::Healthy(ProbeData::CertificateFiles(files)) = &observation.outcome
+            if let ProbeOutcome::Succeeded(ProbeData::CertificateFiles(files)) = &observation.outcome
                 && files.iter().any(|file| file.not_after <= now.wall)
                 && self.renewal_checked_at.insert(observation.target.clone(), now.monotonic).is_none()
             {
@@ -311,13 +311,13 @@ fn peer_metrics_probes(
 ) -> Vec<(ProbeTarget, ProbeKind)> {
     let is_port_closed = store
         .latest_observation(target, ProbeKind::EtcdStatus)
-        .is_some_and(|status| status.outcome == ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+        .is_some_and(|status| status.outcome == ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
     if !is_port_closed || settings.enabled_probes.contains(&ProbeKind::NodeServices) {
         return Vec::new();
     }
     let member_id = target.node().and_then(|node| store.etcd_membership.member_id(node));
     let may_confirm = |peer: &ProbeTarget| match store.latest_observation(peer, ProbeKind::EtcdMetrics) {
-        Some(Observation { outcome: ProbeOutcome::Healthy(ProbeData::EtcdMetrics(metrics)), .. }) => {
+        Some(Observation { outcome: ProbeOutcome::Succeeded(ProbeData::EtcdMetrics(metrics)), .. }) => {
             member_id.is_some_and(|id| !metrics.disconnected_peer_ids.contains(&id))
         }
         _ => false,
@@ -339,12 +339,12 @@ fn is_liveness_probe(kind: ProbeKind) -> bool {
 
 /// Whether the target responded, with data or by rejecting defib's credentials.
 fn has_target_answered(outcome: &ProbeOutcome) -> bool {
-    matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)))
+    matches!(outcome, ProbeOutcome::Succeeded(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)))
 }
 
 /// HTTP 429 (Too Many Requests) does not count as a failure, because it must not cause more requests.
 fn has_probe_failed(outcome: &ProbeOutcome) -> bool {
-    let ProbeOutcome::Unhealthy(failure) = outcome else { return false };
+    let ProbeOutcome::Failed(failure) = outcome else { return false };
     !matches!(failure, ProbeFailure::ErrorStatus { code: 429, .. })
 }
 
@@ -403,11 +403,11 @@ mod tests {
     }
 
     fn healthy() -> ProbeOutcome {
-        ProbeOutcome::Healthy(ProbeData::NetworkCheck)
+        ProbeOutcome::Succeeded(ProbeData::NetworkCheck)
     }
 
     fn refused() -> ProbeOutcome {
-        ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)
+        ProbeOutcome::Failed(ProbeFailure::ConnectionRefused)
     }
 
     struct BurstFixture {
@@ -514,7 +514,7 @@ mod tests {
     #[test]
     fn status_429_starts_no_burst() {
         let mut fixture = BurstFixture::new();
-        let busy = ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus { code: 429, detail: String::new() });
+        let busy = ProbeOutcome::Failed(ProbeFailure::ErrorStatus { code: 429, detail: String::new() });
         fixture.observe(&node("cp1"), ProbeKind::Apiserver, 5_000, busy);
         fixture.observe(&ProbeTarget::NetworkCheck("x".to_owned()), ProbeKind::NetworkCheck, 5_000, refused());
         assert_eq!(fixture.bursts.next_probe_round_at(), None);

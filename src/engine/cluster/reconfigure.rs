@@ -43,7 +43,7 @@ impl RemovedProbes {
     pub(super) fn leaves_finding_unverifiable(&self, finding: &TrackedFinding, verdict: &RuleVerdict) -> bool {
         let RuleVerdict::Unknown(reason) = verdict else { return false };
         let removed_at = reason.unconfigured_probe().and_then(|kind| self.removed_at.get(&kind));
-        removed_at.is_some_and(|at| finding.is_detected() && finding.history().last_seen_at.monotonic <= *at)
+        removed_at.is_some_and(|at| finding.is_active_or_recent() && finding.history().last_seen_at.monotonic <= *at)
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) fn available_playbooks(settings: &ClusterSettings, all: &[Arc<Playboo
         if !uses_ssh {
             return Arc::clone(playbook);
         }
-        let test_evidence = playbook.test_evidence.applicable_over_ssh(settings.platform);
+        let test_evidence = playbook.test_evidence.for_ssh_platform(settings.platform);
         Arc::new(Playbook { test_evidence, ..Playbook::clone(playbook) })
     };
     all.iter().filter(|playbook| playbook.is_supported_on(settings.platform, uses_ssh)).map(for_platform).collect()
@@ -123,7 +123,7 @@ impl ClusterEngine {
                 self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
             );
             self.incidents.forget_observations();
-            self.past_runs.escalations.keep_failures_until_probed_again();
+            self.past_runs.escalations.mark_failures_unconfirmed();
             self.status = ClusterStatus::default();
         }
         let ObservationState { store, component_evidence, removed_probes, .. } = &mut self.observation_state;
@@ -155,7 +155,7 @@ impl ClusterEngine {
         self.status.rate_limit_usage = Arc::default();
         // Evaluate the cluster again, without waiting for the next regular poll.
         self.poll_schedule.has_new_event = true;
-        self.poll_schedule.can_defer_minor_observations = false;
+        self.poll_schedule.has_no_pending_fault_or_run = false;
         self.poll_schedule.steady_state.reset();
     }
 }

@@ -18,15 +18,15 @@ pub(super) const RENEWAL_PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::Certificates,
 
 /// The state of the target node just before a step.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PreStepState {
+pub(crate) struct NodeStateBeforeStep {
     is_apiserver_ready: bool,
     container_ids: Vec<String>,
 }
 
-impl PreStepState {
-    pub(super) fn of_node(view: &ClusterView<'_>, node: &NodeName) -> PreStepState {
+impl NodeStateBeforeStep {
+    pub(super) fn of_node(view: &ClusterView<'_>, node: &NodeName) -> NodeStateBeforeStep {
         let container_ids = running_containers(view, node).map(|container| container.id.clone()).collect();
-        PreStepState { is_apiserver_ready: view.is_apiserver_ready(node), container_ids }
+        NodeStateBeforeStep { is_apiserver_ready: view.is_apiserver_ready(node), container_ids }
     }
 }
 
@@ -53,7 +53,7 @@ impl ClusterEngine {
         if view.platform().is_k3s_or_rke2() && !view.etcd_serves_linearizable_reads(node) {
             return Some("is still waiting for etcd");
         }
-        let before = &run.pre_step_state;
+        let before = &run.node_state_before_step;
         let controllers = || {
             let names = [CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME];
             running_containers(view, node).filter(move |container| names.contains(&container.name.as_str()))

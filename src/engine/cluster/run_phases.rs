@@ -10,7 +10,7 @@ use super::active_run::{
     require_probe_results_since,
 };
 use super::playbook_selection::PlaybookEvaluation;
-use super::renewal_verification::PreStepState;
+use super::renewal_verification::NodeStateBeforeStep;
 use super::{ClusterEngine, PollContext};
 use crate::action::{Action, ActionRiskLevel, VmLocation};
 use crate::diagnosis::machine::{frozen, unreachable};
@@ -41,17 +41,13 @@ impl ClusterEngine {
         let is_running = self.run_state.active_run.as_ref().is_some_and(|run| {
             run.has_reserved_rate_limit() && run.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine
         });
-        let unverified_age = self.past_runs.action_ledger.unfinished_run_step_age(
-            &self.id,
-            ActionRiskLevel::InterruptsMachine,
-            None,
-            now,
-        );
+        let unverified_age =
+            self.past_runs.action_ledger.orphaned_step_age(&self.id, ActionRiskLevel::InterruptsMachine, None, now);
         is_running || unverified_age.is_some_and(|age| age < UNVERIFIED_DISRUPTION_TIMEOUT)
     }
 
     /// Returns the ages of the runs that took a machine down in this cluster, or may have.
-    pub(crate) fn disruption_ages(&self, now: ClockReading) -> impl Iterator<Item = std::time::Duration> {
+    pub(crate) fn disruptive_run_ages(&self, now: ClockReading) -> impl Iterator<Item = std::time::Duration> {
         self.past_runs.action_ledger.disruptive_run_ages(now)
     }
 
@@ -175,7 +171,7 @@ impl ClusterEngine {
         };
         let machine = self.cluster_view(poll).node_probe_data::<MachineMetrics>(&run.target_node);
         run.pre_step_boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
-        run.pre_step_state = PreStepState::of_node(&self.cluster_view(poll), &run.target_node);
+        run.node_state_before_step = NodeStateBeforeStep::of_node(&self.cluster_view(poll), &run.target_node);
         let action = self.resolve_action(action, &run.target_node, poll);
         self.watch_for_regression(&run, &action, poll);
         self.dispatch_step(&run, run.step_index, action, poll);
@@ -271,7 +267,7 @@ impl ClusterEngine {
     ) -> Option<ActiveRun> {
         // The run may have begun in the same poll that opened its incident.
         if run.incident_id.is_none() {
-            run.incident_id = self.incidents.mark_for_immediate_write(&run.trigger_finding_key());
+            run.incident_id = self.incidents.expedite_write_and_get_id(&run.trigger_finding_key());
         }
         let mutating_index = run.mutating_step_index();
         self.start_read_only_steps(&run, 0..mutating_index.unwrap_or(run.playbook.steps.len()), poll);

@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::active_run::ActiveRun;
-use super::approved_plan::{PlanOrigin, clears_within_plan_ttl};
+use super::approved_plan::{PlanOrigin, clears_before_approval_expires};
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
 use crate::action::ActionRiskLevel;
 use crate::interface::command::{
-    CommandReply, ManualRunExemptions, ManualRunOptions, RecoveryPreview, RecoveryRequest,
+    ChecksRelaxedForOperator, CommandReply, ManualRunOptions, RecoveryPreview, RecoveryRequest,
 };
 use crate::interface::record::{JournalRecord, RecordedCommand};
 use crate::interface::settings::OperatingMode;
@@ -77,7 +77,7 @@ impl PendingProposal {
             ignore_limits: false,
             allows_manual_only_playbook: false,
             declared_failed_nodes: Vec::new(),
-            exemptions: ManualRunExemptions::AllExceptMaintenanceCheck,
+            exemptions: ChecksRelaxedForOperator::AllExceptMaintenanceCheck,
         }
     }
 
@@ -117,7 +117,7 @@ fn proposed_follow_ups(
             && (evaluation.playbook.name == first.playbook.name
                 || evaluation.playbook.test_evidence.is_lab_tested_or_read_only())
             && blockers.iter().any(is_approval)
-            && blockers.iter().all(|blocker| is_approval(blocker) || clears_within_plan_ttl(blocker, now))
+            && blockers.iter().all(|blocker| is_approval(blocker) || clears_before_approval_expires(blocker, now))
     };
     let to_follow_up = |evaluation: &PlaybookEvaluation| FollowUpRun {
         playbook: evaluation.playbook.name.clone(),

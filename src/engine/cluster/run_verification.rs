@@ -85,13 +85,13 @@ impl ClusterEngine {
 
     /// A pending or unknown finding does not count as cleared.
     fn is_cleared(&self, key: &FindingKey) -> bool {
-        self.tracked_findings.get(key).is_some_and(|finding| !finding.may_be_active())
+        self.tracked_findings.get(key).is_some_and(|finding| !finding.is_open_pending_or_unknown())
     }
 
     /// Returns why the node is not serving although the run's findings may have cleared, as text to append to the
     /// node's name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server.
     fn remaining_problem(&self, view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
-        if run.playbook.moves_leader_before_repair() {
+        if run.playbook.is_preparatory_leader_move() {
             return remaining_leader_move_problem(view, &run.target_node);
         }
         // `vip-split` also clears if all of defib's connections happen to reach the same holder.
@@ -173,7 +173,7 @@ impl ClusterEngine {
                 "the API server on {} is ready, but the VIP is on {holder}, where the API server is not ready",
                 run.target_node
             );
-            self.on_run_helped(&run.id, now.monotonic);
+            self.continue_approved_plan_after(&run.id, now.monotonic);
             poll.journal_batch.records.push(JournalRecord::run_ended(run.id, RunOutcome::PartiallyRecovered, text));
             return None;
         }
@@ -199,7 +199,7 @@ impl ClusterEngine {
         }
         let text = self.describe_recovery(&run, since.duration_since(step_ended_at));
         self.past_runs.recent_repairs.record_successful_run(&run.id, &run.playbook, &run.target_node, now.monotonic);
-        self.on_run_helped(&run.id, now.monotonic);
+        self.continue_approved_plan_after(&run.id, now.monotonic);
         poll.journal_batch.records.push(JournalRecord::run_ended(run.id.clone(), RunOutcome::Recovered, text));
         None
     }
@@ -247,7 +247,7 @@ impl ClusterEngine {
     fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
         let verification = &run.playbook.verification;
         let mut text = verification.describe_resolved_state(&run.target_node);
-        if run.playbook.moves_leader_before_repair() {
+        if run.playbook.is_preparatory_leader_move() {
             return format!("{} is now an etcd follower, and can be repaired after its cooldown", run.target_node);
         }
         if elapsed >= MIN_REPORTED_RECOVERY_TIME {

@@ -29,12 +29,12 @@ impl ClusterEngine {
         let now = poll.now;
         let findings = self.findings_for_status(open_findings, now);
         let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open_findings.contains_key(key));
-        let flapping_absent = open_findings.absent_intermittent_findings.iter().chain(absent).cloned().collect();
+        let flapping_absent = open_findings.currently_clear_flapping_findings.iter().chain(absent).cloned().collect();
         // A flapping quorum does not count as lost.
         let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
             key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer().open_since().is_some()
         };
-        let quorum_lost = self.tracked_findings.detected().any(is_quorum_lost);
+        let quorum_lost = self.tracked_findings.active_or_recent().any(is_quorum_lost);
         let mut status = ClusterStatus {
             evaluated_at: now,
             topology: ControlPlaneTopology {
@@ -43,7 +43,7 @@ impl ClusterEngine {
             },
             detected_platform: self.cluster_view(poll).detected_platform(),
             findings,
-            finding_contexts: self.finding_contexts(open_findings, poll),
+            finding_facts_and_steps: self.finding_facts_and_steps(open_findings, poll),
             currently_clear_flapping_findings: flapping_absent,
             fault_on_node_majority: None,
             is_own_network_down: poll.fleet.network_check_address_count > 0
@@ -52,10 +52,10 @@ impl ClusterEngine {
             open_incidents: self.incidents.open_incidents(),
             recent_outage_count: 0,
             latest_outage: None,
-            pending_findings: self.tracked_findings.detected_keys_where(TrackedFinding::is_pending).collect(),
+            pending_findings: self.tracked_findings.active_keys_where(TrackedFinding::is_pending).collect(),
             findings_from_unauthenticated_logs: self
                 .tracked_findings
-                .detected_keys_where(TrackedFinding::has_only_unauthenticated_evidence)
+                .active_keys_where(TrackedFinding::has_only_unauthenticated_evidence)
                 .collect(),
             playbook_decisions: evaluations.into_iter().map(to_playbook_decision).collect(),
             rate_limit_usage: self.limit_usage(now),
@@ -84,7 +84,7 @@ impl ClusterEngine {
             component_evidence: Arc::clone(&self.status.component_evidence),
         };
         status.fault_on_node_majority =
-            status.root_cause().and_then(|root| self.find_shared_fault(root, open_findings));
+            status.root_cause().and_then(|root| self.find_fault_on_node_majority(root, open_findings));
         status
     }
 
@@ -107,7 +107,7 @@ impl ClusterEngine {
         let lease_probes = [ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects];
         let lacks_leases = !lease_probes.iter().any(|kind| self.settings.enabled_probes.contains(kind));
         for (key, tracked) in self.tracked_findings.iter() {
-            let mut reason = tracked.reportable_unknown_reason();
+            let mut reason = tracked.unknown_reason_for_status();
             if lacks_leases && tracked.rule.has_tag(RuleTag::NeedsLeaseToDetectHang) {
                 reason.get_or_insert(Cow::Owned(UnknownVerdictReason::NotConfigured(ProbeKind::LeaderLeasesFromEtcd)));
             }

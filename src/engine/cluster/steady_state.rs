@@ -74,14 +74,14 @@ impl ClusterEngine {
             tracked.rule.severity == Severity::Advice && (is_lasting || fleet.is_defib_overloaded)
         };
         let status = &self.status;
-        self.poll_schedule.can_defer_minor_observations
-            && self.tracked_findings.detected().all(is_advice_that_can_wait)
+        self.poll_schedule.has_no_pending_fault_or_run
+            && self.tracked_findings.active_or_recent().all(is_advice_that_can_wait)
             && self.past_runs.action_ledger.is_empty()
             && status.open_incidents.is_empty()
             && status.playbook_decisions.is_empty()
             && status.active_pauses.is_empty()
             && status.is_journal_available
-            && !self.observation_state.store.iter().any(|latest| matches!(latest.outcome, ProbeOutcome::Unhealthy(_)))
+            && !self.observation_state.store.iter().any(|latest| matches!(latest.outcome, ProbeOutcome::Failed(_)))
     }
 
     /// Returns whether a stored observation needs a poll, or `None` outside the steady state. `node_index` is the
@@ -98,7 +98,7 @@ impl ClusterEngine {
             ObservationChange::Unchanged => Some(false),
             ObservationChange::NotComparable | ObservationChange::Significant => Some(true),
             // Any rule about the kernel log may also read the forwarded lines.
-            _ if kind == ProbeKind::Logs => Some(true),
+            _ if kind == ProbeKind::ReceivedLogs => Some(true),
             ObservationChange::VolatileValues | ObservationChange::LeaseAges => {
                 let view = self.cluster_view_at(now, fleet);
                 let node = node_index.and_then(|index| self.settings.nodes.get(index));

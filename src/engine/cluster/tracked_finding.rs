@@ -131,7 +131,7 @@ impl TrackedFinding {
     }
 
     /// Returns this finding's node in the causal graph.
-    pub(crate) fn causal_node<'a>(&self, key: &'a FindingKey) -> CausalGraphNode<'a> {
+    pub(crate) fn causal_graph_node<'a>(&self, key: &'a FindingKey) -> CausalGraphNode<'a> {
         let (onset, onset_or_last_severe_at) = self.history().onset_and_last_severe_at.unwrap_or_default();
         CausalGraphNode {
             key,
@@ -188,7 +188,7 @@ impl TrackedFinding {
     /// Returns why the finding is unknown. A pending condition that was clear before may be a blip and is not shown
     /// until it opens. One that was present at the first evaluation, or the first after a gap, is unknown until it
     /// opens.
-    pub(crate) fn reportable_unknown_reason(&self) -> Option<Cow<'_, UnknownVerdictReason>> {
+    pub(crate) fn unknown_reason_for_status(&self) -> Option<Cow<'_, UnknownVerdictReason>> {
         let is_pending = !self.was_known_clear && self.debouncer().pending_since().is_some();
         if self.last_unknown_reason.is_none() && is_pending {
             return Some(Cow::Owned(UnknownVerdictReason::PendingDebounce(self.history().latest_evidence.clone())));
@@ -207,7 +207,7 @@ impl TrackedFinding {
     }
 
     /// Whether the finding is open, pending or unknown.
-    pub(crate) fn may_be_active(&self) -> bool {
+    pub(crate) fn is_open_pending_or_unknown(&self) -> bool {
         self.debouncer().open_or_pending_since().is_some() || self.last_unknown_reason.is_some()
     }
 
@@ -217,7 +217,7 @@ impl TrackedFinding {
     }
 
     /// Whether the finding is raised, pending or open, or has closed before and may count as recurring.
-    pub(super) fn is_detected(&self) -> bool {
+    pub(super) fn is_active_or_recent(&self) -> bool {
         let Some(history) = &self.history else { return false };
         self.is_raised
             || history.debouncer.pending_since().is_some()
@@ -234,7 +234,7 @@ impl TrackedFinding {
 
     /// Whether the finding is flapping and currently absent.
     pub(crate) fn is_flapping_and_absent(&self) -> bool {
-        self.open_since().is_some() && !self.is_open_ignoring_flapping() && !self.may_be_active()
+        self.open_since().is_some() && !self.is_open_ignoring_flapping() && !self.is_open_pending_or_unknown()
     }
 
     /// Discards the flaps and recurrences before `at`, when their cause was repaired.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::fault_scope::FaultScope;
-use super::{NodeReports, systemd_unit_state};
+use super::{NodeLogsAndConfigs, systemd_unit_state};
 use crate::interface::component_evidence::{ConfigDifference, DifferenceKind, NodeDifference};
 use crate::observation::{
     ClusterChange, ClusterChangeKind, ConfigSummary, MachineMetrics, NodeName, NodeProgram, ServiceState,
@@ -78,7 +78,7 @@ pub(super) fn find_config_change(
 /// Returns the differences of the first failing node that has any.
 pub(super) fn compare_with_healthy_nodes(
     fault: &FaultScope,
-    nodes: &BTreeMap<NodeName, NodeReports>,
+    nodes: &BTreeMap<NodeName, NodeLogsAndConfigs>,
     store: &ObservationStore,
 ) -> Vec<NodeDifference> {
     for node in &fault.failing_nodes {
@@ -95,11 +95,11 @@ pub(super) fn compare_with_healthy_nodes(
 fn find_config_differences(
     node: &NodeName,
     fault: &FaultScope,
-    nodes: &BTreeMap<NodeName, NodeReports>,
+    nodes: &BTreeMap<NodeName, NodeLogsAndConfigs>,
     store: &ObservationStore,
 ) -> Vec<DifferenceKind> {
     let mut kinds = Vec::new();
-    for (_, program) in fault.logs.keys().filter(|(affected, _)| affected == node) {
+    for (_, program) in fault.relevant_logs.keys().filter(|(affected, _)| affected == node) {
         let config_on = |node: &NodeName| nodes.get(node)?.configs.get(program).map(|(_, config)| config);
         let healthy = Vec::from_iter(fault.healthy_nodes.iter().filter_map(config_on));
         let (Some(actual), [first, others @ ..]) = (config_on(node), &healthy[..]) else { continue };

@@ -25,7 +25,7 @@ pub(super) struct FaultScope {
     pub(super) failing_nodes: BTreeSet<NodeName>,
     pub(super) healthy_nodes: BTreeSet<NodeName>,
     pub(super) nodes_without_apiserver: BTreeSet<NodeName>,
-    pub(super) logs: BTreeMap<(NodeName, NodeProgram), LogRelevance>,
+    pub(super) relevant_logs: BTreeMap<(NodeName, NodeProgram), LogRelevance>,
     /// When defib first observed the fault.
     pub(super) began_at: UnixMs,
     /// The fault was present when defib started, so it may have begun long before `began_at`.
@@ -55,7 +55,7 @@ impl FaultScope {
             failing_nodes: BTreeSet::new(),
             healthy_nodes: BTreeSet::new(),
             nodes_without_apiserver: BTreeSet::new(),
-            logs: BTreeMap::new(),
+            relevant_logs: BTreeMap::new(),
             began_at,
             predates_monitoring: began_at <= monitored_since.later_by(STARTUP_PERIOD),
         };
@@ -90,7 +90,7 @@ impl FaultScope {
         relevance: LogRelevance,
     ) {
         for program in programs {
-            self.logs.entry((node.clone(), *program)).or_insert(relevance);
+            self.relevant_logs.entry((node.clone(), *program)).or_insert(relevance);
         }
     }
 }

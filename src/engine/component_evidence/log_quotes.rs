@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::fault_scope::{FaultScope, LogRelevance};
-use super::{NodeReports, systemd_unit_state};
+use super::{NodeLogsAndConfigs, systemd_unit_state};
 use crate::interface::component_evidence::LogQuote;
 use crate::observation::{ErrorClass, LogLevel, LogMessage, LogSummary, NodeName, NodeProgram, ServiceState};
 use crate::state::store::ObservationStore;
@@ -33,13 +33,13 @@ const SAME_ERROR_PERCENT: usize = 70;
 
 pub(super) fn select_quotes(
     fault: &FaultScope,
-    series_began_at: UnixMs,
-    nodes: &BTreeMap<NodeName, NodeReports>,
+    fault_series_began_at: UnixMs,
+    nodes: &BTreeMap<NodeName, NodeLogsAndConfigs>,
     store: &ObservationStore,
 ) -> Vec<LogQuote> {
-    let background = find_background_messages(fault, series_began_at, nodes);
+    let background = find_background_messages(fault, fault_series_began_at, nodes);
     let mut candidates = Vec::new();
-    for ((node, program), relevance) in &fault.logs {
+    for ((node, program), relevance) in &fault.relevant_logs {
         let Some(reports) = nodes.get(node) else { continue };
         let Some((read_at, log)) = reports.logs.get(program) else { continue };
         let unit_state = systemd_unit_state(store, node, *program);
@@ -96,10 +96,10 @@ pub(super) fn select_quotes(
 /// logs too. If the start of the fault is unknown, returns only the latter.
 fn find_background_messages(
     fault: &FaultScope,
-    series_began_at: UnixMs,
-    nodes: &BTreeMap<NodeName, NodeReports>,
+    fault_series_began_at: UnixMs,
+    nodes: &BTreeMap<NodeName, NodeLogsAndConfigs>,
 ) -> BTreeSet<u64> {
-    let began_at = series_began_at.clamp(fault.began_at.earlier_by(MAX_SERIES_LOOKBACK), fault.began_at);
+    let began_at = fault_series_began_at.clamp(fault.began_at.earlier_by(MAX_SERIES_LOOKBACK), fault.began_at);
     let mut background = BTreeSet::new();
     for (node, reports) in nodes {
         if fault.predates_monitoring && !fault.healthy_nodes.contains(node) {
@@ -107,14 +107,16 @@ fn find_background_messages(
         }
         if fault.healthy_nodes.contains(node) {
             // A healthy etcd member reports the faults of its peers.
-            let unrelated =
-                reports.logs.iter().filter(|(program, _)| !fault.logs.contains_key(&(node.clone(), **program)));
+            let unrelated = reports
+                .logs
+                .iter()
+                .filter(|(program, _)| !fault.relevant_logs.contains_key(&(node.clone(), **program)));
             background.extend(unrelated.flat_map(|(_, (_, log))| &log.messages).map(|message| message.fingerprint));
         }
         let current = reports.logs.values().flat_map(|(read_at, log)| {
             log.messages.iter().map(|message| (message.fingerprint, read_at.earlier_by(message.first_occurrence_age)))
         });
-        for (fingerprint, first_at) in current.chain(reports.messages_while_healthy.clone()) {
+        for (fingerprint, first_at) in current.chain(reports.first_logged_at_while_healthy.clone()) {
             if fault.predates_monitoring || first_at < began_at.earlier_by(MAX_LEAD_TIME) {
                 background.insert(fingerprint);
             }

@@ -164,11 +164,11 @@ pub enum FailureMode {
     /// Present but unresponsive. Any fault in a dependency explains that. Stops dependents.
     Unresponsive,
     /// Exhausted or reporting errors. Makes a fault of direct dependents likely.
-    ExhaustedOrErroring,
+    ResourceExhaustedOrFaulty,
     /// Too slow. Makes a fault of direct dependents likely.
     Slow,
     /// Explained by any fault in a dependency; explains nothing itself.
-    SymptomOnly,
+    SymptomOfOtherFault,
     /// Has neither a cause nor an effect.
     UnrelatedToOtherFindings,
 }
@@ -352,7 +352,7 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
     let makes_effect_likely = match (cause.failure_mode, effect.failure_mode) {
         (_, FailureMode::Unavailable) => false,
         (FailureMode::Slow, FailureMode::Exited) => effect.layer() >= StackLayer::Apiserver,
-        (FailureMode::ExhaustedOrErroring | FailureMode::Slow, _) => true,
+        (FailureMode::ResourceExhaustedOrFaulty | FailureMode::Slow, _) => true,
         _ => false,
     };
     if is_direct_dependency && makes_effect_likely { Some(CausalLink::IfCauseRecentOrSevere) } else { None }

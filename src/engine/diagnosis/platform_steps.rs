@@ -205,14 +205,15 @@ impl DiagnosisRule {
             return vec![CHECK_SQL_DATASTORE];
         }
         let platform = if is_etcd_rule { environment.etcd_platform() } else { environment.platform };
-        let templates =
-            if let Some(steps) = self.steps_for_facts(vars.observed_node_conditions, platform == Platform::Talos) {
-                steps
-            } else if platform == Platform::Talos || self.kubeadm_steps_override.is_empty() {
-                self.troubleshooting_steps
-            } else {
-                self.kubeadm_steps_override
-            };
+        let templates = if let Some(steps) =
+            self.steps_for_conditions(vars.observed_node_conditions, platform == Platform::Talos)
+        {
+            steps
+        } else if platform == Platform::Talos || self.kubeadm_steps_override.is_empty() {
+            self.troubleshooting_steps
+        } else {
+            self.kubeadm_steps_override
+        };
         let mut steps = Vec::new();
         for step in templates.iter().filter(|step| vars.is_step_needed(step)) {
             if let Some(step) = environment.adapt_step(platform, step)

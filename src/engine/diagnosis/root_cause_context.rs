@@ -10,8 +10,8 @@ mod steps;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use self::steps::is_superseded_by_log_quote;
-use self::steps::{ContextSteps, StepPlacement};
+pub use self::steps::is_redundant_if_log_shows_cause;
+use self::steps::{EvidenceSpecificSteps, StepPlacement};
 use super::{ClusterEnvironment, DiagnosisRule, TemplateVars};
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
@@ -31,7 +31,7 @@ pub struct FindingContext {
     pub facts: Vec<String>,
     /// The condition keeps recurring, but each occurrence is shorter than the rule's delay for opening a finding.
     pub is_intermittent: bool,
-    steps: Option<&'static ContextSteps>,
+    steps: Option<&'static EvidenceSpecificSteps>,
 }
 
 /// An open finding that no other open finding has caused, with its history.
@@ -47,11 +47,11 @@ pub(crate) struct RootCauseCandidate<'a> {
 }
 
 impl RootCauseCandidate<'_> {
-    fn is_any_of(&self, rules: &[&DiagnosisRule]) -> bool {
+    fn is_raised_by_any_of(&self, rules: &[&DiagnosisRule]) -> bool {
         rules.iter().any(|rule| rule.name == self.rule.name)
     }
 
-    fn persists_by_itself(&self) -> bool {
+    fn is_old_without_external_cause(&self) -> bool {
         self.age >= PERSISTENT_FAULT_AGE && !self.had_cause_in_other_component
     }
 }
@@ -76,14 +76,14 @@ impl FindingContext {
     }
 
     /// The first suggestion wins, so callers begin with the most specific evidence.
-    fn suggest(&mut self, steps: &'static ContextSteps) {
+    fn suggest_steps_unless_set(&mut self, steps: &'static EvidenceSpecificSteps) {
         self.steps.get_or_insert(steps);
     }
 }
 
 impl DiagnosisRule {
     /// Like [`DiagnosisRule::next_steps`], with the steps from this rule's entry in `contexts`.
-    pub fn next_steps_in_context(
+    pub fn situation_specific_next_steps(
         &self,
         contexts: &[FindingContext],
         environment: ClusterEnvironment,
@@ -94,16 +94,16 @@ impl DiagnosisRule {
             context.key.rule_name == self.name && context.key.subject.node().map(String::as_str) == vars.node
         });
         let Some(suggested) = context.and_then(|context| context.steps) else { return steps };
-        let added = suggested.adapt(self, environment, vars);
+        let added = suggested.adapt_to_platform(self, environment, vars);
 
         let index = match suggested.placement {
-            StepPlacement::Instead => return added,
+            StepPlacement::ReplaceRuleSteps => return added,
             StepPlacement::First => 0,
             // Without SSH, defib cannot rule out the kubelet, which the second step checks.
-            StepPlacement::AfterLogs if environment.platform == Platform::Kubeadm && !environment.uses_ssh => {
+            StepPlacement::AfterReadLogSteps if environment.platform == Platform::Kubeadm && !environment.uses_ssh => {
                 steps.len().saturating_sub(1)
             }
-            StepPlacement::Second | StepPlacement::AfterLogs => steps.len().min(1),
+            StepPlacement::Second | StepPlacement::AfterReadLogSteps => steps.len().min(1),
         };
         steps.splice(index..index, added);
         let mut seen = BTreeSet::new();

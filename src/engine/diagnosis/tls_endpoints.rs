@@ -241,7 +241,7 @@ pub(crate) fn wrong_local_clock_evidence(view: &ClusterView<'_>) -> Option<Strin
 
 /// Returns the verdict of a rule that found no TLS fault. That proves nothing unless a server responded, even one that
 /// rejects defib or is not trusted.
-pub(crate) fn absent_if_any_server_responds(view: &ClusterView<'_>) -> RuleVerdict {
+pub(crate) fn verdict_when_no_tls_fault_found(view: &ClusterView<'_>) -> RuleVerdict {
     let responded = |server: &&TlsEndpoint, node: &NodeName| {
         server.latest_direct_probe_result(view, node).is_some_and(ProbeLookup::has_machine_responded)
     };

@@ -27,7 +27,7 @@ fn absent_if_vip_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
     if lookup.probe_data().is_none() {
         return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
     }
-    if view.observations.sample_windows.last_vip_holder_by_certificate().is_none() {
+    if view.observations.probe_history.last_vip_holder_by_certificate().is_none() {
         return RuleVerdict::Unknown(reason!("defib cannot determine which node holds the VIP").into());
     }
     RuleVerdict::ConditionAbsent

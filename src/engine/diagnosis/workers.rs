@@ -126,7 +126,7 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding_name: &str) -> Op
 /// Returns the worker that this finding affects most.
 fn worst_worker<'a>(workers: &'a WorkerPool, finding_name: &str) -> Option<&'a WorkerNode> {
     let max_by = |metric: fn(&WorkerNode) -> Option<f64>| {
-        let scored = workers.lost_or_recently_flapped_workers().filter_map(|worker| Some((metric(worker)?, worker)));
+        let scored = workers.not_ready_or_flapping_workers().filter_map(|worker| Some((metric(worker)?, worker)));
         scored.reduce(|best, next| if next.0 > best.0 { next } else { best }).map(|(_, worker)| worker)
     };
     if finding_name == many_not_reporting::RULE.name {
@@ -134,7 +134,7 @@ fn worst_worker<'a>(workers: &'a WorkerPool, finding_name: &str) -> Option<&'a W
     } else if finding_name == flapping::RULE.name {
         max_by(|worker| u32::try_from(worker.readiness_change_count).ok().map(f64::from))
     } else if finding_name == memory_short::RULE.name {
-        workers.lost_or_recently_flapped_workers().find(|worker| memory_short::is_low_on_memory(worker))
+        workers.not_ready_or_flapping_workers().find(|worker| memory_short::is_low_on_memory(worker))
     } else if finding_name == cpu_starved::RULE.name {
         max_by(cpu_starved::cpu_pressure_percent)
     } else if finding_name == vm_exited_unexpectedly::RULE.name {

@@ -64,8 +64,8 @@ impl EtcdCopySource {
 /// Builds the restore plan. Returns `None` if enough voters respond for a quorum: they only have to elect a leader, and
 /// no data is lost.
 pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePlan> {
-    let last_report = |node: &NodeName| view.observations.etcd_membership.last_report(node);
-    let is_voter = |node: &&NodeName| !last_report(node).is_some_and(|report| report.is_learner);
+    let last_member_status = |node: &NodeName| view.observations.etcd_membership.last_member_status(node);
+    let is_voter = |node: &&NodeName| !last_member_status(node).is_some_and(|report| report.is_learner);
     let voters: Vec<&NodeName> = view.etcd_nodes().filter(is_voter).collect();
     let mut unresponsive_nodes: Vec<NodeName> = voters
         .iter()
@@ -82,14 +82,14 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
     unresponsive_nodes.retain(|node| !view.observations.etcd_membership.was_removed(node));
     let copy_on = |&node: &&NodeName| EtcdDataCopy {
         node: node.clone(),
-        last_raft_index: last_report(node).map(|report| {
+        last_raft_index: last_member_status(node).map(|report| {
             (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.reported_at)))
         }),
         retrieval_method: copy_source(view, node),
     };
     let mut data_copies: Vec<EtcdDataCopy> = voters.iter().map(copy_on).collect();
     data_copies.sort_by_key(|copy| (Reverse(copy.last_raft_index.map(|(index, _)| index)), copy.retrieval_method));
-    let source_node = match incomparable_reason(view, &voters, last_report) {
+    let source_node = match incomparable_reason(view, &voters, last_member_status) {
         Some(reason) => Err(reason),
         None => {
             newest_readable_copy(view, &data_copies).and_then(|best| check_partitioned_members(view, &voters, best))
@@ -116,9 +116,9 @@ fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopySource {
 fn incomparable_reason(
     view: &ClusterView<'_>,
     voters: &[&NodeName],
-    last_report: impl Fn(&NodeName) -> Option<EtcdMemberReport>,
+    last_member_status: impl Fn(&NodeName) -> Option<EtcdMemberReport>,
 ) -> Option<String> {
-    if let Some(corrupt) = voters.iter().find(|node| last_report(node).is_some_and(|report| report.is_corrupt)) {
+    if let Some(corrupt) = voters.iter().find(|node| last_member_status(node).is_some_and(|report| report.is_corrupt)) {
         return Some(format!("etcd on {corrupt} reported data corruption. Compare the data of all members manually"));
     }
     // A voter without a name has never started, so it has no data.
@@ -131,11 +131,11 @@ fn incomparable_reason(
             return Some(format!("the state of etcd on {node} is unknown ({cause}), and it may have newer data"));
         }
     }
-    if let Some(unresponsive) = voters.iter().find(|node| last_report(node).is_none()) {
+    if let Some(unresponsive) = voters.iter().find(|node| last_member_status(node).is_none()) {
         return Some(format!("etcd on {unresponsive} has never responded to defib and may have newer data"));
     }
     let cluster_ids: BTreeSet<u64> =
-        voters.iter().filter_map(|node| last_report(node)).map(|report| report.cluster_id).collect();
+        voters.iter().filter_map(|node| last_member_status(node)).map(|report| report.cluster_id).collect();
     let cluster_ids: Vec<String> = cluster_ids.iter().filter(|id| **id != 0).map(|id| format!("{id:x}")).collect();
     if cluster_ids.len() > 1 {
         return Some(format!("the etcd members belong to different clusters ({})", cluster_ids.join(", ")));
@@ -146,7 +146,7 @@ fn incomparable_reason(
 /// Returns `best` unless a member that responds neither to defib nor to the member with the best copy may still be
 /// serving clients behind a network partition. In that case the recommendation is conditional.
 fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best: NodeName) -> Result<NodeName, String> {
-    let unresponsive = voters.iter().filter(|node| voter_state::is_unreachable_only_from_defib(view, node));
+    let unresponsive = voters.iter().filter(|node| voter_state::may_be_running_but_unreachable(view, node));
     let unresponsive: Vec<&str> = unresponsive.map(|node| node.as_str()).collect();
     if unresponsive.is_empty() {
         return Ok(best);

@@ -96,8 +96,8 @@ impl CausalGraphNode<'_> {
         let is_order_unknown = is_immediate && self.last_absent_at.is_none() && effect.last_absent_at.is_none();
         let lag = if is_severe && is_order_unknown { METRICS_LAG } else { lag };
         let is_earlier =
-            self.onset_at <= effect.onset_at.later_by(lag) && !effect.causal_link_modifiers.evidence_names_cause;
-        !self.causal_link_modifiers.is_too_minor_for_cause
+            self.onset_at <= effect.onset_at.later_by(lag) && !effect.causal_link_modifiers.evidence_names_own_cause;
+        !self.causal_link_modifiers.is_too_minor_to_be_cause
             && self.link_to(effect).is_some_and(|link| match link {
                 CausalLink::RegardlessOfOrder => true,
                 CausalLink::IfCauseEarlier => is_earlier,
@@ -107,9 +107,9 @@ impl CausalGraphNode<'_> {
             })
     }
 
-    /// Returns the link in the causal map, or the one that [`CausalLinkModifiers::can_block_etcd_logging`] adds.
+    /// Returns the link in the causal map, or the one that [`CausalLinkModifiers::can_hang_etcd`] adds.
     fn link_to(&self, effect: &CausalGraphNode<'_>) -> Option<CausalLink> {
-        let blocks_etcd = self.causal_link_modifiers.can_block_etcd_logging
+        let blocks_etcd = self.causal_link_modifiers.can_hang_etcd
             && (effect.rule.component, effect.rule.failure_mode) == (Component::EtcdMember, FailureMode::Unresponsive);
         if blocks_etcd { Some(CausalLink::IfCauseEarlier) } else { causal_map::causal_link(self.rule, effect.rule) }
     }
@@ -197,7 +197,7 @@ pub struct FindingGraph {
     /// the fault on its node that keeps defib from observing it, if there is one.
     pub(crate) stale_contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
     /// Intermittent findings that are currently absent.
-    pub(crate) absent_intermittent_findings: BTreeSet<FindingKey>,
+    pub(crate) currently_clear_flapping_findings: BTreeSet<FindingKey>,
     /// Each finding's onset, according to its evidence, and all its causes.
     onset_and_causes: BTreeMap<FindingKey, (SignedMonotonicTime, Vec<FindingKey>)>,
     /// For each finding, the faults that would also cause it but began later. They belong to the same incident.
@@ -232,7 +232,7 @@ impl FindingGraph {
                     is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
                     prevents_etcd_start: kubelet_starts_etcd
                         && (rule.component, rule.failure_mode) == (Component::Kubelet, FailureMode::Exited),
-                    can_block_etcd_logging: kubelet_starts_etcd && rule.component == Component::ContainerRuntime,
+                    can_hang_etcd: kubelet_starts_etcd && rule.component == Component::ContainerRuntime,
                     ..CausalLinkModifiers::default()
                 },
             })
@@ -248,12 +248,12 @@ impl FindingGraph {
     pub(crate) fn new(
         open_since: BTreeMap<FindingKey, MonotonicTime>,
         stale_contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
-        absent_intermittent_findings: BTreeSet<FindingKey>,
+        currently_clear_flapping_findings: BTreeSet<FindingKey>,
     ) -> FindingGraph {
         FindingGraph {
             open_since,
             stale_contradicted_findings,
-            absent_intermittent_findings,
+            currently_clear_flapping_findings,
             onset_and_causes: BTreeMap::new(),
             later_faults: BTreeMap::new(),
         }
@@ -337,13 +337,13 @@ impl FindingGraph {
     }
 
     /// Returns the causes of `effect`, and the later faults that must also end before it can.
-    pub(super) fn contributing_faults(&self, effect: &FindingKey) -> impl Iterator<Item = &FindingKey> {
+    pub(super) fn causes_and_later_faults(&self, effect: &FindingKey) -> impl Iterator<Item = &FindingKey> {
         self.causes(effect).iter().chain(self.later_faults.get(effect).into_iter().flatten())
     }
 
     /// Whether the finding is an outage or a degradation that is occurring now.
-    pub(super) fn is_present_failure(&self, key: &FindingKey) -> bool {
-        !self.absent_intermittent_findings.contains(key) && super::is_outage_or_degraded(key)
+    pub(super) fn is_ongoing_outage_or_degradation(&self, key: &FindingKey) -> bool {
+        !self.currently_clear_flapping_findings.contains(key) && super::is_outage_or_degraded(key)
     }
 
     /// Returns this finding and all that it causes, directly or indirectly.

@@ -20,7 +20,7 @@ pub enum InheritedFindingState {
 }
 
 impl InheritedFindingState {
-    pub(super) fn lacks_probe(self) -> bool {
+    pub(super) fn lacks_configured_probe(self) -> bool {
         matches!(self, InheritedFindingState::Unmonitored | InheritedFindingState::AwaitingOtherProbes)
     }
 }
@@ -34,8 +34,10 @@ impl IncidentTracker {
         self.inherited_incidents = unseen;
         for OpenIncident { id, root_cause, findings } in reopened {
             let mut tracked = TrackedIncident::new(id, root_cause, None, now);
-            tracked.history =
-                findings.iter().map(|key| (key.clone(), FindingHistory { last_seen: now, join_count: 1 })).collect();
+            tracked.history = findings
+                .iter()
+                .map(|key| (key.clone(), FindingHistory { last_seen: now, times_joined_incident: 1 }))
+                .collect();
             // Forces the repair state to be written again.
             tracked.last_journaled_state =
                 Some(Incident { open_findings: findings, state: IncidentState::Closed, ..tracked.current.clone() });
@@ -46,7 +48,7 @@ impl IncidentTracker {
 
     /// Closes the incidents of an earlier process if all their findings are absent or unmonitored. Records an unknown
     /// state once.
-    pub(super) fn write_inherited(
+    pub(super) fn close_or_keep_inherited(
         &mut self,
         state_of: &impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
         finding_state: impl Fn(&FindingKey) -> InheritedFindingState,
@@ -64,7 +66,7 @@ impl IncidentTracker {
                 };
                 records.push(closing_record(&open.id, reason, "(not seen since defib restarted)"));
             } else if state_of(&open.id, &open.findings) == IncidentState::ResolutionUnknown
-                && self.journaled_as_unknown.insert(open.id.clone())
+                && self.resolution_unknown_incident_ids.insert(open.id.clone())
             {
                 records.push(JournalRecord::IncidentChanged {
                     incident_id: open.id.clone(),

@@ -36,7 +36,7 @@ pub(super) fn root_rank(key: &FindingKey, graph: &FindingGraph) -> RootRank {
     let rules = effects.iter().filter_map(|effect| diagnosis::find_rule(effect.rule_name));
     RootRank {
         is_contradicted: graph.stale_contradicted_findings.contains_key(key),
-        explains_no_present_failure: !effects.iter().any(|effect| graph.is_present_failure(effect)),
+        explains_no_present_failure: !effects.iter().any(|effect| graph.is_ongoing_outage_or_degradation(effect)),
         caused_outages: Reverse(rules.filter(|rule| rule.severity == Severity::Outage).count()),
         component: diagnosis::find_rule(key.rule_name).map(|rule| rule.component),
         open_since: graph.get(key).copied(),

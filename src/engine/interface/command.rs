@@ -122,12 +122,12 @@ pub struct ManualRunOptions {
     pub allows_manual_only_playbook: bool,
     /// See [`RecoveryRequest::declared_failed_nodes`].
     pub declared_failed_nodes: Vec<NodeName>,
-    pub exemptions: ManualRunExemptions,
+    pub exemptions: ChecksRelaxedForOperator,
 }
 
 /// The safety checks that treat a run as an operator's. Several checks are stricter for automatic runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ManualRunExemptions {
+pub enum ChecksRelaxedForOperator {
     AllChecks,
     /// For an approval, which shows no plan: the operator would not see that work on a node began after the proposal.
     AllExceptMaintenanceCheck,

@@ -35,7 +35,7 @@ pub struct ClusterStatus {
     /// The open findings.
     pub findings: Vec<Finding>,
     /// Related facts and steps for the findings that nothing explains.
-    pub finding_contexts: Vec<crate::diagnosis::root_cause_context::FindingContext>,
+    pub finding_facts_and_steps: Vec<crate::diagnosis::root_cause_context::FindingContext>,
     /// The entries of `findings` that are listed only because they keep returning, and are absent at the moment.
     pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
     /// Set if the root cause is a fault that most nodes share.

@@ -123,8 +123,8 @@ pub enum ErrorClass {
     ContainerMount,
     OutOfMemory,
     Proxy,
-    KeyProvider,
-    NodeName,
+    KmsProvider,
+    NodeNameConflict,
     SqlDatastore,
     OversizedData,
     /// A component could not renew its leader election lease.

@@ -230,7 +230,7 @@ impl VirtualMachine {
 
     /// Returns a phrase such as `is paused` if the VM is not running, or its CPU usage suggests a hang. `None` if it
     /// runs normally, or its state is unknown.
-    pub fn describe_problem(&self) -> Option<String> {
+    pub fn describe_if_down_or_hung(&self) -> Option<String> {
         match (&self.state, self.nonzero_cpu_percent()) {
             (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_CPU_PERCENT => {
                 Some(format!("is running at {cpu:.1}% CPU"))

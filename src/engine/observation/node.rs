@@ -15,14 +15,14 @@ pub struct NodeServices {
 impl NodeServices {
     /// Returns the service that runs the kubelet.
     pub fn kubelet(&self) -> Option<&NodeService> {
-        self.with_role(ServiceRole::Kubelet).or_else(|| self.with_role(ServiceRole::AllInOne))
+        self.with_role(ServiceRole::Kubelet).or_else(|| self.with_role(ServiceRole::K3sServer))
     }
 
     /// Returns the service that runs etcd. A static pod is listed only while it is not running.
     pub fn etcd(&self) -> Option<&NodeService> {
         // While k3s is starting, its etcd may or may not be running.
         let all_in_one =
-            self.with_role(ServiceRole::AllInOne).filter(|service| service.state != ServiceState::Starting);
+            self.with_role(ServiceRole::K3sServer).filter(|service| service.state != ServiceState::Starting);
         self.with_role(ServiceRole::Etcd).or(all_in_one)
     }
 
@@ -96,7 +96,7 @@ pub enum ServiceRole {
     Kubelet,
     Etcd,
     /// The kubelet, the API server and etcd in one process, as on k3s.
-    AllInOne,
+    K3sServer,
     /// The container runtime for pods.
     PodContainerRuntime,
     /// The container runtime for the operating system's own services.

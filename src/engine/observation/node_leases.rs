@@ -14,7 +14,7 @@ const MAX_STALE_NODE_NAMES: usize = 5;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLeases {
     /// How many leases were still being renewed when the largest group stopped, including that group.
-    pub renewing_or_stale_lease_count: u64,
+    pub lease_count_before_renewals_stopped: u64,
     /// How many leases stopped together, at least 45 s ago.
     pub stale_lease_count: u64,
     /// How long ago the last of the stopped leases was renewed.
@@ -45,7 +45,7 @@ impl NodeLeases {
             (0..stale.len()).map(group_starting_at).max_by_key(|(_, count)| *count).unwrap_or_default();
         let largest_group = stale.get(start..start + stopped_count).unwrap_or_default();
         NodeLeases {
-            renewing_or_stale_lease_count: (renewing.len() + start + stopped_count) as u64,
+            lease_count_before_renewals_stopped: (renewing.len() + start + stopped_count) as u64,
             stale_lease_count: stopped_count as u64,
             time_since_renewals_stopped: largest_group.first().map_or(Duration::ZERO, |(age, _)| *age),
             nodes_with_stale_lease: largest_group
@@ -61,7 +61,7 @@ impl NodeLeases {
     /// cause.
     pub fn have_most_leases_stopped(&self) -> bool {
         self.stale_lease_count > 1
-            && self.stale_lease_count.saturating_mul(3) >= self.renewing_or_stale_lease_count.saturating_mul(2)
+            && self.stale_lease_count.saturating_mul(3) >= self.lease_count_before_renewals_stopped.saturating_mul(2)
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
     fn only_leases_that_stop_together_are_an_outage() {
         let summarize = |ago_s: &[u64]| {
             let leases = NodeLeases::from_renewal_ages(ago_s.iter().map(|ago_s| (Duration::from_secs(*ago_s), "w")));
-            (leases.renewing_or_stale_lease_count, leases.stale_lease_count, leases.have_most_leases_stopped())
+            (leases.lease_count_before_renewals_stopped, leases.stale_lease_count, leases.have_most_leases_stopped())
         };
         assert_eq!(summarize(&[]), (0, 0, false));
         assert_eq!(summarize(&[0, 10, 44]), (3, 0, false));

@@ -77,7 +77,7 @@ pub enum ProbeConfigPrerequisite {
     /// The credential for the API servers, or the one for etcd.
     KubernetesOrEtcdCredential,
     /// The credential for the API servers, and none for Talos, which gives better facts about the nodes.
-    KubernetesWithoutTalos,
+    KubernetesCredentialWithoutTalos,
     /// A port with etcd's metrics.
     EtcdMetricsPort,
     /// A schedule for snapshots.
@@ -226,11 +226,11 @@ probes! {
         interval: ms(30_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Snapshots(Default::default()),
     }
     /// The time of each node's last forwarded log line, and its kernel messages. Read from defib's disk.
-    Logs {
+    ReceivedLogs {
         subject_text: "the forwarded logs",
         name: "logs", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk,
         config_prerequisite: ProbeConfigPrerequisite::LogReceiver,
-        interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Logs(Default::default()),
+        interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::ReceivedLogs(Default::default()),
     }
     /// A TCP connection to an address outside the clusters (`canaries`), to check defib's network connectivity.
     NetworkCheck {
@@ -329,7 +329,7 @@ probes! {
     ControlPlaneObjects {
         subject_text: "the control plane leases and pods",
         name: "apiserver.objects", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
-        config_prerequisite: ProbeConfigPrerequisite::KubernetesWithoutTalos,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos,
         interval: ms(10_000), timeout: ms(4_000),
         empty_probe_data: || ProbeData::ControlPlaneObjects(Default::default()),
     }
@@ -383,7 +383,7 @@ pub enum ProbeData {
     /// The etcd snapshots on the disk of defib's host.
     Snapshots(SnapshotStatus),
     /// The log lines that machines send to defib.
-    Logs(ReceivedLogsSummary),
+    ReceivedLogs(ReceivedLogsSummary),
     /// The connectivity test address responded.
     NetworkCheck,
     /// The host of a node's virtual machine.
@@ -469,7 +469,7 @@ impl ProbeKind {
             !matches!(
                 spec.config_prerequisite,
                 ProbeConfigPrerequisite::SnapshotSchedule
-                    | ProbeConfigPrerequisite::KubernetesWithoutTalos
+                    | ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos
                     | ProbeConfigPrerequisite::SshAccess
                     | ProbeConfigPrerequisite::Hypervisor
                     | ProbeConfigPrerequisite::DefibDaemonRunning
@@ -514,7 +514,7 @@ impl ProbeKind {
                 Some("`kubernetes` and `vip`")
             }
             ProbeConfigPrerequisite::KubernetesCredential => Some("`kubernetes`"),
-            ProbeConfigPrerequisite::KubernetesWithoutTalos => Some("`kubernetes` without `talos`"),
+            ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos => Some("`kubernetes` without `talos`"),
             ProbeConfigPrerequisite::NodeAccess => Some("`talos` or `ssh`"),
             ProbeConfigPrerequisite::SshAccess => Some("`ssh`"),
             ProbeConfigPrerequisite::EtcdCredential => Some("`etcd`"),

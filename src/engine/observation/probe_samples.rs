@@ -1,6 +1,6 @@
 //! Samples that targets report: etcd's metrics, a machine's counters, and defib's own certificates.
 //!
-//! Every type here is one sample. What needs two samples (a rate, a quantile over a window) is in `sample_windows` and
+//! Every type here is one sample. What needs two samples (a rate, a quantile over a window) is in `probe_history` and
 //! `quantile`.
 
 use std::collections::BTreeMap;

@@ -29,7 +29,7 @@ impl WorkerPool {
     /// A change between Ready and NotReady counts for this long.
     pub const READINESS_HISTORY_WINDOW: Duration = Duration::from_secs(3_600);
     /// A worker that has reported for this long is stable again.
-    pub const STABILIZATION_PERIOD: Duration = Duration::from_secs(600);
+    pub const RECENT_INSTABILITY_WINDOW: Duration = Duration::from_secs(600);
 
     /// Returns the workers that do not report.
     pub fn lost_workers(&self) -> impl Iterator<Item = &WorkerNode> {
@@ -37,10 +37,10 @@ impl WorkerPool {
     }
 
     /// Returns the workers that are lost, or changed state recently.
-    pub fn lost_or_recently_flapped_workers(&self) -> impl Iterator<Item = &WorkerNode> {
+    pub fn not_ready_or_flapping_workers(&self) -> impl Iterator<Item = &WorkerNode> {
         self.unhealthy_workers
             .iter()
-            .filter(|worker| worker.is_lost || worker.last_readiness_change_age < Self::STABILIZATION_PERIOD)
+            .filter(|worker| worker.is_lost || worker.last_readiness_change_age < Self::RECENT_INSTABILITY_WINDOW)
     }
 }
 

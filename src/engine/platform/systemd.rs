@@ -11,7 +11,7 @@ pub const ETCD_POD_ID: &str = "etcd.yaml";
 pub const ROLES_BY_ID: [(&str, ServiceRole); 9] = [
     ("kubelet.service", ServiceRole::Kubelet),
     ("rke2-server.service", ServiceRole::Kubelet),
-    ("k3s.service", ServiceRole::AllInOne),
+    ("k3s.service", ServiceRole::K3sServer),
     ("crio.service", ServiceRole::PodContainerRuntime),
     ("containerd.service", ServiceRole::PodContainerRuntime),
     ("etcd.service", ServiceRole::Etcd),

@@ -54,7 +54,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
             is_tested_on_kubeadm: false,
         },
         source_yaml: String::new(),
-        interrupted_run_id: Some(restart.run_id.to_owned()),
+        resumed_run_id: Some(restart.run_id.to_owned()),
     }
 }
 
@@ -77,7 +77,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let node = ctx.target_node;
-    let run = ctx.playbook.interrupted_run_id.as_deref().unwrap_or_default();
+    let run = ctx.playbook.resumed_run_id.as_deref().unwrap_or_default();
     let restart = match ctx.run_history.interrupted_restart(view.cluster, node, ctx.now) {
         Some(restart) if restart.run_id == run => restart,
         _ => {

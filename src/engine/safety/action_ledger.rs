@@ -327,7 +327,7 @@ impl ActionLedger {
     }
 
     /// Records that the cluster was paused, so an operator may be working on it.
-    pub(crate) fn record_pause(&mut self) {
+    pub(crate) fn note_operator_may_be_working(&mut self) {
         for entry in &mut self.entries {
             if let Some(restart) = &mut entry.reservation.restart_with_unknown_outcome {
                 restart.was_cluster_paused_since = true;
@@ -441,7 +441,7 @@ impl ActionLedger {
 
     /// How long ago an earlier process last reserved a step of at least `min_risk_level` in this cluster, for a run
     /// that has no end in the journal. Ignores `resumed_run_id`, the run that the caller is about to complete.
-    pub fn unfinished_run_step_age(
+    pub fn orphaned_step_age(
         &self,
         cluster: &ClusterId,
         min_risk_level: ActionRiskLevel,

@@ -42,7 +42,7 @@ pub const RATE_LIMIT_CHECK_NAME: &str = "budget";
 /// The check that blocks a disruptive repair until two sources confirm that the node has failed.
 pub const FAULT_CONFIRMATION_CHECK_NAME: &str = "two-views";
 /// The name of the check that ties a transfer of etcd leadership to the repair that needs it.
-pub const LEADERSHIP_CHECK_NAME: &str = "leadership-blocks-repair";
+pub const LEADER_TRANSFER_CHECK_NAME: &str = "leadership-blocks-repair";
 
 /// Not a safety check, but the playbook's `when` clause: it is not yet, or no longer, this playbook's turn.
 pub const TRIGGER_FINDING_CHECK_NAME: &str = "when";

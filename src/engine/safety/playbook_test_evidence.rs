@@ -28,7 +28,7 @@ pub enum PlaybookTestEvidence {
 
 impl PlaybookTestEvidence {
     /// Returns the evidence that counts for nodes of this platform that defib reaches over SSH.
-    pub fn applicable_over_ssh(self, platform: Platform) -> PlaybookTestEvidence {
+    pub fn for_ssh_platform(self, platform: Platform) -> PlaybookTestEvidence {
         match self {
             PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: true, .. } if platform == Platform::Kubeadm => self,
             PlaybookTestEvidence::NotNeededForReadOnly => self,

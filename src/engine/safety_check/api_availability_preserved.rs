@@ -4,7 +4,7 @@
 //! VIP. If either is working, another ready API server must be able to take over. The VIP holder is identified by its
 //! certificate; an unknown holder may be this node.
 
-use super::certificates_renewable::playbook_renews_expired;
+use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::tls_endpoints;
@@ -36,7 +36,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         return Vec::new();
     }
     let mut probes = [ctx.probes_on_all_nodes(&[ProbeKind::Apiserver]), ctx.probes_on_vip()].concat();
-    if playbook_renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
+    if renews_expired_certificate_file(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
         probes.extend(ctx.probes_on_target(&[ProbeKind::Certificates]));
     }
     probes
@@ -84,7 +84,7 @@ fn may_serve_other_clients(ctx: &SafetyCheckContext<'_>) -> bool {
         view.apiserver_nodes().filter_map(|node| view.observations.apiserver_failures.get(node)?.last_ready_at).max();
     lookup(ctx.target_node).failure().is_some_and(ProbeFailure::is_process_unresponsive)
         && !view.apiserver_nodes().any(can_write)
-        && view.observations.sample_windows.endpoint.are_leases_renewed_since(last_ready_at, view.now)
+        && view.observations.probe_history.control_plane_endpoint.are_leases_renewed_since(last_ready_at, view.now)
 }
 
 /// Decides the two cases in which a renewal of certificates needs no other API server. `None` in any other case.
@@ -92,7 +92,9 @@ fn evaluate_renewal(ctx: &SafetyCheckContext<'_>) -> Option<Result<ReasonMessage
     let node = ctx.target_node;
     let is_ready = ctx.view.is_apiserver_ready(node);
     // The API server may be configured with another certificate, so the file alone proves nothing.
-    if playbook_renews_expired(ctx, CertificateFile::is_kubeadm_apiserver_certificate) && fails_tls_handshake(ctx) {
+    if renews_expired_certificate_file(ctx, CertificateFile::is_kubeadm_apiserver_certificate)
+        && fails_tls_handshake(ctx)
+    {
         return Some(Ok(reason!("the API server certificate on {node} has expired, so clients cannot connect", node)));
     }
     if !is_ready || !ctx.playbook.renews_certificates() || ctx.view.apiserver_nodes().count() > 1 {
@@ -190,7 +192,7 @@ fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blo
 /// other clients.
 fn unknown_serving_state_reason(lookup: ProbeLookup<'_>, probe: ProbeKind) -> Option<UnknownVerdictReason> {
     let is_unreadable = lookup.failure().is_some_and(ProbeFailure::is_unusable_response);
-    match lookup.no_usable_result_reason(probe) {
+    match lookup.reason_if_state_unknown(probe) {
         None if is_unreadable => Some(lookup.missing_data_reason(probe)),
         cause => cause,
     }

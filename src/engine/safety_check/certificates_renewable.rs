@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::diagnosis::machine::certificate_file_expiring::{UNMANAGED_RULE, describe_expiry};
+use crate::diagnosis::machine::certificate_file_expiring::{CA_OR_CUSTOM_CERT_RULE, describe_expiry};
 use crate::observation::{CertificateFile, EtcdStatus, MachineMetrics, ProbeKind, ProbeTarget};
 use crate::platform::Platform;
 use crate::reason::{ReasonMessage, reason};
@@ -45,7 +45,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if let Some((ca, expiry)) = due_files().find(|(file, _)| file.is_cluster_ca()) {
         let reason =
             reason!("the CA {file} on {node} {expiry}, and defib never replaces a CA", file = ca.path, node, expiry);
-        return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(UNMANAGED_RULE.name));
+        return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(CA_OR_CUSTOM_CERT_RULE.name));
     }
     let expiries = due_files().filter(|(file, _)| file.is_renewed_by_distribution()).map(|(file, _)| file.not_after);
     let Some(first_expiry) = expiries.min() else {
@@ -88,7 +88,10 @@ fn check_leader_not_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
 }
 
 /// Whether the playbook renews kubeadm's certificates, and one that `is_selected` has expired on the target node.
-pub(super) fn playbook_renews_expired(ctx: &SafetyCheckContext<'_>, is_selected: fn(&CertificateFile) -> bool) -> bool {
+pub(super) fn renews_expired_certificate_file(
+    ctx: &SafetyCheckContext<'_>,
+    is_selected: fn(&CertificateFile) -> bool,
+) -> bool {
     let has_expired = |file: &CertificateFile| is_selected(file) && file.not_after <= ctx.view.wall_clock_now;
     let files = ctx.view.node_probe_data::<Vec<CertificateFile>>(ctx.target_node);
     ctx.playbook.renews_certificates()

@@ -40,7 +40,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return not_applicable(reason!("{container} is not running on {node}", container, node));
     }
     let limit = MIN_TIME_WITHOUT_LEASE;
-    let history = &ctx.view.observations.sample_windows;
+    let history = &ctx.view.observations.probe_history;
     if history.static_pod_starts_since(node, container, ctx.view.now - limit).next().is_some() {
         return block(reason!("{container} on {node} started less than {limit} ago", container, node, limit));
     }
@@ -60,7 +60,7 @@ fn check_restart_not_yet_tried(
     container: &str,
     lease_age: Duration,
 ) -> Result<(), Blocker> {
-    let history = &ctx.view.observations.sample_windows;
+    let history = &ctx.view.observations.probe_history;
     // The age was measured by the probe, so the current time would make the result vary between two probes.
     let probed_at = match ctx.view.lookup_node_probe(ctx.target_node, ProbeKind::LeaderLeasesFromEtcd) {
         ProbeLookup::Fresh(observation) => observation.sent_at,

@@ -3,10 +3,10 @@
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
-use crate::safety::blocker::{LEADERSHIP_CHECK_NAME, RATE_LIMIT_CHECK_NAME};
+use crate::safety::blocker::{LEADER_TRANSFER_CHECK_NAME, RATE_LIMIT_CHECK_NAME};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
-    name: LEADERSHIP_CHECK_NAME,
+    name: LEADER_TRANSFER_CHECK_NAME,
     description: "another playbook for the same finding is due on the node, and is blocked only because the node is \
                   the etcd leader",
     takes_duration_argument: false,
@@ -38,7 +38,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             continue;
         }
         let playbook = &repair.playbook.name;
-        let Some(blocker) = as_follower.into_iter().find(|blocker| !is_inherent_to_transfer(ctx, blocker)) else {
+        let Some(blocker) = as_follower.into_iter().find(|blocker| !is_expected_during_leader_move(ctx, blocker))
+        else {
             // `defib recover` reads the value `playbook` to offer the repair together with the transfer.
             return Ok(reason!("{playbook} is blocked only because {node} is the etcd leader", playbook, node));
         };
@@ -49,7 +50,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 }
 
 /// The repair gets its own approval later, and the transfer's reservation starts the node's cooldown.
-fn is_inherent_to_transfer(ctx: &SafetyCheckContext<'_>, blocker: &Blocker) -> bool {
+fn is_expected_during_leader_move(ctx: &SafetyCheckContext<'_>, blocker: &Blocker) -> bool {
     blocker.unblock_condition == UnblockCondition::OperatorApproval
-        || ctx.has_reservation && blocker.check_name == RATE_LIMIT_CHECK_NAME
+        || ctx.has_reserved_rate_limit && blocker.check_name == RATE_LIMIT_CHECK_NAME
 }

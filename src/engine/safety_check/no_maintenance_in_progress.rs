@@ -140,7 +140,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 }
 
 /// Whether the playbook promotes or removes this node's learner, which keeps Talos, k3s and RKE2 from starting.
-fn repairs_learner(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
+fn promotes_or_removes_learner(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
     node == ctx.target_node
         && matches!(
             ctx.playbook.mutating_step(),
@@ -158,7 +158,7 @@ fn start_depends_on_repair(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> boo
             node != ctx.target_node && view.runs_etcd(ctx.target_node) && running_count < view.quorum_size()
         }
         Some(Action::ReplaceEtcdMember { .. }) => node == ctx.target_node,
-        _ => repairs_learner(ctx, node),
+        _ => promotes_or_removes_learner(ctx, node),
     }
 }
 

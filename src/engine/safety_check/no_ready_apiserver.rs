@@ -57,7 +57,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             );
             return CHECK.fail_with_blocker(reason, unblock_condition);
         }
-        if let Some(cause) = lookup.no_usable_result_reason(PROBE)
+        if let Some(cause) = lookup.reason_if_state_unknown(PROBE)
             && !matches!(lookup, ProbeLookup::NotConfigured)
         {
             return CHECK.fail_with_blocker(

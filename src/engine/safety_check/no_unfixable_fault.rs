@@ -31,7 +31,7 @@
 pub(crate) mod correlated_faults;
 mod stale_leases;
 
-use super::certificates_renewable::playbook_renews_expired;
+use super::certificates_renewable::renews_expired_certificate_file;
 use super::etcd_connection_stale::repairs_stale_etcd_connection;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
@@ -100,7 +100,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
     // An expired certificate makes the API server crash or lose etcd, and keeps etcd waiting for its peers.
-    let renews_expired_certificate = playbook_renews_expired(ctx, CertificateFile::is_needed_by_apiserver_or_etcd);
+    let renews_expired_certificate =
+        renews_expired_certificate_file(ctx, CertificateFile::is_needed_by_apiserver_or_etcd);
     if !renews_expired_certificate {
         check_crash_not_persistent(ctx)?;
         check_etcd_access(ctx)?;

@@ -22,14 +22,13 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     // An earlier defib process may have started a step that was never verified. Wait as long as that step may take.
     let wait = ctx.playbook.steps.iter().map(Action::response_timeout).sum::<Duration>()
         + ctx.playbook.verification.max_duration();
-    let interrupted_run_id = ctx.playbook.interrupted_run_id.as_deref();
+    let resumed_run_id = ctx.playbook.resumed_run_id.as_deref();
     // Each pair is the lowest risk level of the unverified step and the wait for it. Riskier steps get longer.
     for (risk_level, wait) in [
         (ActionRiskLevel::AffectsOneService, wait),
         (ActionRiskLevel::ModifiesEtcdData, wait.max(UNVERIFIED_DISRUPTION_TIMEOUT)),
     ] {
-        let unverified =
-            ctx.run_history.unfinished_run_step_age(ctx.view.cluster, risk_level, interrupted_run_id, ctx.now);
+        let unverified = ctx.run_history.orphaned_step_age(ctx.view.cluster, risk_level, resumed_run_id, ctx.now);
         if let Some(age) = unverified
             && age < wait
         {
@@ -45,7 +44,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     match ctx.other_active_run {
         // A run that completes an interrupted run also ends that run.
-        Some(OtherActiveRun { id, playbook, node }) if interrupted_run_id != Some(id) => {
+        Some(OtherActiveRun { id, playbook, node }) if resumed_run_id != Some(id) => {
             let reason = reason!("another repair is in progress ({playbook} on {node}, ID {id})", playbook, node, id);
             CHECK.fail_with_blocker(reason, UnblockCondition::RunEnds)
         }
@@ -57,7 +56,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 /// The same restart elsewhere could leave the next kubelet stopped, too.
 fn check_no_kubelet_left_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let starts_kubelet =
-        ctx.playbook.interrupted_run_id.is_some() || ctx.playbook.trigger.rule.name == kubelet_down::RULE.name;
+        ctx.playbook.resumed_run_id.is_some() || ctx.playbook.trigger.rule.name == kubelet_down::RULE.name;
     if starts_kubelet || ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Ok(());
     }

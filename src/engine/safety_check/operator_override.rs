@@ -20,12 +20,12 @@ pub(super) fn describe_override(
     pass_reason: &ReasonMessage,
 ) -> Option<ReasonMessage> {
     let request = ctx.operator_request?;
-    let names_declaration =
+    let is_declared_failed_by_operator =
         check.name == two_sources_confirm_fault::CHECK.name && request.declared_failed_nodes.contains(ctx.target_node);
     // This check passes or fails with another playbook's checks, and `defib recover` reads its values.
-    let is_indirect = check.name == leadership_blocks_repair::CHECK.name;
+    let depends_on_other_playbook = check.name == leadership_blocks_repair::CHECK.name;
     let is_one_of = |checks: &[&SafetyCheck]| checks.iter().any(|other| other.name == check.name);
-    if names_declaration || is_indirect || is_one_of(&PERMISSION_CHECKS) {
+    if is_declared_failed_by_operator || depends_on_other_playbook || is_one_of(&PERMISSION_CHECKS) {
         return None;
     }
     let blocker = (check.evaluate)(&SafetyCheckContext { operator_request: None, ..*ctx }).err()?;

@@ -1,6 +1,6 @@
 //! Mandatory safety check: the configuration or an operator allows this playbook now.
 
-use super::certificates_renewable::playbook_renews_expired;
+use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::action::Action;
 use crate::interface::settings::OperatingMode;
@@ -55,7 +55,7 @@ fn renews_without_credentials(ctx: &SafetyCheckContext<'_>) -> bool {
     let is_usable_or_expired = |credential: &CredentialInfo| {
         credential.unusable_reason.is_none() || credential.not_after.is_some_and(|at| at <= ctx.view.wall_clock_now)
     };
-    playbook_renews_expired(ctx, CertificateFile::is_needed_by_apiserver_or_etcd)
+    renews_expired_certificate_file(ctx, CertificateFile::is_needed_by_apiserver_or_etcd)
         && ctx.view.credentials().unwrap_or_default().iter().all(is_usable_or_expired)
 }
 
@@ -105,13 +105,13 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
     {
         let reason = reason!(
             "defib cannot use its {what} certificate ({why}), so it only monitors {cluster}",
-            what = unreadable.purpose,
+            what = unreadable.target_service,
             why = unreadable.reason,
             cluster = ctx.view.cluster
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(ProbeKind::Credentials));
     }
-    if let Some(run) = &ctx.playbook.interrupted_run_id {
+    if let Some(run) = &ctx.playbook.resumed_run_id {
         return Ok(reason!("this run completes the interrupted run {run}", run));
     }
     if !ctx.view.settings.allowed_playbooks.contains(&ctx.playbook.name) {

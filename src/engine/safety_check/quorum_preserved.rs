@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use super::certificates_renewable::playbook_renews_expired;
+use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::etcd::{no_failure_tolerance, quorum_lost, voter_state};
@@ -73,7 +73,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("this repair only gives the VM more CPU time and does not stop etcd"));
     }
     check_single_cluster(ctx)?;
-    if playbook_renews_expired(ctx, CertificateFile::is_needed_by_apiserver_or_etcd)
+    if renews_expired_certificate_file(ctx, CertificateFile::is_needed_by_apiserver_or_etcd)
         && !ctx.playbook_disruption().stops_etcd
     {
         return Ok(reason!("a certificate has expired, and renewing certificates does not stop etcd"));

@@ -117,7 +117,7 @@ fn store_with_recent_boot(ago_s: u64) -> ObservationStore {
             (ProbeKind::NodeServices, ProbeData::NodeServices(services)),
             (ProbeKind::LifecycleStage, ProbeData::LifecycleStage(LifecycleStage::Running)),
         ] {
-            store.observe(observation(node, kind, ProbeOutcome::Healthy(data)));
+            store.observe(observation(node, kind, ProbeOutcome::Succeeded(data)));
         }
     }
     store
@@ -175,7 +175,7 @@ fn unresponsive_leader_is_reprobed_and_unresponsive_follower_is_skipped() {
             store.observe(observation(
                 node,
                 ProbeKind::EtcdStatus,
-                ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)),
+                ProbeOutcome::Succeeded(ProbeData::EtcdStatus(status)),
             ));
         }
         with_cp2_context(&store, |ctx| run_check(&another_voter_can_lead::CHECK, ctx)).unwrap_err().unblock_condition
@@ -197,11 +197,11 @@ fn a_disk_of_another_node_matters_only_where_every_member_writes() {
     };
     let log = KernelLog { disk_errors: vec![error], ..KernelLog::default() };
     let mut store = ObservationStore::default();
-    store.observe(observation("cp1", ProbeKind::KernelLog, ProbeOutcome::Healthy(ProbeData::KernelLog(log))));
+    store.observe(observation("cp1", ProbeKind::KernelLog, ProbeOutcome::Succeeded(ProbeData::KernelLog(log))));
     store.observe(observation(
         "cp2",
         ProbeKind::KernelLog,
-        ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())),
+        ProbeOutcome::Succeeded(ProbeData::KernelLog(KernelLog::default())),
     ));
     let evaluate = |steps: Vec<Action>| {
         let playbook = Playbook { steps, ..reboot_playbook() };
@@ -273,7 +273,7 @@ fn cp2_observation(kind: ProbeKind, ago_s: u64, outcome: ProbeOutcome) -> Observ
 
 /// Builds a current, successful observation of `cp2`.
 fn cp2_response(kind: ProbeKind, data: ProbeData) -> Observation {
-    observation("cp2", kind, ProbeOutcome::Healthy(data))
+    observation("cp2", kind, ProbeOutcome::Succeeded(data))
 }
 
 /// Builds a current observation of a node.
@@ -290,8 +290,8 @@ fn only_a_fresh_response_proves_connectivity() {
     };
     let containers = ProbeKind::NodeContainers;
     let services = ProbeKind::NodeServices;
-    let healthy = || ProbeOutcome::Healthy(containers.empty_probe_data());
-    let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
+    let healthy = || ProbeOutcome::Succeeded(containers.empty_probe_data());
+    let timeout = || ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect));
     let age_s = containers.max_age().as_secs();
     assert_eq!(
         evaluate(&[]).unwrap_err().text,
@@ -301,7 +301,7 @@ fn only_a_fresh_response_proves_connectivity() {
         evaluate(&[cp2_observation(containers, 0, healthy())]),
         Ok("1 of defib's probes got a response".to_owned())
     );
-    let refused = cp2_observation(services, 0, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+    let refused = cp2_observation(services, 0, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
     assert_eq!(
         evaluate(&[cp2_observation(containers, age_s, healthy()), refused]),
         Ok("2 of defib's probes got a response".to_owned())
@@ -313,10 +313,10 @@ fn only_a_fresh_response_proves_connectivity() {
     // Neither shows that the network works now: defib reads its own files locally, and the kernel log is 30 s old.
     let credentials = Observation {
         target: ProbeTarget::WholeCluster("prod".to_owned()),
-        ..cp2_observation(ProbeKind::Credentials, 0, ProbeOutcome::Healthy(ProbeData::Credentials(Vec::new())))
+        ..cp2_observation(ProbeKind::Credentials, 0, ProbeOutcome::Succeeded(ProbeData::Credentials(Vec::new())))
     };
     let log =
-        cp2_observation(ProbeKind::KernelLog, 30, ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())));
+        cp2_observation(ProbeKind::KernelLog, 30, ProbeOutcome::Succeeded(ProbeData::KernelLog(KernelLog::default())));
     assert!(evaluate(&[credentials, log, cp2_observation(services, 0, timeout())]).is_err());
 }
 
@@ -324,9 +324,9 @@ fn only_a_fresh_response_proves_connectivity() {
 fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
     let evaluate = |unreachable: &[&str], serves: bool| {
         let mut store = ObservationStore::default();
-        let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
+        let timeout = || ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect));
         unreachable.iter().for_each(|node| store.observe(observation(node, ProbeKind::Apiserver, timeout())));
-        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { timeout() }));
         let fleet = CrossClusterContext { has_response_outside_cluster: true, ..CrossClusterContext::default() };
         with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
@@ -369,7 +369,7 @@ fn unhealthy_talos_service_counts_as_an_independent_source() {
         store.observe(cp2_observation(
             ProbeKind::EtcdStatus,
             0,
-            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
+            ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)),
         ));
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx))
     };
@@ -391,9 +391,9 @@ fn cluster_wide_and_client_side_failures_do_not_confirm_a_fault() {
         let service = talos_service("etcd", "Running", Some(false));
         let services = NodeServices { services: vec![service], ..NodeServices::default() };
         store.observe(cp2_response(ProbeKind::NodeServices, ProbeData::NodeServices(services)));
-        store.observe(cp2_observation(kind, 0, ProbeOutcome::Unhealthy(failure)));
-        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
-        let timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
+        store.observe(cp2_observation(kind, 0, ProbeOutcome::Failed(failure)));
+        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let timeout = ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response));
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if another_serves { read } else { timeout }));
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
     };
@@ -447,7 +447,7 @@ fn member_observations(node: &str, applied_index: u64) -> [Observation; 2] {
     };
     let read = ProbeData::EtcdRead { latency: Duration::from_millis(2) };
     let data = [(ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status)), (ProbeKind::EtcdReadLinearizable, read)];
-    data.map(|(kind, data)| observation(node, kind, ProbeOutcome::Healthy(data)))
+    data.map(|(kind, data)| observation(node, kind, ProbeOutcome::Succeeded(data)))
 }
 
 #[test]
@@ -494,11 +494,11 @@ fn member_with_an_id_its_peers_do_not_list_is_not_lost() {
             let members = [1, 2, 3].map(|id| EtcdMember { id, ..EtcdMember::default() }).to_vec();
             let list = ProbeData::EtcdMembers(EtcdMembers { cluster_id: 7, members, probed_address: None });
             let [mut status, mut member_list] = member_observations(node, 5_000);
-            if let ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)) = &mut status.outcome {
+            if let ProbeOutcome::Succeeded(ProbeData::EtcdStatus(status)) = &mut status.outcome {
                 status.errors = vec!["memberID:2 alarm:CORRUPT ".to_owned()];
             }
             member_list.kind = ProbeKind::EtcdMembers;
-            member_list.outcome = ProbeOutcome::Healthy(list);
+            member_list.outcome = ProbeOutcome::Succeeded(list);
             [status, member_list].into_iter().for_each(|item| store.observe(item));
         }
         if let Some(member_id) = reported_id {
@@ -528,7 +528,7 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
         store.observe(cp2_observation(
             ProbeKind::EtcdStatus,
             0,
-            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)),
+            ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect)),
         ));
         with_context(&store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let playbook = Playbook { steps: vec![step], ..ctx.playbook.clone() };
@@ -547,8 +547,8 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
 
 #[test]
 fn requires_running_stage_and_a_known_stage_on_every_node_that_is_up() {
-    let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
-    let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::LifecycleStage(LifecycleStage::from_name(name)));
+    let timeout = || ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response));
+    let stage = |name: &str| ProbeOutcome::Succeeded(ProbeData::LifecycleStage(LifecycleStage::from_name(name)));
     let evaluate = |node: &str, reported: ProbeOutcome| {
         let mut store = store_with_recent_boot(7_200);
         store.observe(observation(node, ProbeKind::LifecycleStage, reported));
@@ -584,7 +584,7 @@ fn store_with_identities(addresses: &[(&str, &str)]) -> ObservationStore {
         store.observe(observation(
             node,
             ProbeKind::MachineIdentity,
-            ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
+            ProbeOutcome::Succeeded(ProbeData::MachineIdentity(machine)),
         ));
     }
     store
@@ -630,7 +630,7 @@ fn recent_identity_mismatch_blocks_for_five_minutes() {
         earlier.observe(cp2_observation(
             ProbeKind::MachineIdentity,
             ago_s,
-            ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
+            ProbeOutcome::Succeeded(ProbeData::MachineIdentity(machine)),
         ));
         store.last_unexpected_hostname_by_node = earlier.last_unexpected_hostname_by_node;
         with_cp2_context(&store, |ctx| run_check(&machine_identity_matches::CHECK, ctx))
@@ -669,7 +669,7 @@ fn etcd_status_relayed_by_talos_is_not_a_second_source() {
         let timed_out = cp2_observation(
             ProbeKind::EtcdStatus,
             0,
-            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
+            ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)),
         );
         store.observe(Observation { access_route, ..timed_out });
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
@@ -729,7 +729,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
         store.observe(cp2_response(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))));
         let host = HypervisorHost { cpu_percent: Some(30.0), ..HypervisorHost::default() };
         store.observe(cp2_response(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host))));
-        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         store.observe(observation("cp1", ProbeKind::EtcdReadLinearizable, read));
         for (ago_s, peer_sent_failures) in [10, 0].into_iter().zip(send_failures.unwrap_or_default()) {
             let metrics = EtcdMetrics { peer_sent_failures, ..EtcdMetrics::default() };
@@ -737,7 +737,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
             let scrape = observation(
                 "cp1",
                 ProbeKind::EtcdMetrics,
-                ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(metrics))),
+                ProbeOutcome::Succeeded(ProbeData::EtcdMetrics(Box::new(metrics))),
             );
             if send_failures.is_some() {
                 store.observe(Observation { sent_at: at, finished_at: at, ..scrape });
@@ -769,7 +769,7 @@ fn store_with_unresponsive_vm(vm: VirtualMachine) -> ObservationStore {
     store.observe(cp2_response(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host))));
     for kind in [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::LifecycleStage, ProbeKind::EtcdStatus]
     {
-        store.observe(cp2_observation(kind, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))));
+        store.observe(cp2_observation(kind, 0, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response))));
     }
     store
 }

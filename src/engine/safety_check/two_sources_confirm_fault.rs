@@ -183,7 +183,8 @@ fn may_be_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
     let has_serving_peer = view.serving_etcd_nodes().any(|node| node != ctx.target_node);
     let mut statuses = view.serving_etcd_nodes().filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok());
     has_serving_peer
-        && statuses.any(|status| view.observations.etcd_membership.may_be_member_id(ctx.target_node, status.leader_id))
+        && statuses
+            .any(|status| view.observations.etcd_membership.node_may_have_member_id(ctx.target_node, status.leader_id))
 }
 
 fn check_vip_holder_is_gone(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
@@ -297,7 +298,7 @@ fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let attributable_since = peers_serving_since.max(liveness.get(target_node).unresponsive_since).unwrap_or(view.now);
     for peer in ctx.peers() {
         match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
-            Ok(Some(_)) if view.observations.sample_windows.has_peer_send_failures_since(peer, attributable_since) => {
+            Ok(Some(_)) if view.observations.probe_history.has_peer_send_failures_since(peer, attributable_since) => {
                 return Ok(reason!("etcd on {peer} cannot reach one member, and all other members are healthy", peer));
             }
             Ok(Some(_)) => {}

@@ -3,7 +3,7 @@
 //! keepalived has no lease, so defib cannot tell which of its two holders is the right one.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::diagnosis::apiserver::mirror_pods::kubelet_report;
+use crate::diagnosis::apiserver::mirror_pods::node_state_from_api;
 use crate::interface::settings::VipProvider;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
@@ -33,7 +33,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if view.reports_holding_vip(node) != Some(true) {
         return not_applicable(reason!("{node} does not report holding the VIP", node));
     }
-    let holds_lease = |node: &&NodeName| kubelet_report(view, node).is_some_and(|report| report.holds_vip_lease);
+    let holds_lease = |node: &&NodeName| node_state_from_api(view, node).is_some_and(|report| report.holds_vip_lease);
     if holds_lease(&node) {
         return not_applicable(reason!("{node} holds kube-vip's lease", node));
     }

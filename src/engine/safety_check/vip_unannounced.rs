@@ -47,6 +47,6 @@ fn is_up_with_unknown_addresses(ctx: &SafetyCheckContext<'_>, node: &NodeName) -
     view.nodes().iter().any(|peer| {
         let Some(since) = view.observations.etcd_member_liveness.get(peer).serving_since else { return false };
         let mut member_ids = membership.member_id(node).into_iter().chain(membership.possible_member_ids(node));
-        member_ids.any(|id| view.observations.sample_windows.has_peer_traffic_from(peer, id, since))
+        member_ids.any(|id| view.observations.probe_history.has_peer_traffic_from(peer, id, since))
     })
 }

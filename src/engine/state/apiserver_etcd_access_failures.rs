@@ -75,7 +75,7 @@ mod tests {
                     failing_checks: failing.split_whitespace().map(str::to_owned).collect(),
                     ..ApiserverStatus::default()
                 };
-                let outcome = ProbeOutcome::Healthy(ProbeData::Apiserver(status));
+                let outcome = ProbeOutcome::Succeeded(ProbeData::Apiserver(status));
                 access.record(&node_observation("cp1", ProbeKind::Apiserver, at, outcome), *serves);
             }
             access.last_failure_age(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|age| age.as_secs())

@@ -72,11 +72,11 @@ impl ApiserverFailures {
             failure.last_responded_at = Some(at);
         }
         match &observation.outcome {
-            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.is_ready => {
+            ProbeOutcome::Succeeded(ProbeData::Apiserver(status)) if status.is_ready => {
                 failure.last_ready_at = Some(at);
                 failure.failing_checks.clear();
             }
-            ProbeOutcome::Healthy(ProbeData::Apiserver(status))
+            ProbeOutcome::Succeeded(ProbeData::Apiserver(status))
                 if status.failing_checks.iter().all(|check| check != SHUTDOWN_CHECK) =>
             {
                 let is_ongoing =
@@ -90,7 +90,7 @@ impl ApiserverFailures {
             ProbeOutcome::Unknown(UnknownStateCause::NoCredential | UnknownStateCause::Unauthorized(_)) => {
                 failure.last_ready_at = Some(at)
             }
-            ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused) => failure.port_closed_at = Some(at),
+            ProbeOutcome::Failed(ProbeFailure::ConnectionRefused) => failure.port_closed_at = Some(at),
             _ => {}
         }
     }
@@ -98,8 +98,8 @@ impl ApiserverFailures {
 
 fn is_response(outcome: &ProbeOutcome) -> bool {
     match outcome {
-        ProbeOutcome::Healthy(_) => true,
-        ProbeOutcome::Unhealthy(failure) => failure.is_unusable_response(),
+        ProbeOutcome::Succeeded(_) => true,
+        ProbeOutcome::Failed(failure) => failure.is_unusable_response(),
         ProbeOutcome::Unknown(cause) => {
             matches!(cause, UnknownStateCause::NoCredential | UnknownStateCause::Unauthorized(_))
         }

@@ -12,7 +12,7 @@ use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
 /// A kubelet that reaches an API server again renews its lease within this time.
-pub(crate) const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
+pub(crate) const MAX_LEASE_RENEWAL_DELAY: Duration = Duration::from_secs(45);
 
 /// The last renewal can precede a fault by the renewal interval of 10 s, plus jitter.
 const MAX_LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(12);
@@ -29,11 +29,11 @@ const NEXT_LEASE_RESULT_WITHIN: Duration = Duration::from_secs(14);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EndpointHistory {
     /// When the endpoint last led to a closed port, or to an API server that was not ready.
-    pub(crate) hit_unready_apiserver_at: Option<MonotonicTime>,
+    pub(crate) last_refused_or_unready_at: Option<MonotonicTime>,
     /// When the endpoint was last unreachable or not ready.
     pub(crate) failed_at: Option<MonotonicTime>,
     ready_since: Option<MonotonicTime>,
-    /// When the endpoint had last been ready for [`LEASE_RECOVERY_TIME`] without interruption.
+    /// When the endpoint had last been ready for [`MAX_LEASE_RENEWAL_DELAY`] without interruption.
     stable_at: Option<MonotonicTime>,
     /// The last renewal before most leases stopped. Not cleared when the renewals resume.
     leases_stopped_at: Option<MonotonicTime>,
@@ -49,29 +49,29 @@ impl EndpointHistory {
     pub(super) fn observe(&mut self, observation: &Observation) {
         let at = observation.finished_at;
         match (&observation.target, &observation.outcome) {
-            (_, ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(leases))) => {
+            (_, ProbeOutcome::Succeeded(ProbeData::EtcdNodeLeases(leases))) => {
                 self.observe_renewal(leases, observation);
                 self.observe_leases(Some(leases), at);
             }
-            (_, ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(objects))) => {
+            (_, ProbeOutcome::Succeeded(ProbeData::ControlPlaneObjects(objects))) => {
                 self.observe_leases(objects.node_leases.as_ref(), at);
             }
-            (_, ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { is_ready: true, .. }))) => {
+            (_, ProbeOutcome::Succeeded(ProbeData::Vip(VipStatus { is_ready: true, .. }))) => {
                 let ready_since = *self.ready_since.get_or_insert(at);
-                if at.duration_since(ready_since) >= LEASE_RECOVERY_TIME {
+                if at.duration_since(ready_since) >= MAX_LEASE_RENEWAL_DELAY {
                     self.stable_at = Some(at);
                 }
             }
-            (_, ProbeOutcome::Healthy(ProbeData::Vip(_))) => {
+            (_, ProbeOutcome::Succeeded(ProbeData::Vip(_))) => {
                 self.ready_since = None;
                 self.failed_at = Some(at);
-                self.hit_unready_apiserver_at = Some(at);
+                self.last_refused_or_unready_at = Some(at);
             }
-            (ProbeTarget::Vip(_), ProbeOutcome::Unhealthy(failure)) => {
+            (ProbeTarget::Vip(_), ProbeOutcome::Failed(failure)) => {
                 self.ready_since = None;
                 self.failed_at = Some(at);
                 if *failure == ProbeFailure::ConnectionRefused {
-                    self.hit_unready_apiserver_at = Some(at);
+                    self.last_refused_or_unready_at = Some(at);
                 }
             }
             _ => {}
@@ -110,12 +110,12 @@ impl EndpointHistory {
     }
 
     /// Whether the kubelets had enough time to renew their leases through a working endpoint, but did not.
-    pub(crate) fn did_leases_stay_stale_while_ready(&self) -> bool {
-        self.time_stable_without_renewals() >= LEASE_RECOVERY_TIME
+    pub(crate) fn leases_stale_despite_endpoint_up(&self) -> bool {
+        self.time_stable_without_renewals() >= MAX_LEASE_RENEWAL_DELAY
     }
 
     /// Returns a recent time after which a lease was certainly renewed.
-    pub(crate) fn recent_renewal_lower_bound(&self, now: MonotonicTime) -> Option<MonotonicTime> {
+    pub(crate) fn lease_renewed_no_earlier_than(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let max_age = MAX_GAP_BETWEEN_RENEWALS + ProbeKind::EtcdNodeLeases.spec().interval;
         self.renewal_lower_bound.filter(|at| now.duration_since(*at) < max_age)
     }
@@ -136,7 +136,7 @@ impl EndpointHistory {
 
     /// Whether the endpoint failed so recently that the kubelets may not have reconnected.
     pub(crate) fn has_failed_recently(&self, now: MonotonicTime) -> bool {
-        self.failed_at.is_some_and(|at| now.duration_since(at) < LEASE_RECOVERY_TIME)
+        self.failed_at.is_some_and(|at| now.duration_since(at) < MAX_LEASE_RENEWAL_DELAY)
     }
 
     /// Whether the leases stopped before the endpoint failed. `false` if it has been failing since defib started.

@@ -51,7 +51,7 @@ impl MemberLivenessTracker {
             if holds { Some(previous.unwrap_or(observation.sent_at)) } else { None }
         };
         match (observation.kind, &observation.outcome) {
-            (ProbeKind::EtcdStatus, ProbeOutcome::Unhealthy(failure)) => {
+            (ProbeKind::EtcdStatus, ProbeOutcome::Failed(failure)) => {
                 // A direct request timed out only after the TLS handshake, which the etcd process itself performs.
                 let handshake_ok = *failure == ProbeFailure::Timeout(TimeoutStage::Response)
                     && observation.access_route == ProbeAccessRoute::NodeAddress;
@@ -65,30 +65,30 @@ impl MemberLivenessTracker {
             }
             (ProbeKind::EtcdStatus, outcome) => {
                 *state = MemberLiveness {
-                    has_current_process_responded: matches!(outcome, ProbeOutcome::Healthy(_)),
+                    has_current_process_responded: matches!(outcome, ProbeOutcome::Succeeded(_)),
                     unresponsive_since: None,
                     machine_unreachable_since: None,
-                    has_ever_accepted_connection: state.has_ever_accepted_connection || outcome.has_responded(),
+                    has_ever_accepted_connection: state.has_ever_accepted_connection || outcome.proves_machine_up(),
                     ..*state
                 };
             }
             (ProbeKind::EtcdReadLinearizable, outcome) => {
-                state.serving_since = since(matches!(outcome, ProbeOutcome::Healthy(_)), state.serving_since);
+                state.serving_since = since(matches!(outcome, ProbeOutcome::Succeeded(_)), state.serving_since);
                 state.has_ever_served_read |= state.serving_since.is_some();
                 if state.serving_since.is_some() {
                     state.last_down_at = None;
                 }
             }
-            (_, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(metrics))) => {
+            (_, ProbeOutcome::Succeeded(ProbeData::EtcdMetrics(metrics))) => {
                 let previous = std::mem::replace(&mut state.process_start_time_s, metrics.process_start_time_s);
                 if previous.zip(metrics.process_start_time_s).is_some_and(|(old, new)| new > old + 1.0) {
                     state.last_down_at = Some(observation.sent_at);
                 }
             }
-            (_, ProbeOutcome::Healthy(ProbeData::LifecycleStage(LifecycleStage::Booting))) => {
+            (_, ProbeOutcome::Succeeded(ProbeData::LifecycleStage(LifecycleStage::Booting))) => {
                 state.last_down_at = Some(observation.sent_at);
             }
-            (_, ProbeOutcome::Healthy(ProbeData::NodeServices(services))) => {
+            (_, ProbeOutcome::Succeeded(ProbeData::NodeServices(services))) => {
                 state.has_current_process_responded &= services.etcd().is_none_or(|etcd| etcd.is_running());
             }
             _ => {}

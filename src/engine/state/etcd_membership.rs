@@ -150,18 +150,18 @@ impl EtcdMembership {
     }
 
     /// What a node's member last reported about itself.
-    pub fn last_report(&self, node: &NodeName) -> Option<EtcdMemberReport> {
+    pub fn last_member_status(&self, node: &NodeName) -> Option<EtcdMemberReport> {
         self.reports.get(node).copied()
     }
 
     /// The last known ID of a node's member.
     pub fn member_id(&self, node: &NodeName) -> Option<u64> {
-        Some(self.last_report(node)?.id)
+        Some(self.last_member_status(node)?.id)
     }
 
     /// Whether this can be the ID of a node's member. A member that has not responded since defib started can have any
     /// ID that no other node reported.
-    pub(crate) fn may_be_member_id(&self, node: &NodeName, id: u64) -> bool {
+    pub(crate) fn node_may_have_member_id(&self, node: &NodeName, id: u64) -> bool {
         match self.member_id(node) {
             Some(known_id) => known_id == id,
             None => id != 0 && self.reports.iter().all(|(_, report)| report.id != id),
@@ -170,7 +170,7 @@ impl EtcdMembership {
 
     /// The IDs in the last member list that can belong to a node.
     pub(crate) fn possible_member_ids(&self, node: &NodeName) -> impl Iterator<Item = u64> {
-        self.listed.iter().map(|(id, _)| *id).filter(|id| self.may_be_member_id(node, *id))
+        self.listed.iter().map(|(id, _)| *id).filter(|id| self.node_may_have_member_id(node, *id))
     }
 
     /// When defib last saw this learner apply an entry, or else when it first saw the learner.

@@ -24,17 +24,16 @@ impl ReadStalls {
     pub(super) fn record(&mut self, observation: &Observation, cluster_serving_since: Option<MonotonicTime>) {
         let sent_at = observation.sent_at;
         match (observation.kind, &observation.outcome) {
-            (_, ProbeOutcome::Healthy(ProbeData::EtcdStatus(status))) if status.leader_id != 0 => {
+            (_, ProbeOutcome::Succeeded(ProbeData::EtcdStatus(status))) if status.leader_id != 0 => {
                 self.has_leader = true
             }
             (ProbeKind::EtcdStatus, _) => *self = ReadStalls::default(),
-            (
-                ProbeKind::EtcdReadLinearizable,
-                ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
-            ) if self.has_leader => {
+            (ProbeKind::EtcdReadLinearizable, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)))
+                if self.has_leader =>
+            {
                 self.stalled_since.get_or_insert(sent_at);
             }
-            (ProbeKind::EtcdReadLinearizable, ProbeOutcome::Healthy(_)) => {
+            (ProbeKind::EtcdReadLinearizable, ProbeOutcome::Succeeded(_)) => {
                 if let Some(stalled_since) = self.stalled_since.take()
                     && sent_at.duration_since(stalled_since) >= MIN_STALL
                     && cluster_serving_since.is_some_and(|since| since <= stalled_since)

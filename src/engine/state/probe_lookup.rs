@@ -26,7 +26,7 @@ impl<'a> ProbeLookup<'a> {
     /// Returns the probe's data, if the target responded.
     pub fn probe_data(self) -> Option<&'a ProbeData> {
         match self {
-            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(data), .. }) => Some(data),
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Succeeded(data), .. }) => Some(data),
             _ => None,
         }
     }
@@ -36,7 +36,7 @@ impl<'a> ProbeLookup<'a> {
         matches!(
             self,
             ProbeLookup::Fresh(Observation {
-                outcome: ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)),
+                outcome: ProbeOutcome::Succeeded(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)),
                 ..
             })
         )
@@ -52,7 +52,7 @@ impl<'a> ProbeLookup<'a> {
 
     /// Whether anything at the target responded, at least its kernel.
     pub fn has_machine_responded(self) -> bool {
-        matches!(self, ProbeLookup::Fresh(observation) if observation.outcome.has_responded())
+        matches!(self, ProbeLookup::Fresh(observation) if observation.outcome.proves_machine_up())
     }
 
     /// Returns how long ago the request was sent. A machine that is short of resources responds late.
@@ -66,7 +66,7 @@ impl<'a> ProbeLookup<'a> {
     /// The failure, if the target failed.
     pub fn failure(self) -> Option<&'a ProbeFailure> {
         match self {
-            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unhealthy(failure), .. }) => Some(failure),
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Failed(failure), .. }) => Some(failure),
             _ => None,
         }
     }
@@ -83,7 +83,7 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Returns why nothing is known about the target, or `None` if it responded or failed.
-    pub fn no_usable_result_reason(self, probe: ProbeKind) -> Option<UnknownVerdictReason> {
+    pub fn reason_if_state_unknown(self, probe: ProbeKind) -> Option<UnknownVerdictReason> {
         match self {
             ProbeLookup::NotConfigured => Some(UnknownVerdictReason::NotConfigured(probe)),
             _ if self.is_port_open_without_credential() => Some(UnknownVerdictReason::NotConfigured(probe)),
@@ -98,7 +98,7 @@ impl<'a> ProbeLookup<'a> {
 
     /// Returns why this probe has no data: nothing is known, or the target failed.
     pub fn missing_data_reason(self, probe: ProbeKind) -> UnknownVerdictReason {
-        if let Some(reason) = self.no_usable_result_reason(probe) {
+        if let Some(reason) = self.reason_if_state_unknown(probe) {
             return reason;
         }
         match self.failure() {

@@ -42,7 +42,7 @@ const TRACKED_PODS: [&str; 4] = [APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME
 
 /// One cluster's sample and event history, kept in addition to the latest observation of each kind.
 #[derive(Clone, Debug, Default)]
-pub struct SampleWindows {
+pub struct ProbeHistory {
     etcd: NodeMap<ProcessSamples<EtcdMetrics>>,
     machines: NodeMap<ProcessSamples<MachineMetrics>>,
     elections: ElectionTracker,
@@ -57,7 +57,7 @@ pub struct SampleWindows {
     apiserver_ready_since: NodeMap<MonotonicTime>,
     /// Whether each API server was ready at its last probe, and when that last changed.
     readiness: NodeMap<(bool, Option<MonotonicTime>)>,
-    pub(crate) endpoint: EndpointHistory,
+    pub(crate) control_plane_endpoint: EndpointHistory,
     /// When the hypervisor last reported CPU usage for a running VM.
     vm_active_at: NodeMap<MonotonicTime>,
 }
@@ -194,7 +194,7 @@ impl EtcdMetricsWindow<'_> {
     }
 }
 
-impl SampleWindows {
+impl ProbeHistory {
     /// Records one observation. The caller must pass observations in order.
     pub fn observe(&mut self, observation: &Observation) {
         let at = observation.finished_at;
@@ -203,9 +203,9 @@ impl SampleWindows {
             // The certificate shows which backend answered, not which node holds the address.
             self.vip_certificates.clear();
         }
-        self.endpoint.observe(observation);
+        self.control_plane_endpoint.observe(observation);
         self.observe_readiness(observation);
-        let ProbeOutcome::Healthy(probe_data) = &observation.outcome else {
+        let ProbeOutcome::Succeeded(probe_data) = &observation.outcome else {
             self.observe_failure(observation);
             return;
         };
@@ -276,10 +276,10 @@ impl SampleWindows {
             return;
         };
         let is_ready = match &observation.outcome {
-            ProbeOutcome::Healthy(probe_data) => {
+            ProbeOutcome::Succeeded(probe_data) => {
                 matches!(probe_data, ProbeData::Apiserver(apiserver) if apiserver.is_ready)
             }
-            ProbeOutcome::Unhealthy(_) => false,
+            ProbeOutcome::Failed(_) => false,
             ProbeOutcome::Unknown(_) => return,
         };
         match self.readiness.get_mut(node) {
@@ -526,12 +526,12 @@ mod tests {
     use crate::observation::CpuTimes;
     use crate::testing::node_observation;
 
-    fn feed(windows: &mut SampleWindows, at_s: u64, kind: ProbeKind, probe_data: ProbeData) {
+    fn feed(windows: &mut ProbeHistory, at_s: u64, kind: ProbeKind, probe_data: ProbeData) {
         let at = MonotonicTime(at_s * 1_000);
-        windows.observe(&node_observation("cp1", kind, at, ProbeOutcome::Healthy(probe_data)));
+        windows.observe(&node_observation("cp1", kind, at, ProbeOutcome::Succeeded(probe_data)));
     }
 
-    fn scrape(windows: &mut SampleWindows, at_s: u64, count: f64, start_s: f64) {
+    fn scrape(windows: &mut ProbeHistory, at_s: u64, count: f64, start_s: f64) {
         let fsync =
             HistogramSample { buckets: vec![(0.001, 0.0), (0.002, count), (f64::INFINITY, count)], sum: 0.0, count };
         let metrics =
@@ -539,7 +539,7 @@ mod tests {
         feed(windows, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
     }
 
-    fn sample_cpu(windows: &mut SampleWindows, at_s: u64, idle_s: f64, steal_s: f64) {
+    fn sample_cpu(windows: &mut ProbeHistory, at_s: u64, idle_s: f64, steal_s: f64) {
         let cpu = CpuTimes { idle_s, steal_s, ..CpuTimes::default() };
         let machine = MachineMetrics { cpu_times: cpu, ..MachineMetrics::default() };
         feed(windows, at_s, ProbeKind::MachineMetrics, ProbeData::MachineMetrics(machine.into()));
@@ -547,7 +547,7 @@ mod tests {
 
     #[test]
     fn window_needs_two_scrapes_and_spans_at_most_a_minute() {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         let node = "cp1".to_owned();
         scrape(&mut windows, 0, 10.0, 1.0);
         assert!(windows.etcd_metrics_window(&node).is_none());
@@ -565,7 +565,7 @@ mod tests {
     #[test]
     fn received_bytes_require_leadership_for_whole_window() {
         let received = |leadership: [bool; 2], bytes: [&[(u64, f64)]; 2], from: u64| {
-            let mut windows = SampleWindows::default();
+            let mut windows = ProbeHistory::default();
             let node = "cp1".to_owned();
             for (at_s, (leads, bytes)) in [0, 10].into_iter().zip(leadership.into_iter().zip(bytes)) {
                 let is_leader = Some(leads);
@@ -585,7 +585,7 @@ mod tests {
     fn counter_reset_or_new_start_time_resets_window() {
         let node = "cp1".to_owned();
         for (count, start_s) in [(5.0, 1.0), (30.0, 9.0)] {
-            let mut windows = SampleWindows::default();
+            let mut windows = ProbeHistory::default();
             scrape(&mut windows, 0, 10.0, 1.0);
             scrape(&mut windows, 10, 20.0, 1.0);
             scrape(&mut windows, 20, count, start_s);
@@ -599,7 +599,7 @@ mod tests {
 
     #[test]
     fn counter_reset_with_same_boot_time_is_not_a_boot() {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         let node = "cp1".to_owned();
         for (at_s, steal_s, boot_time_s, boots) in [(0, 90.0, 500, 0), (10, 50.0, 500, 0), (20, 1.0, 900, 1)] {
             let cpu = CpuTimes { steal_s, ..CpuTimes::default() };
@@ -614,7 +614,7 @@ mod tests {
 
     #[test]
     fn computes_steal_share_and_counts_boots() {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         let node = "cp1".to_owned();
         sample_cpu(&mut windows, 0, 100.0, 50.0);
         assert_eq!(windows.cpu_steal_percent(&node), None);
@@ -626,7 +626,7 @@ mod tests {
 
     #[test]
     fn steal_is_counted_over_half_a_minute() {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         let node = "cp1".to_owned();
         for at_s in 0..=12_u32 {
             let steal_s = f64::from(at_s.saturating_sub(6)) * 5.0;
@@ -637,7 +637,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_for_any_input() {
-        let mut windows = SampleWindows::default();
+        let mut windows = ProbeHistory::default();
         let node = "cp1".to_owned();
         for at_ms in 0..1_000 {
             scrape(&mut windows, 0, f64::from(at_ms), 1.0);

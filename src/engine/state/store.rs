@@ -26,7 +26,7 @@ use crate::state::etcd_member_liveness::MemberLivenessTracker;
 use crate::state::etcd_membership::EtcdMembership;
 use crate::state::node_map::NodeMap;
 use crate::state::pod_start_failures::PodStartFailures;
-use crate::state::sample_windows::{CLOCK_JUMP_THRESHOLD, SampleWindows};
+use crate::state::sample_windows::{CLOCK_JUMP_THRESHOLD, ProbeHistory};
 use crate::time::{ClockReading, MonotonicTime};
 
 /// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is
@@ -71,7 +71,7 @@ pub struct ObservationStore {
     /// The foreign machine that last responded at a node's address, and when.
     pub(crate) last_unexpected_hostname_by_node: NodeMap<(String, MonotonicTime)>,
     /// Recent metric samples, for rates and percentiles.
-    pub sample_windows: SampleWindows,
+    pub probe_history: ProbeHistory,
     pub etcd_membership: EtcdMembership,
     /// Why kubelets do not run their API servers' pods.
     pub pod_start_failures: PodStartFailures,
@@ -124,14 +124,14 @@ impl ObservationStore {
         }
         let unchanged = known.is_some_and(|known| known.outcome == observation.outcome);
         if let ProbeTarget::Node(_, node) = &observation.target
-            && let ProbeOutcome::Healthy(probe_data) = &observation.outcome
+            && let ProbeOutcome::Succeeded(probe_data) = &observation.outcome
         {
             if !unchanged && let ProbeData::NodeContainers(containers) = probe_data {
                 self.track_pod(node, containers, observation.finished_at);
             }
             self.retain_last_known_state(node, probe_data, observation.finished_at);
         }
-        if let ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(objects)) = &observation.outcome {
+        if let ProbeOutcome::Succeeded(ProbeData::ControlPlaneObjects(objects)) = &observation.outcome {
             self.cordoned_nodes.retain(|node| !objects.kubelets.contains_key(node));
             let cordoned = objects.kubelets.iter().filter(|(_, report)| report.is_cordoned);
             self.cordoned_nodes.extend(cordoned.map(|(node, _)| node.clone()));
@@ -145,7 +145,7 @@ impl ObservationStore {
         self.apiserver_failures.record(&observation);
         self.host_history.observe(&observation);
         self.memory_histories.observe(&observation);
-        self.sample_windows.observe(&observation);
+        self.probe_history.observe(&observation);
         self.pod_start_failures.record(&observation);
         self.apiserver_exits.record(&observation);
         let etcd_serving = self.was_etcd_serving(&observation);
@@ -162,7 +162,7 @@ impl ObservationStore {
         let Some(node) = observation.target.node() else { return false };
         let has_served = |latest: &LatestResults| {
             latest.get(&ProbeKind::EtcdReadLinearizable).is_some_and(|read| {
-                matches!(read.outcome, ProbeOutcome::Healthy(_))
+                matches!(read.outcome, ProbeOutcome::Succeeded(_))
                     && observation.finished_at.duration_since(read.finished_at) <= read.kind.max_age()
             })
         };
@@ -183,11 +183,11 @@ impl ObservationStore {
             ProbeTarget::NetworkCheck(_) => return,
         };
         let log_unreadable =
-            observation.kind == ProbeKind::KernelLog && !matches!(observation.outcome, ProbeOutcome::Healthy(_));
+            observation.kind == ProbeKind::KernelLog && !matches!(observation.outcome, ProbeOutcome::Succeeded(_));
         let previous = kinds.replace(observation);
         if log_unreadable
             && let Some(log) = previous
-            && matches!(log.outcome, ProbeOutcome::Healthy(_))
+            && matches!(log.outcome, ProbeOutcome::Succeeded(_))
             && let Some(node) = log.target.node().cloned()
         {
             self.last_readable_kernel_logs.insert(node, log);

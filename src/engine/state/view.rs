@@ -54,7 +54,7 @@ pub struct CrossClusterContext {
     /// A connectivity test address or a target in another cluster responded, according to a fresh observation.
     pub has_response_outside_cluster: bool,
     /// When defib sent the newest probe that got a response, from any cluster or connectivity test address.
-    pub last_connected_at: MonotonicTime,
+    pub last_answered_probe_sent_at: MonotonicTime,
     /// How late defib's probes recently started. Zero except in the one cluster that reports it.
     pub timer_lag: Duration,
     /// defib's probes start so late that it saves CPU time where it can. The same in all clusters.
@@ -88,7 +88,7 @@ pub struct ClusterView<'a> {
     pub rejects_stale_observations: bool,
     /// Whether a timeout stays fresh for longer, by the time that its probe took. Timeouts exclude defib's own stalls,
     /// so during an overload the next one can take longer than the `max_age`. Never set for safety checks.
-    pub extends_timeout_freshness: bool,
+    pub extends_max_age_of_timeouts: bool,
     /// Forwarded, unauthenticated lines that substitute for one node's kernel log; `None` except within
     /// [`ClusterView::with_unauthenticated_kernel_log`].
     pub unauthenticated_kernel_log: Option<&'a Observation>,
@@ -168,8 +168,8 @@ impl<'a> ClusterView<'a> {
     fn is_within_extended_age(&self, observation: &Observation) -> bool {
         let max_age = observation.kind.max_age();
         let extension = observation.finished_at.duration_since(observation.sent_at).min(max_age);
-        self.extends_timeout_freshness
-            && matches!(observation.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)))
+        self.extends_max_age_of_timeouts
+            && matches!(observation.outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(_)))
             && self.now.duration_since(observation.finished_at) <= max_age + extension
     }
 
@@ -237,7 +237,7 @@ impl<'a> ClusterView<'a> {
     pub fn etcd_metrics_window(&self, node: &NodeName) -> Result<EtcdMetricsWindow<'a>, UnknownVerdictReason> {
         self.node_probe_data::<EtcdMetrics>(node)?;
         self.observations
-            .sample_windows
+            .probe_history
             .etcd_metrics_window(node)
             .ok_or(UnknownVerdictReason::SingleSample(ProbeKind::EtcdMetrics))
     }
@@ -275,7 +275,7 @@ impl<'a> ClusterView<'a> {
     /// Returns a node's kernel log if it is fresh, and the time since it was requested.
     fn fresh_kernel_log(&self, node: &NodeName) -> Option<(&'a KernelLog, Duration)> {
         let ProbeLookup::Fresh(observation) = self.lookup_node_probe(node, ProbeKind::KernelLog) else { return None };
-        let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
+        let ProbeOutcome::Succeeded(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
         Some((log, self.now.duration_since(observation.sent_at)))
     }
 
@@ -288,7 +288,7 @@ impl<'a> ClusterView<'a> {
     /// Returns the faults, such as hung tasks and CPU lockups, in a node's kernel log with their ages.
     pub fn kernel_log_faults(&self, node: &NodeName) -> Option<Vec<(&'a KernelLogFault, Duration)>> {
         let (log, elapsed) = self.fresh_kernel_log(node)?;
-        Some(log.stalls.iter().map(|stall| (stall, stall.age + elapsed)).collect())
+        Some(log.kernel_faults.iter().map(|stall| (stall, stall.age + elapsed)).collect())
     }
 
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the
@@ -296,11 +296,11 @@ impl<'a> ClusterView<'a> {
     pub fn disk_error(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
         let latest = self.observations.latest_by_node.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
         let last_readable = match latest {
-            Some(Observation { outcome: ProbeOutcome::Healthy(_), .. }) => latest,
+            Some(Observation { outcome: ProbeOutcome::Succeeded(_), .. }) => latest,
             _ => self.observations.last_readable_kernel_logs.get(node),
         };
         let observation = self.unauthenticated_kernel_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
-        let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
+        let ProbeOutcome::Succeeded(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
         let elapsed = self.now.duration_since(observation.sent_at);
         let errors = log.disk_errors.iter().map(|error| (error, error.age + elapsed));
         let relevant = errors.filter(|(error, ago)| error.is_persistent || *ago < DISK_ERROR_TTL);
@@ -372,10 +372,10 @@ impl<'a> ClusterView<'a> {
     /// unknown.
     pub fn vm_down_or_hung_reason(&self, node: &NodeName) -> Option<String> {
         let vm = self.node_probe_data::<VirtualMachine>(node).ok()?;
-        if let Some(problem) = vm.describe_problem() {
+        if let Some(problem) = vm.describe_if_down_or_hung() {
             return Some(problem);
         }
-        let idle_for = self.now.duration_since(self.observations.sample_windows.vm_last_used_cpu_at(node)?);
+        let idle_for = self.now.duration_since(self.observations.probe_history.vm_last_used_cpu_at(node)?);
         let no_cpu_usage = vm.state == VmState::Running && vm.nonzero_cpu_percent().is_none();
         if !no_cpu_usage || idle_for < VM_IDLE_AFTER {
             return None;
@@ -395,7 +395,7 @@ impl<'a> ClusterView<'a> {
     pub fn cpu_steal_percent(&self, node: &NodeName) -> Result<f64, UnknownVerdictReason> {
         self.node_probe_data::<MachineMetrics>(node)?;
         self.observations
-            .sample_windows
+            .probe_history
             .cpu_steal_percent(node)
             .ok_or(UnknownVerdictReason::SingleSample(ProbeKind::MachineMetrics))
     }
@@ -422,7 +422,7 @@ impl<'a> ClusterView<'a> {
     pub fn unreadable_credential(&self) -> Option<UnreadableCredential> {
         let as_unreadable = |credential: &CredentialInfo| {
             Some(UnreadableCredential {
-                purpose: credential.target_service.clone(),
+                target_service: credential.target_service.clone(),
                 reason: credential.unusable_reason.clone()?,
             })
         };
@@ -458,15 +458,17 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the value is unknown.
     pub fn time_since_last_log(&self, node: &NodeName) -> Result<(Duration, bool), UnknownVerdictReason> {
-        let lookup = self.lookup_cluster_probe(ProbeKind::Logs);
+        let lookup = self.lookup_cluster_probe(ProbeKind::ReceivedLogs);
         match lookup {
             ProbeLookup::Fresh(Observation {
-                outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)), sent_at, ..
+                outcome: ProbeOutcome::Succeeded(ProbeData::ReceivedLogs(logs)),
+                sent_at,
+                ..
             }) => {
                 let last = logs.last_line_age.get(node);
                 Ok((*last.unwrap_or(&logs.listening_duration) + self.now.duration_since(*sent_at), last.is_some()))
             }
-            _ => Err(lookup.missing_data_reason(ProbeKind::Logs)),
+            _ => Err(lookup.missing_data_reason(ProbeKind::ReceivedLogs)),
         }
     }
 
@@ -570,12 +572,12 @@ pub struct KubeletBackOff {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnreadableCredential {
     /// `kubernetes`, `etcd` or `talos`.
-    pub purpose: String,
+    pub target_service: String,
     pub reason: String,
 }
 
 impl fmt::Display for UnreadableCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot read defib's {} credential ({})", self.purpose, self.reason)
+        write!(f, "cannot read defib's {} credential ({})", self.target_service, self.reason)
     }
 }

@@ -39,8 +39,8 @@ variants! {
         Cached: "Watch",
     }
     ProbeOutcome {
-        Healthy(data: "facts"): "Healthy",
-        Unhealthy(failure: "failure"): "Unhealthy",
+        Succeeded(data: "facts"): "Healthy",
+        Failed(failure: "failure"): "Unhealthy",
         Unknown(cause: "why"): "Unknown",
     }
     UnknownStateCause {
@@ -66,7 +66,7 @@ variants! {
         Vip: "Vip",
         Credentials: "Credentials",
         Snapshots: "Snapshots",
-        Logs: "Logs",
+        ReceivedLogs: "Logs",
         NetworkCheck: "Canary",
         HypervisorHost: "HypervisorHost",
         HypervisorVm: "HypervisorVm",
@@ -119,7 +119,7 @@ variants! {
         Vip(data: "facts"): "Vip",
         Credentials(data: "facts"): "Credentials",
         Snapshots(data: "facts"): "Snapshots",
-        Logs(data: "facts"): "Logs",
+        ReceivedLogs(data: "facts"): "Logs",
         NetworkCheck: "Canary",
         HypervisorHost(data: "facts"): "HypervisorHost",
         HypervisorVm(data: "facts"): "HypervisorVm",
@@ -202,8 +202,8 @@ variants! {
         ContainerMount: "ContainerMount",
         OutOfMemory: "OutOfMemory",
         Proxy: "Proxy",
-        KeyProvider: "KeyProvider",
-        NodeName: "NodeName",
+        KmsProvider: "KeyProvider",
+        NodeNameConflict: "NodeName",
         SqlDatastore: "SqlDatastore",
         OversizedData: "OversizedData",
         LeaseLost: "LeaseLost",

@@ -76,7 +76,7 @@ fields! {
     KernelLog {
         oom_kills: "oom_kills",
         disk_errors: "disk_errors",
-        stalls: "stalls",
+        kernel_faults: "stalls",
         machine_config_applied_at: "configured",
     }
     KernelLogFault { kind: "what", log_line: "line", age: "ago" }
@@ -111,7 +111,7 @@ fields! {
     }
     EtcdMembers { cluster_id: "cluster_id", members: "members", probed_address: "asked_at" }
     NodeLeases {
-        renewing_or_stale_lease_count: "moved",
+        lease_count_before_renewals_stopped: "moved",
         stale_lease_count: "stopped",
         time_since_renewals_stopped: "still_for",
         nodes_with_stale_lease: "names",

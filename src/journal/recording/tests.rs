@@ -87,7 +87,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
             kind,
             sent_at,
             finished_at,
-            outcome: ProbeOutcome::Healthy(data),
+            outcome: ProbeOutcome::Succeeded(data),
         })
     };
     let vm = |(state, stopped_by): (VmState, VmStopInitiator)| VirtualMachine {
@@ -160,13 +160,13 @@ fn optional_probe_events() -> [EngineEvent; 6] {
         (ProbeKind::CertificateFiles, ProbeData::CertificateFiles(vec![certificate_file])),
         (ProbeKind::ComponentReport, component_report()),
         (ProbeKind::Snapshots, ProbeData::Snapshots(data)),
-        (ProbeKind::Logs, ProbeData::Logs(logs)),
+        (ProbeKind::ReceivedLogs, ProbeData::ReceivedLogs(logs)),
         subsystems,
         (ProbeKind::ControlPlaneObjects, control_plane_objects()),
     ]
     .map(|(kind, data)| {
         let target = ProbeTarget::WholeCluster(SIMULATED_CLUSTER_NAME.to_owned());
-        let outcome = ProbeOutcome::Healthy(data);
+        let outcome = ProbeOutcome::Succeeded(data);
         EngineEvent::ProbeCompleted(Observation {
             target,
             access_route: ProbeAccessRoute::LocalDisk,

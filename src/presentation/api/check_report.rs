@@ -89,8 +89,8 @@ pub fn build_check_report(
 
 fn probe_to_json(observation: &Observation) -> ProbeResultJson {
     let (outcome, failure_message) = match &observation.outcome {
-        ProbeOutcome::Healthy(_) => ("healthy".to_owned(), String::new()),
-        ProbeOutcome::Unhealthy(failure) => (failure.name().to_owned(), failure.to_string()),
+        ProbeOutcome::Succeeded(_) => ("healthy".to_owned(), String::new()),
+        ProbeOutcome::Failed(failure) => (failure.name().to_owned(), failure.to_string()),
         ProbeOutcome::Unknown(cause) => ("unknown".to_owned(), cause.to_string()),
     };
     ProbeResultJson {

@@ -300,7 +300,7 @@ pub(crate) fn working_api_evidence(status: &ClusterStatus) -> Option<WorkingApiE
         return None;
     }
     status.node_metrics.values().flat_map(|metrics| &metrics.observed_node_conditions).find_map(|fact| match fact {
-        ObservedNodeCondition::ApiWorksDespiteDownPorts(evidence) => Some(*evidence),
+        ObservedNodeCondition::ApiWorksDespiteFailedProbes(evidence) => Some(*evidence),
         _ => None,
     })
 }

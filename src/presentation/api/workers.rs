@@ -38,7 +38,7 @@ impl WorkersJson {
             reporting_count: total.saturating_sub(workers.lost_count),
             lost_workers: workers.lost_workers().map(name).collect(),
             recovered_workers: workers
-                .lost_or_recently_flapped_workers()
+                .not_ready_or_flapping_workers()
                 .filter(|worker| !worker.is_lost)
                 .map(name)
                 .collect(),

@@ -151,7 +151,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
     }
     fn workers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
         status.workers.iter().flat_map(|pool| {
-            pool.lost_or_recently_flapped_workers().map(|worker| (&worker.name, worker.is_lost, pool.total_count))
+            pool.not_ready_or_flapping_workers().map(|worker| (&worker.name, worker.is_lost, pool.total_count))
         })
     }
     summary(a) == summary(b)

@@ -491,7 +491,7 @@ impl ClusterStateJson {
     /// else says why something is unknown. During an outage there is no room for their steps.
     fn push_monitoring_gaps(&self, page: &mut TerminalPage) {
         for finding in
-            self.open_findings.iter().filter(|finding| diagnosis::finding_hides_cluster_state(&finding.key.finding))
+            self.open_findings.iter().filter(|finding| diagnosis::finding_prevents_observing(&finding.key.finding))
         {
             page.push_line(&format!("! {} [{}]", finding.evidence, finding.key.finding));
         }

@@ -246,7 +246,7 @@ mod tests {
                 // Twice: over a new connection, and over the cached one.
                 for _ in 0..2 {
                     let outcome = observer.probe_bypassing_result_cache(&target, kind).await.outcome;
-                    if !matches!(outcome, ProbeOutcome::Healthy(_)) {
+                    if !matches!(outcome, ProbeOutcome::Succeeded(_)) {
                         unhealthy.push((target.clone(), kind, outcome));
                     }
                 }

@@ -34,7 +34,7 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
         ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort => has("etcd"),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => has("etcd") || has("talos"),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),
-        ProbeConfigPrerequisite::KubernetesWithoutTalos => has("kubernetes") && !has("talos"),
+        ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos => has("kubernetes") && !has("talos"),
         ProbeConfigPrerequisite::Hypervisor => has("hypervisor"),
         ProbeConfigPrerequisite::NoCredentialNeeded
         | ProbeConfigPrerequisite::DefibDaemonRunning
@@ -48,7 +48,7 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
 /// Reduces an outcome to what a plain TCP connection shows, without a credential for the server.
 pub(crate) fn to_connect_only_outcome(outcome: ProbeOutcome) -> ProbeOutcome {
     match outcome {
-        ProbeOutcome::Unhealthy(
+        ProbeOutcome::Failed(
             ProbeFailure::ConnectionRefused | ProbeFailure::Unreachable | ProbeFailure::Timeout(TimeoutStage::Connect),
         ) => outcome,
         _ => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),

@@ -109,15 +109,15 @@ impl NodeLogs {
     /// Parses the node's kernel log.
     pub(crate) fn kernel_log(&self, probe_sent_at: MonotonicTime) -> KernelLog {
         let mut disks = DiskErrorCollector::default();
-        let mut stalls = KernelStallCollector::default();
+        let mut kernel_faults = KernelStallCollector::default();
         for (message, at) in &self.kernel_lines {
             let facility_and_level = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
             let line = format!("{facility_and_level}: [{}]: {message}", log_timestamp(*at));
             disks.push_line(&line);
-            stalls.push_line(&line);
+            kernel_faults.push_line(&line);
         }
         let now = wall_clock_at(probe_sent_at).0;
-        KernelLog { disk_errors: disks.finish(now), stalls: stalls.finish(now), ..KernelLog::default() }
+        KernelLog { disk_errors: disks.finish(now), kernel_faults: kernel_faults.finish(now), ..KernelLog::default() }
     }
 }
 

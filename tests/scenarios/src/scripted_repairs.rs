@@ -85,7 +85,7 @@ fn count_repairs_in_one_confirmation(repairs: &[ScriptedRepair<'_>]) -> Result<u
     let find = |name: &str| playbooks.iter().find(|playbook| playbook.name == name);
     let (Some(transfer), Some(reboot)) = (find(first.playbook), find(second.playbook)) else { return Ok(1) };
     let prepares_reboot = first.node == second.node
-        && transfer.moves_leader_before_repair()
+        && transfer.is_preparatory_leader_move()
         && transfer.trigger.rule.name == reboot.trigger.rule.name
         && reboot.risk_level() == ActionRiskLevel::InterruptsMachine;
     Ok(if prepares_reboot { 2 } else { 1 })

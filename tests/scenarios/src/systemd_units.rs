@@ -40,7 +40,7 @@ impl SimSystemdUnits {
     /// Whether the unit that runs the kubelet is down, other than briefly in a crash loop.
     pub(super) fn is_kubelet_down(&self) -> bool {
         self.0.values().any(|(service, crash_loop)| {
-            matches!(service.role, ServiceRole::Kubelet | ServiceRole::AllInOne)
+            matches!(service.role, ServiceRole::Kubelet | ServiceRole::K3sServer)
                 && !service.is_running()
                 && crash_loop.is_none()
         })

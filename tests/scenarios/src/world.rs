@@ -317,7 +317,7 @@ impl ScenarioWorld {
         Some(match response.for_probe_sent_at(sent_at) {
             SimResponse::ProbeStuck => return None,
             SimResponse::Healthy | SimResponse::AlternatesWithHealthy(_) => {
-                (ProbeOutcome::Healthy(self.probe_data(target, kind, sent_at)), RESPONSE_LATENCY)
+                (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), RESPONSE_LATENCY)
             }
             SimResponse::NameNotResolved => {
                 let error = "cannot resolve api.example.org (Name or service not known)".to_owned();
@@ -339,7 +339,7 @@ impl ScenarioWorld {
                     ProbeFailure::Timeout(_) => kind.timeout(),
                     _ => RESPONSE_LATENCY,
                 };
-                (ProbeOutcome::Unhealthy(failure), latency)
+                (ProbeOutcome::Failed(failure), latency)
             }
         })
     }
@@ -396,7 +396,7 @@ impl ScenarioWorld {
                 ProbeData::ComponentReport(self.logs_and_configs.report(node, self.ssh_platform.is_none(), sent_at))
             }
             (ProbeTarget::WholeCluster(_), _) => match kind {
-                ProbeKind::Logs => ProbeData::Logs(self.received_logs_summary(sent_at)),
+                ProbeKind::ReceivedLogs => ProbeData::ReceivedLogs(self.received_logs_summary(sent_at)),
                 ProbeKind::Workers => {
                     ProbeData::Workers(self.workers.probe_data(self.nodes.keys(), &self.node_leases, sent_at))
                 }

@@ -81,7 +81,7 @@ async fn probe(endpoint: &ControlPlaneEndpoint) -> (ProbeOutcome, ProbeAccessRou
 }
 
 fn is_ready(outcome: &ProbeOutcome) -> bool {
-    matches!(outcome, ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.is_ready)
+    matches!(outcome, ProbeOutcome::Succeeded(ProbeData::Vip(vip)) if vip.is_ready)
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detec
         let cluster = EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\"{provider}"), apiserver_port);
         assert_eq!(
             probe(&fixture.endpoint(&cluster)).await,
-            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), route),
+            (ProbeOutcome::Failed(ProbeFailure::ConnectionRefused), route),
             "{provider}"
         );
     }
@@ -149,7 +149,7 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
     for _ in 0..2 {
         assert_eq!(
             probe(&endpoint).await,
-            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), ProbeAccessRoute::LoadBalancer(dead_port))
+            (ProbeOutcome::Failed(ProbeFailure::ConnectionRefused), ProbeAccessRoute::LoadBalancer(dead_port))
         );
     }
     assert_eq!(fixture.connections.load(Ordering::SeqCst), 1, "the port is looked up once");
@@ -208,7 +208,7 @@ async fn tls_failure_at_the_endpoint_reveals_the_replaced_certificate_of_an_apis
         if let Err(error) = request().await {
             break error;
         }
-        assert!(matches!(probe(&endpoint).await.0, ProbeOutcome::Unhealthy(ProbeFailure::Tls { .. })));
+        assert!(matches!(probe(&endpoint).await.0, ProbeOutcome::Failed(ProbeFailure::Tls { .. })));
         assert!(started.elapsed() < Duration::from_secs(60), "the client still uses its first connection");
         defib_system::timeout_clock::sleep(Duration::from_millis(100)).await;
     };

@@ -155,7 +155,7 @@ mod tests {
         let summary = simulate_polls(3, 250, |_, at_s| at_s <= 200);
         assert_eq!(
             (
-                summary.renewing_or_stale_lease_count,
+                summary.lease_count_before_renewals_stopped,
                 summary.stale_lease_count,
                 summary.time_since_renewals_stopped.as_secs()
             ),

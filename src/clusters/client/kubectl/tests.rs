@@ -125,10 +125,10 @@ async fn assert_probes_are_healthy(cluster: ClusterConfig, kinds: &[ProbeKind]) 
     let observer = ClusterObserver::new(&[cluster], &[], Clock::start());
     for kind in [ProbeKind::Apiserver, ProbeKind::ApiserverVersion].iter().chain(kinds) {
         let outcome = probe(&observer, *kind).await;
-        assert!(matches!(outcome, ProbeOutcome::Healthy(_)), "{kind:?}: {outcome:?}");
+        assert!(matches!(outcome, ProbeOutcome::Succeeded(_)), "{kind:?}: {outcome:?}");
     }
     let outcome = probe(&observer, ProbeKind::Credentials).await;
-    let ProbeOutcome::Healthy(ProbeData::Credentials(credentials)) = outcome else { panic!("{outcome:?}") };
+    let ProbeOutcome::Succeeded(ProbeData::Credentials(credentials)) = outcome else { panic!("{outcome:?}") };
     assert_eq!((credentials[0].not_after, &credentials[0].unusable_reason), (None, &None));
 }
 
@@ -358,7 +358,7 @@ async fn every_probe_goes_through_each_kind_of_proxy() {
         assert!(proxy.requests().contains(&format!("{NODE_ADDRESS}:{port}")), "{scheme}");
         // An HTTP proxy responds with 503 for the closed port, but reaches the kubeconfig's server.
         let etcd_port = probe(&ClusterObserver::new(&[cluster], &[], Clock::start()), ProbeKind::EtcdStatus).await;
-        assert_eq!(etcd_port, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), "{scheme}");
+        assert_eq!(etcd_port, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused), "{scheme}");
     }
 }
 

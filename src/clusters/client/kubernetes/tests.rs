@@ -184,7 +184,7 @@ async fn never_respond(mut stream: TlsStream<TcpStream>) {
 
 async fn assert_live_but_not_ready(client: &ApiServerClient, timeouts: ProbeTimeouts) {
     let outcome = probe_apiserver(client, ProbeKind::Apiserver, timeouts).await;
-    let ProbeOutcome::Healthy(ProbeData::Apiserver(health)) = outcome else { panic!("{outcome:?}") };
+    let ProbeOutcome::Succeeded(ProbeData::Apiserver(health)) = outcome else { panic!("{outcome:?}") };
     assert!(health.is_live && !health.is_ready, "{health:?}");
 }
 
@@ -472,7 +472,7 @@ async fn reports_live_but_unready_api_server() {
     for _ in 0..2 {
         let health = match probe_apiserver(&client, ProbeKind::Apiserver, ProbeTimeouts::from_total(LONG_TIMEOUT)).await
         {
-            ProbeOutcome::Healthy(ProbeData::Apiserver(health)) => health,
+            ProbeOutcome::Succeeded(ProbeData::Apiserver(health)) => health,
             unexpected => panic!("{unexpected:?}"),
         };
         assert_eq!((health.is_ready, health.is_live, health.failing_checks), (false, true, vec!["etcd".to_owned()]));
@@ -496,7 +496,7 @@ async fn vip_probe_uses_new_connection_and_identifies_server() {
         )
         .await
         {
-            ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.is_ready => fingerprints.push(vip.certificate_sha256),
+            ProbeOutcome::Succeeded(ProbeData::Vip(vip)) if vip.is_ready => fingerprints.push(vip.certificate_sha256),
             unexpected => panic!("{unexpected:?}"),
         }
     }
@@ -512,7 +512,7 @@ async fn vip_lost_during_request_is_reported_before_deadline() {
     let started_at = StallAwareInstant::now();
     let timeouts = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
     let outcome = probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, timeouts).await;
-    assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+    assert_eq!(outcome, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT * 5);
 }
 
@@ -604,7 +604,7 @@ async fn hung_readyz_means_not_ready_and_hung_livez_fails_at_first_response_time
     let timeouts = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
     let started_at = StallAwareInstant::now();
     let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
-    assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+    assert_eq!(outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT / 2);
 }
 
@@ -626,7 +626,7 @@ async fn server_that_hangs_during_etcd_wait_is_reported_before_deadline() {
     let started_at = StallAwareInstant::now();
     let timeouts = ProbeTimeouts { first_response, total: ENDLESS_TIMEOUT };
     let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
-    assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+    assert_eq!(outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT * 5);
 
     let (address, _) = fixture.serve(serve_livez_counted).await;

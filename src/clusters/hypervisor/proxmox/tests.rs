@@ -103,7 +103,7 @@ const NODE_UUID: Option<&str> = Some("00000000-0000-4000-8000-000000000101");
 
 async fn probe_vm(handle: &ProxmoxVmHandle, bypass_cache: bool) -> Result<VirtualMachine, String> {
     match run_hypervisor_probe(handle, ProbeKind::HypervisorVm, bypass_cache, TIMEOUT).await {
-        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => Ok(*vm),
+        ProbeOutcome::Succeeded(ProbeData::HypervisorVm(vm)) => Ok(*vm),
         ProbeOutcome::Unknown(reason) => Err(reason.to_string()),
         unexpected => panic!("{unexpected:?}"),
     }
@@ -207,7 +207,7 @@ async fn reports_host_capacity_and_busiest_guests() {
     let outcome =
         run_hypervisor_probe(&vm_handle(&stub, Some(101), None), ProbeKind::HypervisorHost, BYPASS_CACHE, TIMEOUT)
             .await;
-    let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = outcome else { panic!("{outcome:?}") };
+    let ProbeOutcome::Succeeded(ProbeData::HypervisorHost(host)) = outcome else { panic!("{outcome:?}") };
     let HypervisorHost { name, cpu_percent, cpu_thread_count, memory_allocated_bytes, busiest_guests, .. } = *host;
     assert_eq!((name.as_str(), cpu_percent, cpu_thread_count), ("pve1", Some(37.0), Some(16)));
     assert_eq!((busiest_guests[0].id, busiest_guests[0].cpus_used), (101, 2.0));
@@ -271,7 +271,7 @@ async fn probe_host(stub: &ProxmoxStub, defib_machine: DefibMachineIdentity) -> 
     let handle = vm_handle(stub, Some(101), None);
     handle.driver.defib_machine.set(defib_machine).unwrap();
     match run_hypervisor_probe(&handle, ProbeKind::HypervisorHost, BYPASS_CACHE, TIMEOUT).await {
-        ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) => *host,
+        ProbeOutcome::Succeeded(ProbeData::HypervisorHost(host)) => *host,
         unexpected => panic!("{unexpected:?}"),
     }
 }
@@ -322,7 +322,7 @@ async fn dials_offline_host_at_its_own_address() {
         TIMEOUT,
     )
     .await;
-    assert_eq!(outcome, ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::ConnectionRefused));
+    assert_eq!(outcome, ProbeOutcome::Failed(defib_engine::observation::ProbeFailure::ConnectionRefused));
 }
 
 #[tokio::test]

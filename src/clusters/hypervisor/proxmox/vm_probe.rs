@@ -92,7 +92,8 @@ impl ProxmoxVmHandle {
             ..detail.clone()
         };
         let is_running = [&vm, detail].iter().all(|sample| sample.state == VmState::Running);
-        let is_healthy = is_running && detail.is_qemu_responding != Some(false) && vm.describe_problem().is_none();
+        let is_healthy =
+            is_running && detail.is_qemu_responding != Some(false) && vm.describe_if_down_or_hung().is_none();
         let is_unchanged = fetched_at.elapsed() < DETAILED_QUERY_CACHE_TTL
             && guest.host == detail.host
             && vm.active_operations().next().is_none();

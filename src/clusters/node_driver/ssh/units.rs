@@ -61,7 +61,7 @@ fn is_in_use(unit: &str, id: &str, role: ServiceRole, platform: Platform) -> boo
     let is_enabled = has("UnitFileState", "enabled");
     match role {
         _ if has("LoadState", "not-found") => false,
-        ServiceRole::Kubelet | ServiceRole::AllInOne => platform.kubelet_unit() == Some(id),
+        ServiceRole::Kubelet | ServiceRole::K3sServer => platform.kubelet_unit() == Some(id),
         // k3s and RKE2 have their own runtime.
         ServiceRole::PodContainerRuntime if platform != Platform::Kubeadm => false,
         // Debian enables keepalived, but skips its start until it has a configuration.
@@ -106,8 +106,8 @@ fn parse_health(output: &str, id: &str, role: ServiceRole) -> Option<bool> {
         return (value_for_key(output, "containerd_health")? == CURL_TIMEOUT).then_some(false);
     }
     match (role, value_for_key(output, "kubelet_health")?) {
-        (ServiceRole::Kubelet | ServiceRole::AllInOne, "0") => Some(true),
-        (ServiceRole::Kubelet | ServiceRole::AllInOne, CURL_HTTP_ERROR | CURL_TIMEOUT) => Some(false),
+        (ServiceRole::Kubelet | ServiceRole::K3sServer, "0") => Some(true),
+        (ServiceRole::Kubelet | ServiceRole::K3sServer, CURL_HTTP_ERROR | CURL_TIMEOUT) => Some(false),
         _ => None,
     }
 }

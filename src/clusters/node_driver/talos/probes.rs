@@ -44,7 +44,7 @@ pub(super) async fn run_talos_probe(
     if result.is_err() && kind == ProbeKind::NodeServices {
         client.invalidate_caches();
     }
-    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
 }
 
 async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, timeout: Duration) -> Result<ProbeData, ProbeError> {

@@ -59,7 +59,7 @@ impl TestCluster {
 
     async fn objects(&self) -> ControlPlaneObjects {
         match self.probe().await {
-            ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(objects)) => objects,
+            ProbeOutcome::Succeeded(ProbeData::ControlPlaneObjects(objects)) => objects,
             outcome => panic!("{outcome:?}"),
         }
     }
@@ -205,7 +205,7 @@ async fn samples_other_leases_only_when_those_of_the_control_plane_have_stopped(
     })
     .await;
     let leases = cluster.objects().await.node_leases.unwrap();
-    assert_eq!(leases.renewing_or_stale_lease_count, 3);
+    assert_eq!(leases.lease_count_before_renewals_stopped, 3);
     assert_eq!(leases.nodes_with_stale_lease, ["w1", "first"]);
     assert!(!cluster.take_requests().iter().any(|target| target.contains("events")), "the pod status is stale");
 }
@@ -231,7 +231,7 @@ async fn apiserver_that_is_not_ready_gets_no_request() {
     let cluster =
         TestCluster::start(|target| if target == "/readyz" { (500, json!("")) } else { crash_looping_cluster(target) })
             .await;
-    assert!(matches!(cluster.probe().await, ProbeOutcome::Unhealthy(_)));
+    assert!(matches!(cluster.probe().await, ProbeOutcome::Failed(_)));
     assert_eq!(cluster.take_requests(), [""; 0]);
 }
 
@@ -239,7 +239,7 @@ async fn apiserver_that_is_not_ready_gets_no_request() {
 async fn malformed_object_is_a_failure_of_the_server() {
     let cluster = TestCluster::start(|_| (200, json!({"items": [{"spec": {"renewTime": 7}}]}))).await;
     let outcome = cluster.probe().await;
-    assert!(matches!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::MalformedResponse(_))), "{outcome:?}");
+    assert!(matches!(outcome, ProbeOutcome::Failed(ProbeFailure::MalformedResponse(_))), "{outcome:?}");
 }
 
 #[test]

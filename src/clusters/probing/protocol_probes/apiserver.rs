@@ -42,7 +42,7 @@ pub async fn probe_apiserver(client: &ApiServerClient, kind: ProbeKind, timeouts
         ProbeKind::ApiserverVersion => fetch_version(client, timeouts).await.map(ProbeData::ApiserverVersion),
         _ => check_health(client, timeouts).await.map(ProbeData::Apiserver),
     };
-    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
 }
 
 /// Whether the server counts as not ready only because `/readyz` did not respond in time.

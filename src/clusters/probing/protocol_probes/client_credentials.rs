@@ -45,7 +45,7 @@ pub async fn probe_credentials(credentials: &ClusterCredentials, timeout: Durati
         inspect("etcd", &credentials.etcd, credentials.ports.etcd),
         inspect("talos", &credentials.talos, credentials.ports.talos)
     );
-    ProbeOutcome::Healthy(ProbeData::Credentials([kubernetes, etcd, talos].into_iter().flatten().collect()))
+    ProbeOutcome::Succeeded(ProbeData::Credentials([kubernetes, etcd, talos].into_iter().flatten().collect()))
 }
 
 fn describe_credential(name: &str, status: CredentialStatus, vip: Option<IpAddr>) -> CredentialInfo {
@@ -110,7 +110,7 @@ mod tests {
         let ports = NodePorts { apiserver: 6_443, etcd: 2_379, talos: 50_000 };
         let credentials =
             ClusterCredentials { kubernetes: cache(&valid), etcd: None, talos: cache(&missing), vip: None, ports };
-        let ProbeOutcome::Healthy(ProbeData::Credentials(infos)) =
+        let ProbeOutcome::Succeeded(ProbeData::Credentials(infos)) =
             probe_credentials(&credentials, Duration::from_secs(10)).await
         else {
             unreachable!("the credentials probe always succeeds")

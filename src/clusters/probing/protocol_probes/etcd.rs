@@ -24,7 +24,7 @@ pub async fn probe_etcd_member(client: &EtcdMemberClient, kind: ProbeKind, timeo
         }
         _ => client.status(timeout).await.map(ProbeData::EtcdStatus),
     };
-    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
 }
 
 fn read_latency_data(sent_at: Instant) -> ProbeData {

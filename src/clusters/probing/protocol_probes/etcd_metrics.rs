@@ -52,7 +52,7 @@ pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, timeout: Duration) -
     match scraped {
         Err(error) => error.into(),
         Ok(()) if metrics.has_leader.is_none() && metrics.wal_fsync_duration.buckets.is_empty() => {
-            ProbeOutcome::Unhealthy(ProbeFailure::MalformedResponse("the response contains no etcd metrics".to_owned()))
+            ProbeOutcome::Failed(ProbeFailure::MalformedResponse("the response contains no etcd metrics".to_owned()))
         }
         Ok(()) => {
             // Go exposes a per-peer counter only after its first increment, so a missing counter means zero.
@@ -64,7 +64,7 @@ pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, timeout: Duration) -
             ] {
                 histogram.buckets.sort_by(|left, right| left.0.total_cmp(&right.0));
             }
-            ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(metrics)))
+            ProbeOutcome::Succeeded(ProbeData::EtcdMetrics(Box::new(metrics)))
         }
     }
 }

@@ -14,11 +14,11 @@ pub async fn probe_snapshot_directory(directory: &Arc<SnapshotDirectory>, timeou
     let task = tokio::task::spawn_blocking(move || task_directory.read_status());
     let display_path = || AsRef::<std::path::Path>::as_ref(directory.as_ref()).display();
     match timeout_clock::timeout(timeout, task).await {
-        Ok(Ok(Ok(status))) => ProbeOutcome::Healthy(ProbeData::Snapshots(status)),
+        Ok(Ok(Ok(status))) => ProbeOutcome::Succeeded(ProbeData::Snapshots(status)),
         // No snapshot can be restored from an unreadable directory.
         Ok(Ok(Err(error))) => {
             let last_error = Some(format!("{}: {error}", display_path()));
-            ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus {
+            ProbeOutcome::Succeeded(ProbeData::Snapshots(SnapshotStatus {
                 interval: directory.snapshot_interval(),
                 newest_snapshot: None,
                 last_error,

@@ -15,7 +15,7 @@ use defib_transport::io_errors::dial;
 pub async fn probe_own_network(address: &SocketAddr, timeout: Duration) -> ProbeOutcome {
     match dial(*address, StallAwareInstant::now() + timeout).await {
         Ok(_) | Err(ProbeError::ServerFailed(ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)) => {
-            ProbeOutcome::Healthy(ProbeData::NetworkCheck)
+            ProbeOutcome::Succeeded(ProbeData::NetworkCheck)
         }
         Err(error) => error.into(),
     }
@@ -29,7 +29,7 @@ mod tests {
     async fn connected_and_refused_are_both_healthy() {
         let listener = tokio::net::TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let healthy = ProbeOutcome::Healthy(ProbeData::NetworkCheck);
+        let healthy = ProbeOutcome::Succeeded(ProbeData::NetworkCheck);
         assert_eq!(probe_own_network(&address, Duration::from_secs(1)).await, healthy);
         drop(listener);
         assert_eq!(probe_own_network(&address, Duration::from_secs(1)).await, healthy);

@@ -80,7 +80,7 @@ pub async fn probe_received_logs(received: &Arc<ReceivedLogs>, timeout: Duration
     let now = Clock::start().now().wall;
     let task = tokio::task::spawn_blocking(move || task_logs.summarize_received_logs(&mut followers, now));
     match timeout_clock::timeout(timeout, task).await {
-        Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Healthy(ProbeData::Logs(logs)),
+        Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Succeeded(ProbeData::ReceivedLogs(logs)),
         Ok(Ok(Ok(None))) => unknown("no defib daemon is receiving logs".to_owned()),
         Ok(Ok(Err(error))) => unknown(format!("{log_dir}: {error}")),
         Ok(Err(error)) => unknown(error.to_string()),
@@ -96,7 +96,7 @@ struct KernelLogFollower {
     lines: Option<LogReader>,
     oom_kills: OomKillCollector,
     disk_errors: DiskErrorCollector,
-    stalls: KernelStallCollector,
+    kernel_faults: KernelStallCollector,
     /// For each second in which relevant lines arrived, their earliest sender timestamp.
     earliest_event_ms_by_arrival: BTreeMap<i64, i64>,
     /// Relevant lines are deduplicated separately, so that other lines do not evict them.
@@ -116,10 +116,10 @@ impl KernelLogFollower {
         let earliest_ms = self.earliest_event_ms_by_arrival.values().copied().min().unwrap_or(i64::MAX);
         self.oom_kills.remove_older_than(earliest_ms);
         self.disk_errors.remove_older_than(earliest_ms);
-        self.stalls.remove_older_than(earliest_ms);
+        self.kernel_faults.remove_older_than(earliest_ms);
         let disk_errors = self.disk_errors.clone().finish(now.0);
-        let stalls = self.stalls.clone().finish(now.0);
-        Ok(KernelLog { disk_errors, stalls, ..self.oom_kills.clone().finish(&[], now.0) })
+        let kernel_faults = self.kernel_faults.clone().finish(now.0);
+        Ok(KernelLog { disk_errors, kernel_faults, ..self.oom_kills.clone().finish(&[], now.0) })
     }
 
     fn push_line(&mut self, line: &LogLine) {
@@ -133,7 +133,7 @@ impl KernelLogFollower {
             let earliest_ms = self.earliest_event_ms_by_arrival.entry(line.received_at_ms / 1_000).or_insert(i64::MAX);
             *earliest_ms = line.event_time_ms().min(*earliest_ms);
             self.disk_errors.push_line(&text);
-            self.stalls.push_line(&text);
+            self.kernel_faults.push_line(&text);
         }
         // Deduplicate, because kills are counted. Talos sends a line to each destination, and resends its whole log
         // when its sender restarts.

@@ -46,7 +46,7 @@ pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, timeout: Dur
     }
     match first_error {
         Some(error) if certificates.is_empty() => error.into(),
-        _ => ProbeOutcome::Healthy(ProbeData::Certificates(certificates)),
+        _ => ProbeOutcome::Succeeded(ProbeData::Certificates(certificates)),
     }
 }
 
@@ -92,10 +92,10 @@ mod tests {
             route: None,
         };
         let outcome = probe_serving_certificates(&servers, Duration::from_secs(5)).await;
-        let ProbeOutcome::Healthy(ProbeData::Certificates(certificates)) = outcome else { panic!("{outcome:?}") };
+        let ProbeOutcome::Succeeded(ProbeData::Certificates(certificates)) = outcome else { panic!("{outcome:?}") };
         assert_eq!(certificates.iter().map(|certificate| certificate.server).collect::<Vec<_>>(), [TlsServer::Etcd]);
         let closed_ports = NodeTlsEndpoints { etcd_port: Some(1), ..servers };
         let outcome = probe_serving_certificates(&closed_ports, Duration::from_secs(5)).await;
-        assert!(matches!(outcome, ProbeOutcome::Unhealthy(_)), "{outcome:?}");
+        assert!(matches!(outcome, ProbeOutcome::Failed(_)), "{outcome:?}");
     }
 }

@@ -34,6 +34,6 @@ mod tests {
         let poll = || probe_tcp_port(&address, None, Duration::from_secs(1));
         assert_eq!(poll().await, ProbeOutcome::Unknown(UnknownStateCause::NoCredential));
         drop(listener);
-        assert_eq!(poll().await, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+        assert_eq!(poll().await, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
     }
 }

@@ -21,7 +21,7 @@ pub async fn probe_control_plane_endpoint(
     timeouts: ProbeTimeouts,
 ) -> ProbeOutcome {
     match probe_vip(client, kind, timeouts).await {
-        Ok(status) => ProbeOutcome::Healthy(ProbeData::Vip(status)),
+        Ok(status) => ProbeOutcome::Succeeded(ProbeData::Vip(status)),
         Err(error @ ProbeError::ServerFailed(ProbeFailure::Tls { .. })) => {
             client.recheck_backend_certificates();
             error.into()

@@ -80,7 +80,7 @@ impl WorkerEntry {
             || self
                 .readiness_change_times
                 .back()
-                .is_some_and(|at| now.duration_since(*at) < WorkerPool::STABILIZATION_PERIOD)
+                .is_some_and(|at| now.duration_since(*at) < WorkerPool::RECENT_INSTABILITY_WINDOW)
     }
 
     fn node_details(&self) -> Option<&KubernetesNodeDetails> {
@@ -97,7 +97,7 @@ impl WorkerEntry {
             let mut report = report.clone();
             report.uptime = report.uptime.saturating_add(age);
             report.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
-            if age < WorkerPool::STABILIZATION_PERIOD { Some(report) } else { None }
+            if age < WorkerPool::RECENT_INSTABILITY_WINDOW { Some(report) } else { None }
         };
         WorkerNode {
             name: name.to_owned(),

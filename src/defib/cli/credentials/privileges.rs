@@ -30,14 +30,14 @@ async fn missing_for_cluster(cluster: &ClusterClients, observations: &[Observati
     let is_reachable = hypervisor_observations().any(|observation| {
         matches!(
             observation.outcome,
-            ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::LocalError(_))
+            ProbeOutcome::Succeeded(_) | ProbeOutcome::Unknown(UnknownStateCause::LocalError(_))
         )
     });
     if !is_reachable {
         return Vec::new();
     }
     let vm_id = |observation: &Observation| match &observation.outcome {
-        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => Some(vm.id),
+        ProbeOutcome::Succeeded(ProbeData::HypervisorVm(vm)) => Some(vm.id),
         _ => None,
     };
     driver.missing_privileges(config, &Vec::from_iter(hypervisor_observations().filter_map(vm_id))).await

@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use defib_engine::action::ActionRiskLevel;
-use defib_engine::safety::blocker::LEADERSHIP_CHECK_NAME;
+use defib_engine::safety::blocker::LEADER_TRANSFER_CHECK_NAME;
 use defib_journal::record_body::PauseEntry;
 use defib_presentation::api::{ClusterStateJson, FindingKeyJson, RecoverPlanJson, UnblockConditionJson};
 use defib_presentation::report::finding_title;
@@ -169,7 +169,7 @@ fn find_reboot_awaiting_leader_move<'a>(
     transfer: &RecoverPlanJson,
     plans: &'a [RecoverPlanJson],
 ) -> Option<&'a RecoverPlanJson> {
-    let check = transfer.passed_checks.iter().find(|passed| passed.check == LEADERSHIP_CHECK_NAME)?;
+    let check = transfer.passed_checks.iter().find(|passed| passed.check == LEADER_TRANSFER_CHECK_NAME)?;
     let playbook = check.message_values.get("playbook")?.as_str()?;
     let repair = plans.iter().find(|plan| plan.playbook == playbook && plan.node == transfer.node)?;
     (repair.risk_level == ActionRiskLevel::InterruptsMachine.name()).then_some(repair)
@@ -362,7 +362,7 @@ mod tests {
             runnable_plan("erase", "cp1", "erasing"),
         ];
         let follow_ups = |line, repair: &str| {
-            let check = json!({"check": LEADERSHIP_CHECK_NAME, "text": "", "figures": {"playbook": repair}});
+            let check = json!({"check": LEADER_TRANSFER_CHECK_NAME, "text": "", "figures": {"playbook": repair}});
             let passed_checks = vec![serde_json::from_value(check).unwrap()];
             let transfer = RecoverPlanJson { passed_checks, ..runnable_plan("transfer", "cp1", "data") };
             let covered = follow_up_plans(&parse_args(line), &transfer, &plans);

@@ -7,7 +7,7 @@ use std::io::Write;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis::{RuleTag, find_rule};
 use defib_engine::safety::blocker::{
-    FAULT_CONFIRMATION_CHECK_NAME, LEADERSHIP_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME,
+    FAULT_CONFIRMATION_CHECK_NAME, LEADER_TRANSFER_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME,
 };
 use defib_presentation::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, RecoverPlanJson, UnblockCategory, count_blockers_by_category,
@@ -221,7 +221,7 @@ pub(super) fn needs_only_failure_confirmation(plan: &RecoverPlanJson) -> bool {
     let lasting = plan.blockers.iter().filter(|blocker| blocker.unblock_category != UnblockCategory::TimePasses);
     let checks = Vec::from_iter(lasting.map(|blocker| blocker.safety_check_name.as_str()));
     // A leadership transfer is blocked while the reboot that it prepares lacks a source.
-    matches!(checks[..], [FAULT_CONFIRMATION_CHECK_NAME | LEADERSHIP_CHECK_NAME])
+    matches!(checks[..], [FAULT_CONFIRMATION_CHECK_NAME | LEADER_TRANSFER_CHECK_NAME])
 }
 
 pub(super) fn failure_declaration_hint(plan: &RecoverPlanJson) -> String {

@@ -61,7 +61,7 @@ pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) ->
 fn apply_node_name(known_nodes: &mut [KnownNode], observation: &mut Observation) -> Option<usize> {
     let Observation {
         target: ProbeTarget::Node(cluster, node),
-        outcome: ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity)),
+        outcome: ProbeOutcome::Succeeded(ProbeData::MachineIdentity(identity)),
         ..
     } = observation
     else {
@@ -122,7 +122,7 @@ mod tests {
             let identity = MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
             let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
             let kind = ProbeKind::MachineIdentity;
-            let outcome = ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity));
+            let outcome = ProbeOutcome::Succeeded(ProbeData::MachineIdentity(identity));
             [Observation {
                 target,
                 access_route: ProbeAccessRoute::TalosApi,

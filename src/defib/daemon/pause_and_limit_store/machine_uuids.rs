@@ -73,12 +73,12 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
 /// The UUID of the node's own machine. Another machine that answers at its address does not count.
 fn machine_uuid(outcome: &ProbeOutcome, node: &str) -> Option<String> {
     match outcome {
-        ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity))
+        ProbeOutcome::Succeeded(ProbeData::MachineIdentity(identity))
             if identity.has_hostname_of_node(node) && identity.certificate_matches_host_name() =>
         {
             identity.firmware_uuid.clone()
         }
-        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => vm.uuid.clone(),
+        ProbeOutcome::Succeeded(ProbeData::HypervisorVm(vm)) => vm.uuid.clone(),
         _ => None,
     }
 }
@@ -140,7 +140,7 @@ mod tests {
         fn observe(&mut self, cluster: &str, node: &str, kind: ProbeKind, probe_data: ProbeData) {
             let target = ProbeTarget::Node(cluster.to_owned(), node.to_owned());
             let now = self.clock.now();
-            let outcome = ProbeOutcome::Healthy(probe_data);
+            let outcome = ProbeOutcome::Succeeded(probe_data);
             let mut event = EngineEvent::ProbeCompleted(Observation {
                 target,
                 access_route: ProbeAccessRoute::TalosApi,

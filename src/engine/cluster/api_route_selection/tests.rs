@@ -67,14 +67,14 @@ impl RouteFixture {
             ..ApiserverStatus::default()
         });
         let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
-        self.observe(target, ProbeKind::Apiserver, ProbeOutcome::Healthy(probe_data));
+        self.observe(target, ProbeKind::Apiserver, ProbeOutcome::Succeeded(probe_data));
     }
 
     fn observe_vip(&mut self, is_ready: bool) {
         let outcome = if is_ready {
-            ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { is_ready, ..VipStatus::default() }))
+            ProbeOutcome::Succeeded(ProbeData::Vip(VipStatus { is_ready, ..VipStatus::default() }))
         } else {
-            ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)
+            ProbeOutcome::Failed(ProbeFailure::ConnectionRefused)
         };
         self.observe(ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, outcome);
     }

@@ -65,7 +65,7 @@ pub(super) fn assess_crash_loop(
         Ok(containers) => containers,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let starts = || view.observations.sample_windows.static_pod_starts_since(node, name, view.now - START_WINDOW);
+    let starts = || view.observations.probe_history.static_pod_starts_since(node, name, view.now - START_WINDOW);
     let Some(last_start) = starts().next_back() else { return RuleVerdict::ConditionAbsent };
     // An open finding needs no minimum, because few starts fit into the window at the longest backoff.
     if !finding_was_open && starts().count() < MIN_STARTS {

@@ -135,7 +135,7 @@ fn assess_by_lease_once_api_is_ready(
             return view.is_apiserver_running(node) == Some(true);
         }
         view.observations
-            .sample_windows
+            .probe_history
             .apiserver_ready_since(node)
             .is_some_and(|since| view.now.duration_since(since) > LEASE_DURATION)
     };

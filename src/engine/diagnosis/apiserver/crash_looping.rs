@@ -6,7 +6,7 @@
 //! forgotten it, defib counts the starts within a window by container ID, as that alert did before the reason existed:
 //! `increase(…_restarts_total[10m])`. That metric comes from the API server, so it is missing when it is needed.
 
-use super::down::{describe_exit_cause, has_non_resource_cause};
+use super::down::{describe_exit_cause, has_cause_besides_cpu_or_memory};
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
@@ -78,7 +78,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     }
     let window = view.threshold_duration(&START_COUNT_WINDOW);
     let start_count =
-        view.observations.sample_windows.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - window).count()
+        view.observations.probe_history.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - window).count()
             as u64;
     let is_running = match view.control_plane_containers(node) {
         Ok(containers) => is_apiserver_running(containers),
@@ -104,5 +104,5 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         )),
         _ => RuleVerdict::ConditionAbsent,
     };
-    verdict.mark_cause_identified_if(has_non_resource_cause(view, node))
+    verdict.mark_evidence_names_cause_if(has_cause_besides_cpu_or_memory(view, node))
 }

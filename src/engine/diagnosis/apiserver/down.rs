@@ -55,11 +55,11 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
-    verdict.mark_cause_identified_if(has_non_resource_cause(view, node))
+    verdict.mark_evidence_names_cause_if(has_cause_besides_cpu_or_memory(view, node))
 }
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.
-pub(super) fn has_non_resource_cause(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(super) fn has_cause_besides_cpu_or_memory(view: &ClusterView<'_>, node: &NodeName) -> bool {
     use PodStartFailureKind::{AdmissionRejected, ImageUnavailable, InvalidManifest};
     let problem = view.apiserver_pod_start_failure(node).map(|(problem, _)| problem.kind);
     matches!(problem, Some(ImageUnavailable | AdmissionRejected | InvalidManifest))

@@ -4,7 +4,7 @@
 //! kubelet writes through the API server on its own node, so the same happens when that API server is down.
 //!
 //! `ControlPlaneObjects` are the leases, Node conditions and mirror pods that defib reads from a ready API server. A
-//! `KubeletReport` is the part of them that one kubelet wrote. `sample_windows` is the history of recent probe results.
+//! `KubeletReport` is the part of them that one kubelet wrote. `probe_history` is the history of recent probe results.
 
 use std::time::Duration;
 
@@ -39,16 +39,16 @@ pub(crate) fn control_plane_objects<'a>(view: &ClusterView<'a>) -> Option<&'a Co
     }
 }
 
-pub(crate) fn kubelet_report<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a KubeletReport> {
+pub(crate) fn node_state_from_api<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a KubeletReport> {
     control_plane_objects(view)?.kubelets.get(node)
 }
 
 /// Returns the mirror pods of a node; `None` if it has none, or if their status may be out of date.
 pub(super) fn current_mirror_pods<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a [MirrorPod]> {
-    let kubelet = kubelet_report(view, node)?;
+    let kubelet = node_state_from_api(view, node)?;
     let is_kubelet_working =
         kubelet.lease_age.is_some() && kubelet.stale_lease_age().is_none() && kubelet.is_node_ready != Some(false);
-    let changed_at = view.observations.sample_windows.apiserver_readiness_changed_at(node);
+    let changed_at = view.observations.probe_history.apiserver_readiness_changed_at(node);
     let is_apiserver_working =
         view.is_apiserver_ready(node) && changed_at.is_none_or(|at| view.now.duration_since(at) >= STATUS_UPDATE_DELAY);
     if is_kubelet_working && is_apiserver_working && !kubelet.mirror_pods.is_empty() {

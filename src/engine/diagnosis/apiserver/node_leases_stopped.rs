@@ -5,7 +5,7 @@
 //! marks all of these nodes NotReady, and takes their pods out of Services. If one lease alone stops, only that kubelet
 //! has a fault, and this rule does not report it.
 //!
-//! `sample_windows` is the history of recent probe results.
+//! `probe_history` is the history of recent probe results.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageIm
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
-use crate::state::endpoint_history::LEASE_RECOVERY_TIME;
+use crate::state::endpoint_history::MAX_LEASE_RENEWAL_DELAY;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -76,14 +76,14 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
 /// open finding itself shows that they were stale while an API server was ready.
 fn is_hidden_by_later_outage(view: &ClusterView<'_>) -> bool {
     let has_endpoint = view.settings.enabled_probes.contains(&ProbeKind::Vip);
-    (!has_endpoint || view.observations.sample_windows.endpoint.did_leases_stay_stale_while_ready())
-        && matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped())
+    (!has_endpoint || view.observations.probe_history.control_plane_endpoint.leases_stale_despite_endpoint_up())
+        && matches!(best_node_lease_summary(view), Ok(Some(leases)) if leases.have_most_leases_stopped())
 }
 
 fn stopped_leases_verdict(leases: &NodeLeases) -> RuleVerdict {
     let NodeLeases {
         stale_lease_count,
-        renewing_or_stale_lease_count: total_leases,
+        lease_count_before_renewals_stopped: total_leases,
         time_since_renewals_stopped,
         nodes_with_stale_lease,
         ..
@@ -102,12 +102,12 @@ fn stopped_leases_verdict(leases: &NodeLeases) -> RuleVerdict {
 pub(crate) fn remaining_lease_grace_period(view: &ClusterView<'_>) -> Option<Duration> {
     let ready_nodes = view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
     let ready_since =
-        ready_nodes.filter_map(|node| view.observations.sample_windows.apiserver_ready_since(node)).min()?;
-    let remaining = LEASE_RECOVERY_TIME.saturating_sub(view.now.duration_since(ready_since));
+        ready_nodes.filter_map(|node| view.observations.probe_history.apiserver_ready_since(node)).min()?;
+    let remaining = MAX_LEASE_RENEWAL_DELAY.saturating_sub(view.now.duration_since(ready_since));
     if remaining.is_zero() {
         return None;
     }
-    match report_with_most_lease_renewals(view) {
+    match best_node_lease_summary(view) {
         Ok(Some(leases)) if most_stopped_despite_working_apiserver(view, leases) => Some(remaining),
         _ => None,
     }
@@ -121,10 +121,10 @@ pub(crate) fn leases_if_most_stopped<'a>(
     view: &ClusterView<'a>,
 ) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {
     // If the API servers were down a moment ago, the kubelets have not caught up yet.
-    let is_ready_long_enough = |node: &NodeName| match view.observations.sample_windows.apiserver_ready_since(node) {
+    let is_ready_long_enough = |node: &NodeName| match view.observations.probe_history.apiserver_ready_since(node) {
         Some(since) => {
             view.node_probe_data::<ApiserverStatus>(node).is_ok()
-                && view.now.duration_since(since) >= LEASE_RECOVERY_TIME
+                && view.now.duration_since(since) >= MAX_LEASE_RENEWAL_DELAY
         }
         None => false,
     };
@@ -134,11 +134,11 @@ pub(crate) fn leases_if_most_stopped<'a>(
             return Ok(None);
         }
         let unknown_reason = |node: &NodeName| {
-            view.lookup_node_probe(node, ProbeKind::Apiserver).no_usable_result_reason(ProbeKind::Apiserver)
+            view.lookup_node_probe(node, ProbeKind::Apiserver).reason_if_state_unknown(ProbeKind::Apiserver)
         };
         return view.apiserver_nodes().find_map(unknown_reason).map_or(Ok(None), Err);
     }
-    match report_with_most_lease_renewals(view)? {
+    match best_node_lease_summary(view)? {
         Some(leases) if most_stopped_despite_working_apiserver(view, leases) => Ok(Some(leases)),
         _ => Ok(None),
     }
@@ -147,12 +147,12 @@ pub(crate) fn leases_if_most_stopped<'a>(
 /// Whether most leases have stopped, and not because their kubelets use a broken API server: the one behind the VIP, or
 /// the local one on a control-plane node.
 fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
-    let windows = &view.observations.sample_windows;
-    let is_recent = |at| view.now.duration_since(at) < LEASE_RECOVERY_TIME;
+    let windows = &view.observations.probe_history;
+    let is_recent = |at| view.now.duration_since(at) < MAX_LEASE_RENEWAL_DELAY;
     let lacks_local_apiserver =
         |node: &&NodeName| view.nodes().contains(node) && windows.apiserver_ready_since(node).is_none_or(is_recent);
-    let is_explained_by_endpoint = windows.endpoint.hit_unready_apiserver_at.is_some_and(is_recent)
-        && !windows.endpoint.did_leases_stay_stale_while_ready();
+    let is_explained_by_endpoint = windows.control_plane_endpoint.last_refused_or_unready_at.is_some_and(is_recent)
+        && !windows.control_plane_endpoint.leases_stale_despite_endpoint_up();
     leases.have_most_leases_stopped()
         && !is_explained_by_endpoint
         && (leases.nodes_with_stale_lease.iter().filter(lacks_local_apiserver).count() as u64)
@@ -164,12 +164,12 @@ fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeL
 fn leases_from_api<'a>(view: &ClusterView<'a>) -> Option<&'a NodeLeases> {
     let leases = control_plane_objects(view)?.node_leases.as_ref()?;
     let ready_since =
-        view.nodes().iter().filter_map(|node| view.observations.sample_windows.apiserver_ready_since(node));
-    if view.now.duration_since(ready_since.min()?) >= LEASE_RECOVERY_TIME { Some(leases) } else { None }
+        view.nodes().iter().filter_map(|node| view.observations.probe_history.apiserver_ready_since(node));
+    if view.now.duration_since(ready_since.min()?) >= MAX_LEASE_RENEWAL_DELAY { Some(leases) } else { None }
 }
 
 /// Each etcd member is probed separately. Returns the report that has seen the most leases renewed.
-pub(crate) fn report_with_most_lease_renewals<'a>(
+pub(crate) fn best_node_lease_summary<'a>(
     view: &ClusterView<'a>,
 ) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {
     let mut first_error = None;
@@ -182,7 +182,7 @@ pub(crate) fn report_with_most_lease_renewals<'a>(
             }
         }
     }
-    match reports.into_iter().max_by_key(|leases| leases.renewing_or_stale_lease_count) {
+    match reports.into_iter().max_by_key(|leases| leases.lease_count_before_renewals_stopped) {
         Some(leases) => Ok(Some(leases)),
         None => first_error.map_or(Ok(None), Err),
     }

@@ -1,6 +1,6 @@
 //! An API server that runs, and reports that it is not ready.
 
-use super::down::has_non_resource_cause;
+use super::down::has_cause_besides_cpu_or_memory;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::interface::settings::Datastore;
@@ -54,7 +54,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             ))
         }
         Ok(status) => RuleVerdict::raised(format!("/readyz is failing ({})", status.failing_checks.join(", ")))
-            .mark_cause_identified_if(has_non_resource_cause(view, node)),
+            .mark_evidence_names_cause_if(has_cause_besides_cpu_or_memory(view, node)),
         Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.is_port_closed() => {
             RuleVerdict::ConditionAbsent
         }

@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
-    let probe_history = &view.observations.sample_windows;
+    let probe_history = &view.observations.probe_history;
     let membership = &view.observations.etcd_membership;
     let rolled_back: Vec<_> = view
         .etcd_nodes()
@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         return RuleVerdict::ConditionAbsent;
     }
     let rollback_age = view.now.duration_since(*detected_at);
-    let index = membership.last_report(first_member).map_or(0, |status| status.raft_index);
+    let index = membership.last_member_status(first_member).map_or(0, |status| status.raft_index);
     RuleVerdict::raised(format!(
         "defib detected an etcd rollback {} ago (the raft index dropped from {} to {index})",
         HumanDuration(rollback_age),

@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps_override: &[],
     // The rule covers several pods, so it is filed under the kubelet that runs them.
     component: Component::Kubelet,
-    failure_mode: FailureMode::SymptomOnly,
+    failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("control plane pods on {node} are failing")],
     probe_kinds: &[ProbeKind::ControlPlaneObjects, ProbeKind::Apiserver],

@@ -41,7 +41,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let refused: Vec<String> =
         tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
     if refused.is_empty() {
-        return tls_endpoints::absent_if_any_server_responds(view);
+        return tls_endpoints::verdict_when_no_tls_fault_found(view);
     }
     RuleVerdict::raised(refused.join("; "))
 }

@@ -66,15 +66,15 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
 fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     let ProbeLookup::Fresh(observation) = view.lookup_node_probe(node, PROBE_KIND) else { return None };
     match &observation.outcome {
-        ProbeOutcome::Unhealthy(ProbeFailure::Tls { detail, .. }) => {
+        ProbeOutcome::Failed(ProbeFailure::Tls { detail, .. }) => {
             Some(format!("defib does not trust the Proxmox certificate ({detail})"))
         }
         ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message)) => {
             Some(format!("Proxmox rejects the API token for monitoring ({message})"))
         }
         ProbeOutcome::Unknown(UnknownStateCause::LocalError(text)) => Some(text.clone()),
-        ProbeOutcome::Healthy(_)
-        | ProbeOutcome::Unhealthy(_)
+        ProbeOutcome::Succeeded(_)
+        | ProbeOutcome::Failed(_)
         | ProbeOutcome::Unknown(
             UnknownStateCause::NoCredential
             | UnknownStateCause::UnsupportedStorageFormat(_)

@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     // A timeout on an open connection counts as a response here, because a frozen node causes that too.
-    let may_be_connected = recent_observations(view).any(|observation| observation.outcome.has_responded());
+    let may_be_connected = recent_observations(view).any(|observation| observation.outcome.proves_machine_up());
     if view.fleet.has_response_outside_cluster || may_be_connected {
         return RuleVerdict::ConditionAbsent;
     }
@@ -89,7 +89,7 @@ fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a O
 
 /// Returns how many recent network probes got a response.
 pub(crate) fn count_recent_probe_responses(view: &ClusterView<'_>) -> usize {
-    recent_observations(view).filter(|observation| observation.outcome.proves_connectivity()).count()
+    recent_observations(view).filter(|observation| observation.outcome.proves_own_network_works()).count()
 }
 
 #[cfg(test)]

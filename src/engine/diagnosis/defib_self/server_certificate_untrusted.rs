@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let mismatches: Vec<_> =
         tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().flat_map(|server| describe_mismatches(view, server)).collect();
     if mismatches.is_empty() {
-        return tls_endpoints::absent_if_any_server_responds(view);
+        return tls_endpoints::verdict_when_no_tls_fault_found(view);
     }
     RuleVerdict::raised(mismatches.join("; "))
 }

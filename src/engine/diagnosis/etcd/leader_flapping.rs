@@ -58,7 +58,7 @@ pub(crate) static ELECTIONS_CLEAR_THRESHOLD: Threshold = Threshold {
 };
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
-    let elections = view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
+    let elections = view.observations.probe_history.election_count_since(view.now - ETCD_ELECTION_WINDOW);
     let open_threshold = view.threshold_as_integer(&ELECTIONS_OPEN_THRESHOLD);
     let active_threshold =
         if finding_was_open { view.threshold_as_integer(&ELECTIONS_CLEAR_THRESHOLD) } else { open_threshold };

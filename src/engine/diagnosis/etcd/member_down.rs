@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     {
         // Unless the service failed, its state explains why etcd is not running, so no other finding is blamed.
         return RuleVerdict::raised(describe_service_fault_and_cause(etcd))
-            .mark_cause_identified_if(!etcd.has_failed());
+            .mark_evidence_names_cause_if(!etcd.has_failed());
     }
     if let Some(reason) = indirect_evidence_etcd_is_down(view, node) {
         return RuleVerdict::raised(reason);

@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdMetrics);
     let Some(failure) = lookup.failure() else {
-        return match lookup.no_usable_result_reason(ProbeKind::EtcdMetrics) {
+        return match lookup.reason_if_state_unknown(ProbeKind::EtcdMetrics) {
             Some(reason) => RuleVerdict::Unknown(reason),
             None => RuleVerdict::ConditionAbsent,
         };

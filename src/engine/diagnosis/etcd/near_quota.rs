@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          `/etc/kubernetes/manifests/etcd.yaml`.",
     ],
     component: Component::EtcdData,
-    failure_mode: FailureMode::SymptomOnly,
+    failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the etcd databases on {node} are close to their space quota")],
     probe_kinds: &[ProbeKind::EtcdMetrics],

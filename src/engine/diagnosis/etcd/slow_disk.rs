@@ -96,7 +96,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     if slow.is_empty() {
         return RuleVerdict::ConditionAbsent;
     }
-    let iowait = match view.observations.sample_windows.iowait_percent(node) {
+    let iowait = match view.observations.probe_history.iowait_percent(node) {
         Some(percent) if percent >= MIN_IOWAIT_PERCENT => format!("; I/O wait is {percent:.0}%"),
         _ => String::new(),
     };

@@ -81,7 +81,7 @@ fn state_after_failed_status_probe(view: &ClusterView<'_>, node: &NodeName) -> E
     }
     let lookup = view.lookup_node_probe(node, status_probe);
     match lookup.failure() {
-        Some(ProbeFailure::ConnectionRefused) if node_api_and_apiserver_refuse(view, node) => {
+        Some(ProbeFailure::ConnectionRefused) if node_and_apiserver_ports_closed(view, node) => {
             EtcdVoterState::Unresponsive
         }
         Some(ProbeFailure::ConnectionRefused) => EtcdVoterState::Unknown(port_refused_reason(view, node)),
@@ -236,7 +236,7 @@ fn accepts_connections(view: &ClusterView<'_>, node: &NodeName) -> bool {
 
 /// Whether the only evidence against the member is that defib cannot reach it. It may still serve others behind a
 /// broken network or a firewall.
-pub(crate) fn is_unreachable_only_from_defib(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(crate) fn may_be_running_but_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
     match voter_state(view, node) {
         EtcdVoterState::Unresponsive => true,
         EtcdVoterState::ProcessAbsent(_) => {
@@ -265,7 +265,7 @@ pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> Un
 }
 
 /// Whether the node API and the API server refuse connections, which a firewall on etcd's port would not cause.
-pub(crate) fn node_api_and_apiserver_refuse(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(crate) fn node_and_apiserver_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
     [ProbeKind::NodeServices, ProbeKind::Apiserver]
         .into_iter()
         .all(|kind| view.lookup_node_probe(node, kind).is_connection_refused())

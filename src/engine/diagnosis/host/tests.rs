@@ -23,7 +23,7 @@ fn probe_completed(cluster: &str, node: &str, kind: ProbeKind, data: ProbeData, 
         kind,
         sent_at: MonotonicTime(at_ms),
         finished_at: MonotonicTime(at_ms),
-        outcome: ProbeOutcome::Healthy(data),
+        outcome: ProbeOutcome::Succeeded(data),
     })
 }
 

@@ -54,8 +54,9 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         _ => return RuleVerdict::ConditionAbsent,
     }
     assess_hypervisor_report(view, node, |vm: &VirtualMachine| {
-        let is_vm_healthy =
-            vm.state == VmState::Running && vm.describe_problem().is_none() && vm.is_qemu_responding != Some(false);
+        let is_vm_healthy = vm.state == VmState::Running
+            && vm.describe_if_down_or_hung().is_none()
+            && vm.is_qemu_responding != Some(false);
         let Some(cpu_percent) = vm.nonzero_cpu_percent() else { return RuleVerdict::ConditionAbsent };
         if !is_vm_healthy || vm.active_operations().next().is_some() || is_starved(view, node) {
             return RuleVerdict::ConditionAbsent;

@@ -37,7 +37,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         // An I/O error says why the VM is paused, so the message (the evidence) already names the cause.
         if vm.state.is_resumable() || vm.state == VmState::IoError {
             return RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state))
-                .mark_cause_identified_if(vm.state == VmState::IoError);
+                .mark_evidence_names_cause_if(vm.state == VmState::IoError);
         }
         absent_if_vm_state_known(vm)
     })

@@ -42,9 +42,10 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         }
         let details = describe_stop(vm);
         // If it is known who stopped the VM, no other finding is blamed for the stop.
-        RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state)).mark_cause_identified_if(
-            vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::GuestOrCrash),
-        )
+        RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state))
+            .mark_evidence_names_cause_if(
+                vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::GuestOrCrash),
+            )
     })
 }
 

@@ -1,7 +1,7 @@
 //! A machine in the middle of a boot, reboot or upgrade. This finding explains the services that have not started yet,
 //! so that they are not reported as the cause. After five minutes, `machine-starting` explains this finding.
 
-use crate::diagnosis::etcd::voter_state::node_api_and_apiserver_refuse;
+use crate::diagnosis::etcd::voter_state::node_and_apiserver_ports_closed;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeService, NodeServices, ProbeKind};
@@ -53,7 +53,7 @@ fn assess_closed_ports(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVe
     let had_access = view.observations.last_lifecycle_stages.contains_key(node);
     let is_etcd_closed =
         !view.runs_etcd(node) || view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_connection_refused();
-    if !had_access || !is_etcd_closed || !node_api_and_apiserver_refuse(view, node) {
+    if !had_access || !is_etcd_closed || !node_and_apiserver_ports_closed(view, node) {
         return None;
     }
     let access = if view.uses_ssh() { "SSH" } else { "the Talos API" };

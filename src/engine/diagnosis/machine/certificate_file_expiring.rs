@@ -33,7 +33,7 @@ pub(crate) static CONTROL_PLANE_RULE: DiagnosisRule = DiagnosisRule {
     assessor: Assessor::Node(|view, node, _| assess(view, node, CertificateFile::is_renewed_by_distribution)),
 };
 
-pub(crate) static UNMANAGED_RULE: DiagnosisRule = DiagnosisRule {
+pub(crate) static CA_OR_CUSTOM_CERT_RULE: DiagnosisRule = DiagnosisRule {
     name: "unmanaged-certificate-expiring",
     description: "a CA certificate, or a certificate that the distribution did not issue, has expired or expires \
                   within the threshold of `certificate-expiring`",

@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
     ],
     component: Component::Clock,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the clocks on {node} are out of sync")],
     probe_kinds: &[ProbeKind::MachineMetrics],
@@ -113,7 +113,7 @@ fn identify_wrong_clock(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'sta
             .jumped_at
             .is_some_and(|jumped_at| at.duration_since(jumped_at) <= JUMP_DETECTION_WINDOW)
     };
-    match view.observations.sample_windows.last_clock_jump_at(node) {
+    match view.observations.probe_history.last_clock_jump_at(node) {
         Some(at) if !jumped_locally(at) => {
             (false, ". All node clocks jumped but defib's clock did not, so the nodes' NTP server is wrong")
         }

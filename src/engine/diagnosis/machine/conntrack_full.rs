@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Stop the workload that is opening the connections, or raise the sysctl `net.netfilter.nf_conntrack_max`.",
     ],
     component: Component::Network,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the conntrack tables on {node} are full")],
     probe_kinds: &[ProbeKind::KernelLog],

@@ -71,7 +71,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         ),
         Some(service) => RuleVerdict::raised(describe_service_fault(service)),
     };
-    verdict.mark_can_block_etcd_logging_if(super::kubelet_down::kubelet_starts_etcd(view, services))
+    verdict.mark_can_hang_etcd_if(super::kubelet_down::kubelet_starts_etcd(view, services))
 }
 
 /// Returns the container runtime that the node reports as stopped or unhealthy.

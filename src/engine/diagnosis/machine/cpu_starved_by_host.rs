@@ -156,7 +156,7 @@ pub(crate) fn cpu_starvation(view: &ClusterView<'_>, node: &NodeName) -> Result<
     // The average is too low while steal has only just begun.
     let steal_is_new = || {
         view.observations
-            .sample_windows
+            .probe_history
             .cpu_steal_started_at(node)
             .is_some_and(|at| view.now.duration_since(at) < CPU_STEAL_WINDOW)
     };
@@ -193,7 +193,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let limit_hint = describe_cpu_limit(view, node).unwrap_or_default();
     let (onset_age, onset_uncertainty) = match starvation {
         CpuStarvation::Steal(_) => {
-            let started_at = view.observations.sample_windows.cpu_steal_started_at(node);
+            let started_at = view.observations.probe_history.cpu_steal_started_at(node);
             (started_at.map_or(Duration::ZERO, |at| view.now.duration_since(at)), Duration::ZERO)
         }
         CpuStarvation::Pressure(_) => (PRESSURE_WINDOW, PRESSURE_ONSET_UNCERTAINTY),

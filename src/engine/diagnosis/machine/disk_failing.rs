@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &["Check the kernel log: `talosctl -n {address} dmesg`.", CHECK_DISK_STEP, SNAPSHOT_STEP],
     kubeadm_steps_override: &[READ_KERNEL_LOG_STEP, CHECK_DISK_STEP, SNAPSHOT_STEP],
     component: Component::Disk,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} have disk or filesystem errors")],
     probe_kinds: &[ProbeKind::KernelLog],

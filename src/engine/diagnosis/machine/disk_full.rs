@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[CHECK_DISK_USAGE_STEP, "Free up space now, or expand the disk."],
     component: Component::Disk,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("disks on {node} are full")],
     probe_kinds: &[ProbeKind::MachineMetrics],

@@ -56,7 +56,7 @@ pub(crate) static KEEPALIVED_RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> RuleVerdict {
     match view.node_probe_data::<NodeServices>(node).map(|services| services.with_role(role)) {
         Ok(Some(service)) if !service.is_running() => RuleVerdict::raised(describe_service_fault_and_cause(service))
-            .mark_cause_identified_if(!service.has_failed())
+            .mark_evidence_names_cause_if(!service.has_failed())
             .mark_not_a_cause_if(is_standby_with_running_peer(view, node, role)),
         Ok(_) => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),

@@ -78,7 +78,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             // A process responds, or the kernel is unreachable too, which is a separate finding.
             Some(_) => return RuleVerdict::ConditionAbsent,
             None if lookup.has_target_process_responded() => return RuleVerdict::ConditionAbsent,
-            None => unknown = unknown.or(lookup.no_usable_result_reason(kind)),
+            None => unknown = unknown.or(lookup.reason_if_state_unknown(kind)),
         }
     }
     match unknown {

@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[READ_KERNEL_LOG_STEP, "Check the node's disk and the load on its host."],
     component: Component::Kernel,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the kernels on {node} report hung tasks or CPU lockups")],
     probe_kinds: &[ProbeKind::KernelLog],

@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             // Unless the kubelet failed, its state explains why it is not running, so no other finding is blamed.
             RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
                 .mark_prevents_etcd_start_if(kubelet_starts_etcd(view, services))
-                .mark_cause_identified_if(!kubelet.has_failed())
+                .mark_evidence_names_cause_if(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("the node does not list a kubelet service").into()),
     }

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Network,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[],
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::EtcdMetrics, ProbeKind::NodeServices],
@@ -41,13 +41,13 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     // After a pause of the whole machine, the slower probes still hold their failures from the pause.
-    let ready_since = view.observations.sample_windows.apiserver_ready_since(node);
+    let ready_since = view.observations.probe_history.apiserver_ready_since(node);
     let timed_out = |lookup: ProbeLookup<'_>| {
         let ProbeLookup::Fresh(observation) = lookup else { return false };
         let sent_while_ready = ready_since.is_some_and(|at| at < observation.sent_at);
         lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive) && sent_while_ready
     };
-    let holds_vip = view.observations.sample_windows.last_vip_holder_by_certificate() == Some(node);
+    let holds_vip = view.observations.probe_history.last_vip_holder_by_certificate() == Some(node);
     let vip_lookup = view.lookup_vip_probe();
     let mut timed_out_requests = Vec::new();
     if timed_out(view.lookup_node_probe(node, ProbeKind::EtcdMetrics)) {

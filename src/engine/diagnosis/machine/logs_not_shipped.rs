@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are not sending logs")],
-    probe_kinds: &[ProbeKind::Logs],
+    probe_kinds: &[ProbeKind::ReceivedLogs],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&MAX_LOG_GAP],
     assessor: Assessor::Node(assess),

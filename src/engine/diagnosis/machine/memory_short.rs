@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RESIZE_VM_STEP,
     ],
     component: Component::Memory,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} are low on memory")],
     probe_kinds: &[ProbeKind::MachineMetrics],

@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.",
     ],
     component: Component::Network,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("NICs on {node} are hanging")],
     probe_kinds: &[ProbeKind::KernelLog],

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::apiserver::mirror_pods::{kubelet_report, lookup_control_plane_objects};
-use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
+use crate::diagnosis::apiserver::mirror_pods::{lookup_control_plane_objects, node_state_from_api};
+use crate::diagnosis::apiserver::node_leases_stopped::best_node_lease_summary;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{KubeletReport, NodeLeases, NodeName, NodeServices, ProbeKind, WorkerPool};
@@ -59,7 +59,7 @@ const READY_CONDITION_RECOVERY_TIME: Duration = Duration::from_secs(3 * 60);
 const EARLIER_STOP_MARGIN: Duration = Duration::from_secs(30);
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
-    if let Some(report) = kubelet_report(view, node).filter(|report| report.lease_age.is_some()) {
+    if let Some(report) = node_state_from_api(view, node).filter(|report| report.lease_age.is_some()) {
         return assess_kubelet_report(view, node, report, finding_was_open);
     }
     let lookup = lookup_control_plane_objects(view);
@@ -137,15 +137,15 @@ fn assess_kubelet_report(
 
 /// Whether the node's kubelet has had a working API for long enough to report.
 fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let windows = &view.observations.sample_windows;
-    let leases = report_with_most_lease_renewals(view).ok().flatten();
+    let windows = &view.observations.probe_history;
+    let leases = best_node_lease_summary(view).ok().flatten();
     let has_stale_lease = leases.is_some_and(|leases| leases.nodes_with_stale_lease.contains(node))
-        || kubelet_report(view, node).and_then(KubeletReport::stale_lease_age).is_some();
+        || node_state_from_api(view, node).and_then(KubeletReport::stale_lease_age).is_some();
     let grace_period = if has_stale_lease { NodeLeases::STALE_AFTER } else { READY_CONDITION_RECOVERY_TIME };
     let is_recent = |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < grace_period);
     let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);
     (view.is_apiserver_ready(node) || apiserver.is_port_open_without_credential())
         && !is_recent(windows.apiserver_readiness_changed_at(node))
-        && !is_recent(windows.endpoint.failed_at)
+        && !is_recent(windows.control_plane_endpoint.failed_at)
         && !leases.is_some_and(NodeLeases::have_most_leases_stopped)
 }

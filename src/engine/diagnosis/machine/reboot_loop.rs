@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         CHECK_CONSOLE_STEP,
     ],
     component: Component::Machine,
-    failure_mode: FailureMode::ExhaustedOrErroring,
+    failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} rebooted repeatedly in the last hour")],
     probe_kinds: &[ProbeKind::MachineMetrics],
@@ -61,10 +61,10 @@ pub(crate) static BOOT_WINDOW: Threshold = Threshold {
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let window = view.threshold_duration(&BOOT_WINDOW);
-    let boots = view.observations.sample_windows.boot_count_since(node, view.now - window);
+    let boots = view.observations.probe_history.boot_count_since(node, view.now - window);
     if boots as u64 >= view.threshold_as_integer(&REBOOT_COUNT_THRESHOLD) {
         let last_boot_age =
-            view.observations.sample_windows.last_boot_at(node).map_or(window, |at| view.now.duration_since(at));
+            view.observations.probe_history.last_boot_at(node).map_or(window, |at| view.now.duration_since(at));
         let noun = if boots == 1 { "reboot" } else { "reboots" };
         return RuleVerdict::raised(format!("the node had {boots} {noun} in the last {}", HumanDuration(window)))
             .with_last_occurrence_age(last_boot_age);

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Machine,
-    failure_mode: FailureMode::SymptomOnly,
+    failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} rebooted unexpectedly")],
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::LifecycleStage],
@@ -40,7 +40,7 @@ const PLANNED_SHUTDOWN_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
-    let last_boot_at = view.observations.sample_windows.last_boot_at(node);
+    let last_boot_at = view.observations.probe_history.last_boot_at(node);
     let Some(booted_at) = last_boot_at.filter(|at| view.now.duration_since(*at) < REPORTING_WINDOW) else {
         return match view.node_probe_data::<MachineMetrics>(node) {
             Ok(_) => RuleVerdict::ConditionAbsent,
@@ -51,7 +51,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     // One shutdown explains one boot.
     let explains_boot = |at: &MonotonicTime| {
         booted_at.duration_since(*at) <= PLANNED_SHUTDOWN_WINDOW
-            && view.observations.sample_windows.boot_count_since(node, *at) <= 1
+            && view.observations.probe_history.boot_count_since(node, *at) <= 1
     };
     let rebooted_by_defib = view
         .action_ledger

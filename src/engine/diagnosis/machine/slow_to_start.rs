@@ -4,7 +4,7 @@
 //! Such a service has an empty log, and starting it has no effect. The service's last event says what it waits for,
 //! such as time synchronization. A service that has failed during the boot has a finding of its own.
 
-use crate::diagnosis::etcd::voter_state::node_api_and_apiserver_refuse;
+use crate::diagnosis::etcd::voter_state::node_and_apiserver_ports_closed;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{LifecycleStage, NodeName, NodeService, NodeServices, ProbeKind, ServiceRole, ServiceState};
@@ -92,7 +92,7 @@ pub(super) fn assess_unfinished_boot(view: &ClusterView<'_>, node: &NodeName) ->
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
 fn assess_stuck_after_shutdown(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
     let stage = view.last_known_lifecycle_stage(node)?;
-    if *stage == LifecycleStage::Running || !node_api_and_apiserver_refuse(view, node) {
+    if *stage == LifecycleStage::Running || !node_and_apiserver_ports_closed(view, node) {
         return None;
     }
     Some(RuleVerdict::raised(format!(

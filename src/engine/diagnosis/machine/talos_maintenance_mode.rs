@@ -44,7 +44,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         return RuleVerdict::ConditionAbsent;
     }
     let talos = view.lookup_node_probe(node, ProbeKind::NodeServices);
-    match (talos.failure(), talos.no_usable_result_reason(ProbeKind::NodeServices)) {
+    match (talos.failure(), talos.reason_if_state_unknown(ProbeKind::NodeServices)) {
         (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => RuleVerdict::raised(format!(
             "the TLS handshake with Talos fails because {detail}. etcd and the API server are not running"
         )),

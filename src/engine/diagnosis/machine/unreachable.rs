@@ -42,14 +42,14 @@ pub(crate) fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open:
         match view.lookup_node_probe(node, kind) {
             ProbeLookup::NotConfigured => {}
             _ if kind == ProbeKind::NodeServices && view.is_ssh_failing(node) => {}
-            ProbeLookup::Fresh(observation) if observation.outcome.has_responded() => {
+            ProbeLookup::Fresh(observation) if observation.outcome.proves_machine_up() => {
                 return RuleVerdict::ConditionAbsent;
             }
             ProbeLookup::Fresh(observation) => match &observation.outcome {
-                ProbeOutcome::Unhealthy(failure) => failures.push(failure.to_string()),
-                _ => unknown = unknown.or(view.lookup_node_probe(node, kind).no_usable_result_reason(kind)),
+                ProbeOutcome::Failed(failure) => failures.push(failure.to_string()),
+                _ => unknown = unknown.or(view.lookup_node_probe(node, kind).reason_if_state_unknown(kind)),
             },
-            lookup => unknown = unknown.or(lookup.no_usable_result_reason(kind)),
+            lookup => unknown = unknown.or(lookup.reason_if_state_unknown(kind)),
         }
     }
     match unknown {
@@ -64,7 +64,7 @@ pub(crate) fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open:
             failures.sort_unstable();
             failures.dedup();
             RuleVerdict::raised(format!("all port probes failed ({}){stage_note}", failures.join(", ")))
-                .mark_cause_identified_if(is_planned)
+                .mark_evidence_names_cause_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

@@ -7,10 +7,10 @@ use crate::diagnosis::vip::{INTERPRET_VIP_LOG_STEP, READ_TALOS_VIP_LOG_STEP};
 use crate::diagnosis::{DiagnosisRule, apiserver, machine, vip};
 use crate::observation::{PodStartFailureKind, ServiceState};
 
-struct FactSteps {
+struct ConditionSteps {
     rules: &'static [&'static DiagnosisRule],
     /// Any one of these is enough.
-    facts: &'static [ObservedNodeCondition],
+    conditions: &'static [ObservedNodeCondition],
     steps: &'static [&'static str],
     platforms: Platforms,
 }
@@ -37,10 +37,10 @@ const FIX_POD_ERROR: &str =
     "Fix the error that the kubelet reports. The API server has not started, so it has no logs.";
 
 /// The first matching entry applies.
-static STEPS_BY_FACT: &[FactSteps] = &[
-    FactSteps {
+static STEPS_BY_CONDITION: &[ConditionSteps] = &[
+    ConditionSteps {
         rules: &[&machine::disk_failing::RULE],
-        facts: &[ObservedNodeCondition::FilesystemErrorOnly],
+        conditions: &[ObservedNodeCondition::FilesystemErrorOnly],
         steps: &[
             "Run `defib snapshot`. If the filesystem is shut down or read-only and the other nodes are healthy, force \
              a reboot of {node}{how-to-reset}. A clean reboot may hang.",
@@ -49,9 +49,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedNodeCondition::Upgrading],
+        conditions: &[ObservedNodeCondition::Upgrading],
         steps: &[
             "Do not upgrade other nodes. If {node} is not back 5 minutes after its upgrade, check its console for a \
              boot error, a missing driver or a changed interface name or address.",
@@ -59,9 +59,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedNodeCondition::Resetting],
+        conditions: &[ObservedNodeCondition::Resetting],
         steps: &[
             "{node} was being reset, which erases its configuration and data. Unless you intended that, stop the tool \
              that triggered it.",
@@ -70,9 +70,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::TalosOnly,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedNodeCondition::GoingDown],
+        conditions: &[ObservedNodeCondition::GoingDown],
         steps: &[
             "{node} was rebooting or shutting down. Allow 5 minutes for the boot, and watch its console. Find the \
              change or tool that triggered this, and keep it from rebooting more nodes.",
@@ -81,9 +81,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::unreachable::RULE],
-        facts: &[ObservedNodeCondition::VmRunning],
+        conditions: &[ObservedNodeCondition::VmRunning],
         steps: &[
             "The VM is running, so check its console. If it shows a panic or a stuck boot, power-cycle \
              {node}{how-to-reset}.",
@@ -92,9 +92,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::slow_to_start::RULE, &machine::booting::RULE],
-        facts: &[ObservedNodeCondition::NodeAccessDown],
+        conditions: &[ObservedNodeCondition::NodeAccessDown],
         steps: &[
             "Check the console of {node} to see what the boot is waiting for, such as a disk, its encryption key, DNS \
              or time sync.",
@@ -103,9 +103,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::slow_to_start::RULE, &machine::serving_but_boot_unfinished::RULE],
-        facts: &[ObservedNodeCondition::GoingDown],
+        conditions: &[ObservedNodeCondition::GoingDown],
         steps: &[
             "Find the task that does not finish, such as a drain, an image pull or an unmount: `talosctl -n {address} \
              dmesg`.",
@@ -114,15 +114,15 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::TalosOnly,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::kubelet_down::RULE],
-        facts: &[ObservedNodeCondition::Kubelet(ServiceState::Restarting)],
+        conditions: &[ObservedNodeCondition::Kubelet(ServiceState::Restarting)],
         steps: &[READ_TALOS_KUBELET_LOG, FIX_SERVICE_ERROR],
         platforms: Platforms::WithKubeadmSteps(&[READ_SERVICE_LOGS_STEP, FIX_SERVICE_ERROR]),
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::kubelet_down::RULE],
-        facts: &[
+        conditions: &[
             ObservedNodeCondition::Kubelet(ServiceState::Waiting),
             ObservedNodeCondition::Kubelet(ServiceState::Starting),
         ],
@@ -137,18 +137,18 @@ static STEPS_BY_FACT: &[FactSteps] = &[
              other nodes are healthy, restart it.",
         ]),
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::kubelet_down::RULE, &machine::slow_to_start::RULE, &machine::booting::RULE],
-        facts: &[ObservedNodeCondition::Kubelet(ServiceState::Preparing)],
+        conditions: &[ObservedNodeCondition::Kubelet(ServiceState::Preparing)],
         steps: &[
             CHECK_TALOS_KUBELET_SERVICE,
             "If it is pulling its image, check the image tag, and that {node} can resolve and reach the registry.",
         ],
         platforms: Platforms::TalosOnly,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::container_runtime_unhealthy::RULE],
-        facts: &[ObservedNodeCondition::RuntimeFailsToStart],
+        conditions: &[ObservedNodeCondition::RuntimeFailsToStart],
         steps: &[
             "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
              containerd`.",
@@ -162,9 +162,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
              help. Remove the entry that it names, or move its data directory aside and reboot {node}.",
         ]),
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&apiserver::oom_killed::RULE],
-        facts: &[ObservedNodeCondition::OomKillDespiteFreeMemory],
+        conditions: &[ObservedNodeCondition::OomKillDespiteFreeMemory],
         steps: &[
             "{node} has free memory, so check what killed the process: `talosctl -n {address} dmesg`. If it was the \
              Talos OOM controller, relax its trigger in `OOMConfig` or upgrade Talos. If it was the pod's limit, \
@@ -173,36 +173,36 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::TalosOnly,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::memory_short::RULE],
-        facts: &[ObservedNodeCondition::ApiserverUsedMostMemory],
+        conditions: &[ObservedNodeCondition::ApiserverUsedMostMemory],
         steps: &[RESIZE_VM_STEP, FIND_HEAVY_CLIENT, RAISE_MEMORY_REQUEST_STEP],
         platforms: Platforms::WithKubeadmSteps(&[RESIZE_VM_STEP, FIND_HEAVY_CLIENT]),
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&machine::kubelet_down::RULE],
-        facts: &[ObservedNodeCondition::Kubelet(ServiceState::Stopping)],
+        conditions: &[ObservedNodeCondition::Kubelet(ServiceState::Stopping)],
         steps: &[
             "Look for a hung process or mount: `talosctl -n {address} dmesg`.",
             "If the kubelet does not stop and the other nodes are healthy, force a reboot of {node}{how-to-reset}.",
         ],
         platforms: Platforms::TalosOnly,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&apiserver::down::RULE],
-        facts: &[ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::ImageUnavailable)],
+        conditions: &[ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::ImageUnavailable)],
         steps: &[FIX_IMAGE_PULL, READ_TALOS_KUBELET_LOG],
         platforms: Platforms::WithKubeadmSteps(&[FIX_IMAGE_PULL, READ_SERVICE_LOGS_STEP]),
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&apiserver::down::RULE],
-        facts: &[ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::PullingImage)],
+        conditions: &[ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::PullingImage)],
         steps: &["If the pull takes more than 5 minutes, check the connection from {node} to the registry."],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&apiserver::down::RULE],
-        facts: &[
+        conditions: &[
             ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::SandboxCreationFailed),
             ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::ContainerCreationFailed),
             ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::ContainerStartFailed),
@@ -212,15 +212,15 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         steps: &[FIX_POD_ERROR, READ_TALOS_KUBELET_LOG],
         platforms: Platforms::WithKubeadmSteps(&[FIX_POD_ERROR, READ_SERVICE_LOGS_STEP]),
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&vip::lost::RULE, &vip::load_balancer_down::RULE],
-        facts: &[ObservedNodeCondition::VipMissingFromCertificate],
+        conditions: &[ObservedNodeCondition::VipMissingFromCertificate],
         steps: &[BYPASS_VIP_STEP, "Add {vip} to the SANs of the API server certificates, and reissue them."],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedNodeCondition::ForeignServerAtVip],
+        conditions: &[ObservedNodeCondition::ForeignServerAtVip],
         steps: &[
             BYPASS_VIP_STEP,
             "Find the host that has {vip} by its MAC address. If it is your load balancer, check its proxy. If it is a \
@@ -228,9 +228,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedNodeCondition::VipAcceptsButHangs],
+        conditions: &[ObservedNodeCondition::VipAcceptsButHangs],
         steps: &[
             BYPASS_VIP_STEP,
             "Connections to {vip} open but carry no data. If it is a proxy, check its backends and connection limit. \
@@ -238,9 +238,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedNodeCondition::VipHolderReady],
+        conditions: &[ObservedNodeCondition::VipHolderReady],
         steps: &[
             BYPASS_VIP_STEP,
             "Check that the VIP is on the right interface, and that the router's ARP entry or BGP route for {vip} \
@@ -248,9 +248,9 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::All,
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&vip::lost::RULE, &vip::flapping::RULE],
-        facts: &[ObservedNodeCondition::KubeVipFailing],
+        conditions: &[ObservedNodeCondition::KubeVipFailing],
         steps: &[
             "Find a kube-vip container ID: `talosctl -n {addresses} containers -k`. Then check its logs: `talosctl -n \
              {address} logs -k ID`.",
@@ -259,31 +259,33 @@ static STEPS_BY_FACT: &[FactSteps] = &[
         ],
         platforms: Platforms::WithKubeadmSteps(&[READ_VIP_MANAGER_LOG_STEP, INTERPRET_VIP_LOG_STEP, BYPASS_VIP_STEP]),
     },
-    FactSteps {
+    ConditionSteps {
         rules: &[&vip::lost::RULE],
-        facts: &[ObservedNodeCondition::NoVipHolder],
+        conditions: &[ObservedNodeCondition::NoVipHolder],
         steps: &[BYPASS_VIP_STEP, READ_TALOS_VIP_LOG_STEP, CHECK_VIP_SETTINGS],
         platforms: Platforms::WithKubeadmSteps(&[BYPASS_VIP_STEP, READ_VIP_MANAGER_LOG_STEP, CHECK_VIP_SETTINGS]),
     },
 ];
 
 impl DiagnosisRule {
-    fn fact_steps(&self) -> impl Iterator<Item = &'static FactSteps> {
-        STEPS_BY_FACT.iter().filter(|entry| entry.rules.iter().any(|rule| rule.name == self.name))
+    fn condition_steps(&self) -> impl Iterator<Item = &'static ConditionSteps> {
+        STEPS_BY_CONDITION.iter().filter(|entry| entry.rules.iter().any(|rule| rule.name == self.name))
     }
 
     /// Returns one set of facts for each list of steps that the rule has, so that tests can check all steps.
-    pub fn facts_of_all_step_variants(&self) -> impl Iterator<Item = &'static [ObservedNodeCondition]> {
-        self.fact_steps().map(|entry| entry.facts).chain([&[][..]])
+    pub fn condition_sets_for_step_variants(&self) -> impl Iterator<Item = &'static [ObservedNodeCondition]> {
+        self.condition_steps().map(|entry| entry.conditions).chain([&[][..]])
     }
 
     /// Returns `None` if the rule's general steps apply.
-    pub(super) fn steps_for_facts(
+    pub(super) fn steps_for_conditions(
         &self,
-        facts: &[ObservedNodeCondition],
+        conditions: &[ObservedNodeCondition],
         is_talos: bool,
     ) -> Option<&'static [&'static str]> {
-        let entry = self.fact_steps().find(|entry| entry.facts.iter().any(|fact| facts.contains(fact)))?;
+        let entry = self
+            .condition_steps()
+            .find(|entry| entry.conditions.iter().any(|condition| conditions.contains(condition)))?;
         match entry.platforms {
             Platforms::TalosOnly if !is_talos => None,
             Platforms::WithKubeadmSteps(steps) if !is_talos => Some(steps),

@@ -54,7 +54,7 @@ pub enum ObservedNodeCondition {
     /// The VIP accepts connections, but the TLS handshake times out although all API servers are ready.
     VipAcceptsButHangs,
     /// The API server port is down on every node, but the API works for some clients.
-    ApiWorksDespiteDownPorts(WorkingApiEvidence),
+    ApiWorksDespiteFailedProbes(WorkingApiEvidence),
 }
 
 /// What shows that an API server works although defib cannot reach it directly.
@@ -97,8 +97,8 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
     if let Some((failure, _)) = view.apiserver_pod_start_failure(node) {
         facts.push(ObservedNodeCondition::ApiserverPodNotStarted(failure.kind));
     }
-    facts.extend(manager::failed_vip_fact(view));
-    facts.extend(find_working_api_evidence(view).map(ObservedNodeCondition::ApiWorksDespiteDownPorts));
+    facts.extend(manager::classify_vip_failure(view));
+    facts.extend(find_working_api_evidence(view).map(ObservedNodeCondition::ApiWorksDespiteFailedProbes));
     facts
 }
 
@@ -114,7 +114,7 @@ fn find_working_api_evidence(view: &ClusterView<'_>) -> Option<WorkingApiEvidenc
     let last_responded_at = view.apiserver_nodes().filter_map(|node| failures.get(node)?.last_responded_at).max();
     let is_after_last_response =
         |at: MonotonicTime| last_responded_at.is_none_or(|last| at > last + MAX_SERVING_TIME_AFTER_RESPONSE);
-    let endpoint = &view.observations.sample_windows.endpoint;
+    let endpoint = &view.observations.probe_history.control_plane_endpoint;
     // The VIP probe can be the last to see a failure, or the first to see the recovery.
     if is_vip_ready(view)
         && sent_at(view.lookup_vip_probe()).is_some_and(is_after_last_response)
@@ -122,7 +122,7 @@ fn find_working_api_evidence(view: &ClusterView<'_>) -> Option<WorkingApiEvidenc
     {
         return Some(WorkingApiEvidence::VipReady);
     }
-    let is_renewed = endpoint.recent_renewal_lower_bound(view.now).is_some_and(is_after_last_response);
+    let is_renewed = endpoint.lease_renewed_no_earlier_than(view.now).is_some_and(is_after_last_response);
     is_renewed.then_some(WorkingApiEvidence::NodeLeasesRenewed)
 }
 

@@ -67,7 +67,7 @@ fn assert_no_step(is_wrong: impl Fn(ClusterEnvironment, &DiagnosisRule, &str) ->
             let steps_with = |observed_node_conditions| {
                 rule.next_steps(environment, &TemplateVars { observed_node_conditions, ..Default::default() })
             };
-            for step in rule.facts_of_all_step_variants().flat_map(steps_with) {
+            for step in rule.condition_sets_for_step_variants().flat_map(steps_with) {
                 if is_wrong(environment, rule, &TemplateVars::default().render(step)) {
                     wrong.entry((rule.name, step)).or_insert(environment);
                 }

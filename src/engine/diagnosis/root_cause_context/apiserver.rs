@@ -22,10 +22,10 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
         if finding.is_intermittent {
             context.add_fact("The process starts and stops repeatedly, as in a crash loop".to_owned());
         }
-        context.suggest(&steps::CONTROLLER_EXITS);
+        context.suggest_steps_unless_set(&steps::CONTROLLER_EXITS);
     }
-    if finding.is_any_of(&[&node_leases_stopped::RULE]) && lists_only_workers(view) {
-        context.suggest(&steps::WORKERS_CANNOT_REACH_API);
+    if finding.is_raised_by_any_of(&[&node_leases_stopped::RULE]) && lists_only_workers(view) {
+        context.suggest_steps_unless_set(&steps::WORKERS_CANNOT_REACH_API);
     }
     let Some(node) = finding.key.subject.node() else { return };
     let is_oom_kill = is_oom_kill_on_large_node(view, finding, node);
@@ -35,24 +35,24 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
             "The API servers failed in turn ({}), which fits a rollout or a client whose load moves between them",
             order.join(", then ")
         ));
-        if finding.is_any_of(&[&hung::RULE]) {
-            context.suggest(&steps::OVERLOAD);
+        if finding.is_raised_by_any_of(&[&hung::RULE]) {
+            context.suggest_steps_unless_set(&steps::OVERLOAD);
         } else if finding.apiserver_failure_order.first().is_some_and(|first| view.is_apiserver_ready(first)) {
             // A bad rollout would have left the first API server down.
-            context.suggest(&steps::POSSIBLE_OVERLOAD);
+            context.suggest_steps_unless_set(&steps::POSSIBLE_OVERLOAD);
         }
     } else if is_oom_kill {
         context.add_fact("The node may need more memory, or a client may be requesting too much data".to_owned());
     }
     if is_oom_kill {
-        context.suggest(&steps::POSSIBLE_OVERLOAD);
+        context.suggest_steps_unless_set(&steps::POSSIBLE_OVERLOAD);
     }
     suggest_steps_for_response(view, finding, node, context);
 }
 
 /// Whether the named stale leases all belong to workers, whose logs defib does not read.
 fn lists_only_workers(view: &ClusterView<'_>) -> bool {
-    let Ok(Some(leases)) = node_leases_stopped::report_with_most_lease_renewals(view) else { return false };
+    let Ok(Some(leases)) = node_leases_stopped::best_node_lease_summary(view) else { return false };
     !view.nodes().iter().any(|node| leases.nodes_with_stale_lease.contains(node))
 }
 
@@ -83,30 +83,30 @@ fn suggest_steps_for_response(
     node: &NodeName,
     context: &mut FindingContext,
 ) {
-    if finding.is_any_of(&[&rejects_requests::RULE]) {
+    if finding.is_raised_by_any_of(&[&rejects_requests::RULE]) {
         let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
         let is_throttled = matches!(lookup.failure(), Some(ProbeFailure::ErrorStatus { code: TOO_MANY_REQUESTS, .. }));
-        context.suggest(if is_throttled { &steps::OVERLOAD } else { &steps::SERVER_ERROR });
+        context.suggest_steps_unless_set(if is_throttled { &steps::OVERLOAD } else { &steps::SERVER_ERROR });
     }
-    if !finding.persists_by_itself() {
+    if !finding.is_old_without_external_cause() {
         return;
     }
     let failed_etcd_check = apiserver_failed_etcd_check(view, node);
-    if finding.is_any_of(&[&not_ready::RULE]) {
+    if finding.is_raised_by_any_of(&[&not_ready::RULE]) {
         if failed_etcd_check && (view.runs_etcd(node) || view.datastore() == Datastore::Sql) {
-            context.suggest(&steps::READYZ_DATASTORE_CHECK_FAILS);
+            context.suggest_steps_unless_set(&steps::READYZ_DATASTORE_CHECK_FAILS);
         } else if !failed_etcd_check && !view.is_apiserver_ready(node) {
-            context.suggest(&steps::STUCK_READYZ_CHECK);
+            context.suggest_steps_unless_set(&steps::STUCK_READYZ_CHECK);
         }
-    } else if finding.is_any_of(&[&down::RULE, &crash_looping::RULE]) {
+    } else if finding.is_raised_by_any_of(&[&down::RULE, &crash_looping::RULE]) {
         let failure = view.observations.apiserver_failures.get(node);
         if failed_etcd_check {
             context.add_fact("Before it exited, the API server could not use its datastore".to_owned());
         }
         if failure.is_some_and(|failure| failure.stuck_non_etcd_readyz_checks().is_some()) {
-            context.suggest(&steps::STUCK_READYZ_CHECK_BEFORE_EXIT);
+            context.suggest_steps_unless_set(&steps::STUCK_READYZ_CHECK_BEFORE_EXIT);
         } else if view.apiserver_pod_start_failure(node).is_none() {
-            context.suggest(&steps::APISERVER_EXITS);
+            context.suggest_steps_unless_set(&steps::APISERVER_EXITS);
         }
     }
 }

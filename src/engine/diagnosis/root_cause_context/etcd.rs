@@ -25,12 +25,12 @@ const SLOW_PEER_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, context: &mut FindingContext) {
     let is_silent = |node| view.node_probe_data::<EtcdStatus>(node).is_err();
-    if finding.is_any_of(&[&etcd::no_space::RULE]) && view.etcd_nodes().all(is_silent) {
+    if finding.is_raised_by_any_of(&[&etcd::no_space::RULE]) && view.etcd_nodes().all(is_silent) {
         context.add_fact("No member has responded since, and the alarm persists across restarts".to_owned());
-        context.suggest(&steps::NOSPACE_WITH_ALL_MEMBERS_DOWN);
+        context.suggest_steps_unless_set(&steps::NOSPACE_WITH_ALL_MEMBERS_DOWN);
     }
     let needs_peers = finding.rule.component == Component::EtcdQuorum
-        || finding.is_any_of(&[&etcd::member_partitioned::RULE, &member_unresponsive_since_start::RULE]);
+        || finding.is_raised_by_any_of(&[&etcd::member_partitioned::RULE, &member_unresponsive_since_start::RULE]);
     if needs_peers {
         add_peer_addresses(view, finding, context);
     }
@@ -38,7 +38,8 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
         add_failed_start(view, finding, node, context);
     }
     let lacks_quorum = voter_state::tally_voters(view).is_some_and(|tally| tally.out_of_quorum > 0);
-    let is_member_fault = needs_peers || finding.is_any_of(&[&etcd::member_down::RULE, &etcd::member_hung::RULE]);
+    let is_member_fault =
+        needs_peers || finding.is_raised_by_any_of(&[&etcd::member_down::RULE, &etcd::member_hung::RULE]);
     if is_member_fault || lacks_quorum && finding.rule.layer() < StackLayer::Etcd {
         add_membership(view, finding, context);
     }
@@ -46,7 +47,9 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
         add_peer_traffic(view, context);
     }
     let has_leader = |node| voter_state::voter_state(view, node) == voter_state::EtcdVoterState::ReadsTimeOut;
-    if finding.is_any_of(&[&etcd::member_partitioned::RULE]) && finding.key.subject.node().is_some_and(has_leader) {
+    if finding.is_raised_by_any_of(&[&etcd::member_partitioned::RULE])
+        && finding.key.subject.node().is_some_and(has_leader)
+    {
         context.add_fact("The member still reports a leader, so it may instead be overloaded".to_owned());
     }
     add_database_size(view, finding, context);
@@ -66,7 +69,7 @@ fn add_peer_addresses(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, 
     let Some(example) = affected_members(view, finding).into_iter().find_map(describe) else { return };
     context.add_fact(format!("Peer traffic uses other addresses ({example})"));
     if finding.age >= super::PERSISTENT_FAULT_AGE {
-        context.suggest(&steps::OUTDATED_PEER_ADDRESSES);
+        context.suggest_steps_unless_set(&steps::OUTDATED_PEER_ADDRESSES);
     }
 }
 
@@ -76,8 +79,9 @@ fn add_failed_start(
     node: &NodeName,
     context: &mut FindingContext,
 ) {
-    if finding.is_any_of(&[&member_unresponsive_since_start::RULE]) {
-        let reports = view.etcd_nodes().filter_map(|member| view.observations.etcd_membership.last_report(member));
+    if finding.is_raised_by_any_of(&[&member_unresponsive_since_start::RULE]) {
+        let reports =
+            view.etcd_nodes().filter_map(|member| view.observations.etcd_membership.last_member_status(member));
         let is_large = reports.map(|report| report.db_size_bytes).max() >= Some(LARGE_DATABASE_BYTES);
         let limit = if is_large { MAX_LARGE_DATABASE_START_TIME } else { MAX_START_TIME };
         if finding.age >= limit {
@@ -87,10 +91,10 @@ fn add_failed_start(
                 .unwrap_or_default();
             context
                 .add_fact(format!("The start has taken over {}, so it may be stuck{peer_view}", HumanDuration(limit)));
-            context.suggest(&steps::STUCK_START);
+            context.suggest_steps_unless_set(&steps::STUCK_START);
         }
     }
-    if !finding.is_any_of(&[&etcd::member_down::RULE]) || finding.age < super::PERSISTENT_FAULT_AGE {
+    if !finding.is_raised_by_any_of(&[&etcd::member_down::RULE]) || finding.age < super::PERSISTENT_FAULT_AGE {
         return;
     }
     let has_quorum =
@@ -98,11 +102,15 @@ fn add_failed_start(
     match etcd_service(view, node) {
         Some(service) if !view.uses_ssh() && service.state == ServiceState::Preparing => {
             let can_join = has_quorum || view.is_any_etcd_member_responding();
-            context.suggest(if can_join { &steps::STUCK_JOIN } else { &steps::STUCK_JOIN_WITHOUT_PEERS });
+            context.suggest_steps_unless_set(if can_join {
+                &steps::STUCK_JOIN
+            } else {
+                &steps::STUCK_JOIN_WITHOUT_PEERS
+            });
         }
         Some(service) if !view.uses_ssh() && !service.has_failed() => {}
-        _ if has_quorum => context.suggest(&steps::MEMBER_EXITS),
-        _ => context.suggest(&steps::MEMBER_EXITS_WITHOUT_QUORUM),
+        _ if has_quorum => context.suggest_steps_unless_set(&steps::MEMBER_EXITS),
+        _ => context.suggest_steps_unless_set(&steps::MEMBER_EXITS_WITHOUT_QUORUM),
     }
 }
 
@@ -116,7 +124,7 @@ fn add_membership(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, cont
     let unknown = view.voter_names_missing_from_config();
     if !unknown.is_empty() {
         context.add_fact(format!("Quorum also counts other voting members ({})", unknown.join("; ")));
-        context.suggest(&steps::UNKNOWN_VOTER);
+        context.suggest_steps_unless_set(&steps::UNKNOWN_VOTER);
     }
 }
 
@@ -138,7 +146,7 @@ fn add_database_size(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, c
     let is_slow_member = finding.rule.component == Component::EtcdWal;
     let depends_on_size = is_slow_member
         || matches!(finding.rule.component, Component::Memory | Component::EtcdMemory | Component::ApiserverMemory)
-        || finding.is_any_of(&[
+        || finding.is_raised_by_any_of(&[
             &etcd::member_hung::RULE,
             &etcd::leader_flapping::RULE,
             &etcd::member_partitioned::RULE,
@@ -149,18 +157,18 @@ fn add_database_size(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, c
     if !depends_on_size {
         return;
     }
-    let last_report = |node| view.observations.etcd_membership.last_report(node);
-    let Some(report) = affected_members(view, finding).into_iter().find_map(last_report) else { return };
+    let last_member_status = |node| view.observations.etcd_membership.last_member_status(node);
+    let Some(report) = affected_members(view, finding).into_iter().find_map(last_member_status) else { return };
     let size_mib = report.db_size_bytes / MIB;
     let min_size = if is_slow_member { MIN_FRAGMENTED_BYTES } else { LARGE_DATABASE_BYTES };
     if report.db_size_bytes >= min_size && (1..report.db_size_bytes / 2).contains(&report.db_in_use_bytes) {
         let used_mib = report.db_in_use_bytes / MIB;
         context.add_fact(format!("The etcd database is fragmented ({used_mib} of {size_mib} MiB in use)"));
         if finding.key.subject.node().is_some() {
-            context.suggest(&steps::DEFRAGMENT);
+            context.suggest_steps_unless_set(&steps::DEFRAGMENT);
         }
     } else if report.db_size_bytes >= LARGE_DATABASE_BYTES {
         context.add_fact(format!("The etcd database is large ({size_mib} MiB)"));
-        context.suggest(&steps::LARGE_DATABASE);
+        context.suggest_steps_unless_set(&steps::LARGE_DATABASE);
     }
 }

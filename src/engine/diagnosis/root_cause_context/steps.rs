@@ -17,21 +17,21 @@ pub(super) enum StepPlacement {
     First,
     Second,
     /// After the steps that find the log of a process that has exited.
-    AfterLogs,
-    Instead,
+    AfterReadLogSteps,
+    ReplaceRuleSteps,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ContextSteps {
+pub(super) struct EvidenceSpecificSteps {
     pub(super) placement: StepPlacement,
     steps: &'static [&'static str],
     /// See [`DiagnosisRule::kubeadm_steps_override`].
     kubeadm_override: &'static [&'static str],
 }
 
-impl ContextSteps {
+impl EvidenceSpecificSteps {
     /// Adapts the steps to the distribution, in the same way as the steps of `rule`.
-    pub(super) fn adapt(
+    pub(super) fn adapt_to_platform(
         &self,
         rule: &DiagnosisRule,
         environment: ClusterEnvironment,
@@ -77,7 +77,7 @@ const RAISE_QUOTA_STEP: &str = "Raise etcd's `quota-backend-bytes` on every memb
     defragment the stopped members with etcdutl. Do not restore from a snapshot; no data was lost.";
 
 /// Whether a step template only lists what a log might say, or applies only if the log shows no cause.
-pub fn is_superseded_by_log_quote(template: &str) -> bool {
+pub fn is_redundant_if_log_shows_cause(template: &str) -> bool {
     [
         STUCK_START_STEP,
         STUCK_CHECK_STEP,
@@ -95,8 +95,8 @@ pub fn is_superseded_by_log_quote(template: &str) -> bool {
     .contains(&template)
 }
 
-pub(super) static NOSPACE_WITH_ALL_MEMBERS_DOWN: ContextSteps = ContextSteps {
-    placement: StepPlacement::Instead,
+pub(super) static NOSPACE_WITH_ALL_MEMBERS_DOWN: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::ReplaceRuleSteps,
     steps: &[
         RAISE_QUOTA_STEP,
         "Once it runs, compact etcd, defragment each member, and clear the alarm: `talosctl -n {any} etcd alarm \
@@ -109,7 +109,7 @@ pub(super) static NOSPACE_WITH_ALL_MEMBERS_DOWN: ContextSteps = ContextSteps {
     ],
 };
 
-pub(super) static DEFRAGMENT: ContextSteps = ContextSteps {
+pub(super) static DEFRAGMENT: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::Second,
     steps: &[
         "If etcd itself causes the load, defragment it while the other members are healthy: `talosctl -n {address} \
@@ -122,7 +122,7 @@ pub(super) static DEFRAGMENT: ContextSteps = ContextSteps {
     ],
 };
 
-pub(super) static LARGE_DATABASE: ContextSteps = ContextSteps {
+pub(super) static LARGE_DATABASE: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::Second,
     steps: &[
         "Stop the client that fills etcd, delete the unneeded objects, and defragment. Count the objects: `kubectl \
@@ -131,24 +131,27 @@ pub(super) static LARGE_DATABASE: ContextSteps = ContextSteps {
     kubeadm_override: &[],
 };
 
-pub(super) static OUTDATED_PEER_ADDRESSES: ContextSteps =
-    ContextSteps { placement: StepPlacement::First, steps: &[RESTORE_PEER_ADDRESSES_STEP], kubeadm_override: &[] };
+pub(super) static OUTDATED_PEER_ADDRESSES: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::First,
+    steps: &[RESTORE_PEER_ADDRESSES_STEP],
+    kubeadm_override: &[],
+};
 
-pub(super) static UNKNOWN_VOTER: ContextSteps = ContextSteps {
+pub(super) static UNKNOWN_VOTER: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::Second,
     steps: &["If a voting member's node no longer exists, remove that member once etcd has quorum. If quorum cannot \
          return, rebuild etcd from a surviving member's data."],
     kubeadm_override: &[],
 };
 
-pub(super) static STUCK_START: ContextSteps = ContextSteps {
-    placement: StepPlacement::Instead,
+pub(super) static STUCK_START: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::ReplaceRuleSteps,
     steps: &[TALOS_ETCD_LOG_STEP, STUCK_START_STEP],
     kubeadm_override: &[READ_ETCD_LOG_STEP, STUCK_START_STEP],
 };
 
-pub(super) static STUCK_JOIN: ContextSteps = ContextSteps {
-    placement: StepPlacement::Instead,
+pub(super) static STUCK_JOIN: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::ReplaceRuleSteps,
     steps: &[
         "Check why Talos has not started etcd on {node}: `talosctl -n {address} service etcd`.",
         "If etcd cannot join, check ports 2379 and 2380 between the nodes, and look for a stale member to remove: \
@@ -157,8 +160,8 @@ pub(super) static STUCK_JOIN: ContextSteps = ContextSteps {
     kubeadm_override: &[],
 };
 
-pub(super) static STUCK_JOIN_WITHOUT_PEERS: ContextSteps = ContextSteps {
-    placement: StepPlacement::Instead,
+pub(super) static STUCK_JOIN_WITHOUT_PEERS: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::ReplaceRuleSteps,
     steps: &[
         "Check why Talos has not started etcd on {node}: `talosctl -n {address} service etcd`. If it waits to join a \
          cluster, this node has no etcd data.",
@@ -168,7 +171,7 @@ pub(super) static STUCK_JOIN_WITHOUT_PEERS: ContextSteps = ContextSteps {
     kubeadm_override: &[],
 };
 
-pub(super) static WORKERS_CANNOT_REACH_API: ContextSteps = ContextSteps {
+pub(super) static WORKERS_CANNOT_REACH_API: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::First,
     steps: &[
         "Test the connection from an affected node to the API server address in its kubelet configuration. Check DNS, \
@@ -177,44 +180,59 @@ pub(super) static WORKERS_CANNOT_REACH_API: ContextSteps = ContextSteps {
     kubeadm_override: &[],
 };
 
-pub(super) static MEMBER_EXITS: ContextSteps =
-    ContextSteps { placement: StepPlacement::AfterLogs, steps: &[MEMBER_EXITS_STEP], kubeadm_override: &[] };
+pub(super) static MEMBER_EXITS: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::AfterReadLogSteps,
+    steps: &[MEMBER_EXITS_STEP],
+    kubeadm_override: &[],
+};
 
-pub(super) static MEMBER_EXITS_WITHOUT_QUORUM: ContextSteps = ContextSteps {
-    placement: StepPlacement::AfterLogs,
+pub(super) static MEMBER_EXITS_WITHOUT_QUORUM: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::AfterReadLogSteps,
     steps: &[MEMBER_EXITS_WITHOUT_QUORUM_STEP],
     kubeadm_override: &[],
 };
 
-pub(super) static APISERVER_EXITS: ContextSteps =
-    ContextSteps { placement: StepPlacement::AfterLogs, steps: &[APISERVER_EXITS_STEP], kubeadm_override: &[] };
+pub(super) static APISERVER_EXITS: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::AfterReadLogSteps,
+    steps: &[APISERVER_EXITS_STEP],
+    kubeadm_override: &[],
+};
 
-pub(super) static CONTROLLER_EXITS: ContextSteps =
-    ContextSteps { placement: StepPlacement::AfterLogs, steps: &[CONTROLLER_EXITS_STEP], kubeadm_override: &[] };
+pub(super) static CONTROLLER_EXITS: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::AfterReadLogSteps,
+    steps: &[CONTROLLER_EXITS_STEP],
+    kubeadm_override: &[],
+};
 
-pub(super) static READYZ_DATASTORE_CHECK_FAILS: ContextSteps = ContextSteps {
+pub(super) static READYZ_DATASTORE_CHECK_FAILS: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::First,
     steps: &[TALOS_ETCD_LOG_STEP],
     kubeadm_override: &[READ_ETCD_LOG_STEP],
 };
 
-pub(super) static STUCK_READYZ_CHECK: ContextSteps = ContextSteps {
+pub(super) static STUCK_READYZ_CHECK: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::First,
     steps: &[TALOS_APISERVER_LOG_STEP, STUCK_CHECK_STEP],
     kubeadm_override: &[READ_APISERVER_LOG_STEP, STUCK_CHECK_STEP],
 };
 
-pub(super) static STUCK_READYZ_CHECK_BEFORE_EXIT: ContextSteps =
-    ContextSteps { placement: StepPlacement::First, steps: &[STUCK_CHECK_STEP], kubeadm_override: &[] };
+pub(super) static STUCK_READYZ_CHECK_BEFORE_EXIT: EvidenceSpecificSteps =
+    EvidenceSpecificSteps { placement: StepPlacement::First, steps: &[STUCK_CHECK_STEP], kubeadm_override: &[] };
 
-pub(super) static SERVER_ERROR: ContextSteps = ContextSteps {
+pub(super) static SERVER_ERROR: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::First,
     steps: &[TALOS_APISERVER_LOG_STEP, SERVER_ERROR_STEP],
     kubeadm_override: &[READ_APISERVER_LOG_STEP, SERVER_ERROR_STEP],
 };
 
-pub(super) static OVERLOAD: ContextSteps =
-    ContextSteps { placement: StepPlacement::First, steps: &[FIND_BUSIEST_CLIENT_STEP], kubeadm_override: &[] };
+pub(super) static OVERLOAD: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::First,
+    steps: &[FIND_BUSIEST_CLIENT_STEP],
+    kubeadm_override: &[],
+};
 
-pub(super) static POSSIBLE_OVERLOAD: ContextSteps =
-    ContextSteps { placement: StepPlacement::Second, steps: &[FIND_BUSIEST_CLIENT_STEP], kubeadm_override: &[] };
+pub(super) static POSSIBLE_OVERLOAD: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::Second,
+    steps: &[FIND_BUSIEST_CLIENT_STEP],
+    kubeadm_override: &[],
+};

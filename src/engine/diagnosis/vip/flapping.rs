@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[READ_TALOS_VIP_LOG_STEP, INTERPRET_VIP_LOG_STEP],
     kubeadm_steps_override: &[READ_VIP_MANAGER_LOG_STEP, INTERPRET_VIP_LOG_STEP],
     component: Component::Vip,
-    failure_mode: FailureMode::SymptomOnly,
+    failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[],
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
@@ -66,7 +66,7 @@ pub(crate) static VIP_MOVE_WINDOW: Threshold = Threshold {
 
 /// Returns the times at which the VIP recently moved between nodes.
 pub(crate) fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
-    view.observations.sample_windows.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
+    view.observations.probe_history.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
 }
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
@@ -91,7 +91,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
 fn describe_possible_cause(view: &ClusterView<'_>) -> String {
     let since = view.now - view.threshold_duration(&VIP_MOVE_WINDOW);
     let has_stayed_ready = |node| {
-        let changed_at = view.observations.sample_windows.apiserver_readiness_changed_at(node);
+        let changed_at = view.observations.probe_history.apiserver_readiness_changed_at(node);
         view.is_apiserver_ready(node) && changed_at.is_none_or(|at| at < since)
     };
     let apiservers = if view.apiserver_nodes().all(has_stayed_ready) {

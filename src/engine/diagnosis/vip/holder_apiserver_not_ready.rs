@@ -59,14 +59,14 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let Some(ProbeData::Vip(vip)) = lookup.probe_data() else {
         // `vip-lost` covers a VIP that does not respond.
         return lookup
-            .no_usable_result_reason(ProbeKind::Vip)
+            .reason_if_state_unknown(ProbeKind::Vip)
             .map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
     };
     if vip.is_ready {
         return RuleVerdict::ConditionAbsent;
     }
     let ready: Vec<_> = view.nodes().iter().filter(|node| view.is_apiserver_ready(node)).collect();
-    match (ready.as_slice(), view.observations.sample_windows.last_vip_holder_by_certificate()) {
+    match (ready.as_slice(), view.observations.probe_history.last_vip_holder_by_certificate()) {
         ([], _) => RuleVerdict::ConditionAbsent,
         ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => {
             RuleVerdict::raised(format!("/readyz fails on {holder} (the VIP holder) but passes on {ready_node}"))

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Vip,
-    failure_mode: FailureMode::SymptomOnly,
+    failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[RuleTag::MakesDefibBypassVip],
     probe_kinds: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
@@ -44,8 +44,8 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
 pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
-    // `sample_windows` is the recent probe history. The TLS certificate at the VIP identifies its holder.
-    let holder = view.observations.sample_windows.last_vip_holder_by_certificate()?;
+    // `probe_history` is the recent probe history. The TLS certificate at the VIP identifies its holder.
+    let holder = view.observations.probe_history.last_vip_holder_by_certificate()?;
     let since = view.observations.etcd_member_liveness.get(holder).machine_unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
     let vip = view.lookup_vip_probe();
@@ -71,7 +71,7 @@ pub(super) fn unreachable_holder_and_connected_peer<'a>(
         view.etcd_serves_linearizable_reads(peer)
             && (read_served_under_holder
                 || view.etcd_metrics_window(peer).is_ok()
-                    && view.observations.sample_windows.has_peer_traffic_from(peer, holder_member_id, since))
+                    && view.observations.probe_history.has_peer_traffic_from(peer, holder_member_id, since))
     };
     Some((holder, view.nodes().iter().filter(|peer| *peer != holder).find(is_in_contact)?))
 }

@@ -45,7 +45,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if !view.endpoint_is_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
-    let recent_samples = &view.observations.sample_windows;
+    let recent_samples = &view.observations.probe_history;
     let has_stable_readiness = |node: &NodeName| {
         finding_was_open
             || recent_samples
@@ -67,7 +67,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         (_, Some(failure)) if is_endpoint_unreachable => failure.to_string(),
         _ => {
             return probe
-                .no_usable_result_reason(ProbeKind::Vip)
+                .reason_if_state_unknown(ProbeKind::Vip)
                 .map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
         }
     };

@@ -24,7 +24,7 @@ pub(crate) fn describe_kube_vip_fault(view: &ClusterView<'_>) -> Option<String> 
         if instances.map(|container| container.is_running).max() == Some(false) {
             exited_on.push(node.as_str());
         }
-        let starts = view.observations.sample_windows.static_pod_starts_since(node, name, since).count();
+        let starts = view.observations.probe_history.static_pod_starts_since(node, name, since).count();
         if starts > 0 {
             restarted_on.push(node.as_str());
             restart_count += starts;
@@ -39,7 +39,7 @@ pub(crate) fn describe_kube_vip_fault(view: &ClusterView<'_>) -> Option<String> 
 }
 
 /// Returns where a failing VIP is, if that is known.
-pub(crate) fn failed_vip_fact(view: &ClusterView<'_>) -> Option<ObservedNodeCondition> {
+pub(crate) fn classify_vip_failure(view: &ClusterView<'_>) -> Option<ObservedNodeCondition> {
     let failure = view.lookup_vip_probe().failure()?;
     let lacks_vip = |node: &NodeName| view.reports_holding_vip(node) == Some(false);
     let are_all_ready = view.apiserver_nodes().all(|node| view.is_apiserver_ready(node));
@@ -61,7 +61,7 @@ pub(crate) fn failed_vip_fact(view: &ClusterView<'_>) -> Option<ObservedNodeCond
 
 /// Describes what bears on a VIP that does not respond.
 pub(super) fn describe_failed_vip(view: &ClusterView<'_>) -> Option<String> {
-    let location = match failed_vip_fact(view) {
+    let location = match classify_vip_failure(view) {
         Some(ObservedNodeCondition::ForeignServerAtVip) => {
             Some("a host has the address, but nothing listens there".to_owned())
         }

@@ -79,7 +79,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         return RuleVerdict::ConditionAbsent;
     }
     let window = view.threshold_duration(&HOLDER_CHANGE_WINDOW);
-    let holders: Vec<_> = view.observations.sample_windows.vip_holders_since(view.now - window).collect();
+    let holders: Vec<_> = view.observations.probe_history.vip_holders_since(view.now - window).collect();
     let nodes: BTreeSet<_> = holders.iter().map(|node| node.as_str()).collect();
     let changes = holders.windows(2).filter(|pair| pair.first() != pair.last()).count();
     let limit =

@@ -40,7 +40,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let limit = view.threshold_value(&CPU_PRESSURE_OPEN_THRESHOLD);
     assess_workers(view, |workers| {
         let is_starved = |worker: &&WorkerNode| cpu_pressure_percent(worker).is_some_and(|percent| percent >= limit);
-        let affected: Vec<&WorkerNode> = workers.lost_or_recently_flapped_workers().filter(is_starved).collect();
+        let affected: Vec<&WorkerNode> = workers.not_ready_or_flapping_workers().filter(is_starved).collect();
         if affected.is_empty() {
             return RuleVerdict::ConditionAbsent;
         }

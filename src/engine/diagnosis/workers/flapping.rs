@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
-    failure_mode: FailureMode::SymptomOnly,
+    failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[],
     probe_kinds: &[ProbeKind::Workers],
@@ -50,7 +50,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let is_flapping = |worker: &&WorkerNode| {
             worker.readiness_change_count >= view.threshold_as_integer(&READINESS_CHANGE_THRESHOLD)
-                && worker.last_readiness_change_age < WorkerPool::STABILIZATION_PERIOD
+                && worker.last_readiness_change_age < WorkerPool::RECENT_INSTABILITY_WINDOW
         };
         let mut affected: Vec<&WorkerNode> = workers.unhealthy_workers.iter().filter(is_flapping).collect();
         if affected.is_empty() {

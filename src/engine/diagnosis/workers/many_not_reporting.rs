@@ -4,7 +4,7 @@
 //! most leases stop at once. Control plane nodes have their own findings.
 
 use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
-use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
+use crate::diagnosis::apiserver::node_leases_stopped::best_node_lease_summary;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
-    failure_mode: FailureMode::SymptomOnly,
+    failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[],
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
@@ -46,7 +46,7 @@ const MIN_LOST_FRACTION_DENOMINATOR: u64 = 5;
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
     let most_leases_stopped =
-        matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped());
+        matches!(best_node_lease_summary(view), Ok(Some(leases)) if leases.have_most_leases_stopped());
     assess_workers(view, |workers| {
         let lost = workers.lost_count;
         let total = workers.total_count.unwrap_or_default();

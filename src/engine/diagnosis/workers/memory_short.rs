@@ -46,7 +46,7 @@ pub(super) fn last_oom_kill(machine: &WorkerTalosReport) -> Option<&OomKill> {
     };
     let is_relevant = |kill: &&OomKill| {
         let mut same_process = machine.oom_kills.iter().rev().filter(|entry| entry.process_name == kill.process_name);
-        kill.age < WorkerPool::STABILIZATION_PERIOD
+        kill.age < WorkerPool::RECENT_INSTABILITY_WINDOW
             && same_process.find_map(|entry| entry.kernel_report.as_ref()).is_none_or(is_machine_shortage)
     };
     machine.oom_kills.iter().rev().find(is_relevant)
@@ -63,7 +63,7 @@ pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> =
-            workers.lost_or_recently_flapped_workers().filter(|worker| is_low_on_memory(worker)).collect();
+            workers.not_ready_or_flapping_workers().filter(|worker| is_low_on_memory(worker)).collect();
         if affected.is_empty() {
             RuleVerdict::ConditionAbsent
         } else {

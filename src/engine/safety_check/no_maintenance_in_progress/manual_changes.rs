@@ -3,8 +3,8 @@
 //! A sign on any node blocks automatic repairs on all nodes, because an upgrade or an etcd restore involves all of
 //! them. An operator's own request is not blocked.
 
-use super::{CHECK, repairs_learner};
-use crate::interface::command::ManualRunExemptions;
+use super::{CHECK, promotes_or_removes_learner};
+use crate::interface::command::ChecksRelaxedForOperator;
 use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety_check::{Blocker, SafetyCheckContext, UnblockCondition};
@@ -20,13 +20,13 @@ pub(super) fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget,
 pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let is_exempt = ctx
         .operator_request
-        .is_some_and(|request| request.exemptions != ManualRunExemptions::AllExceptMaintenanceCheck);
+        .is_some_and(|request| request.exemptions != ChecksRelaxedForOperator::AllExceptMaintenanceCheck);
     if !ctx.view.uses_ssh() || is_exempt {
         return Ok(());
     }
     // A promotion ignores an unfinished start, so a cordon may be the only sign of an upgrade.
     let kind = ProbeKind::ControlPlaneObjects;
-    if repairs_learner(ctx, ctx.target_node) && !ctx.view.settings.enabled_probes.contains(&kind) {
+    if promotes_or_removes_learner(ctx, ctx.target_node) && !ctx.view.settings.enabled_probes.contains(&kind) {
         let reason = reason!("defib cannot tell whether {node} is cordoned", node = ctx.target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeConfigured(kind));
     }

@@ -38,7 +38,7 @@ pub(super) fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(
              ready. This repair would not help. Check the kubelet certificates and the API server address that \
              the kubelets use",
             stopped = leases.stale_lease_count,
-            moved = leases.renewing_or_stale_lease_count,
+            moved = leases.lease_count_before_renewals_stopped,
             still_for = leases.time_since_renewals_stopped
         ),
         UnblockCondition::WhenFindingResolves(node_leases_stopped::RULE.name),
@@ -48,7 +48,7 @@ pub(super) fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(
 fn may_repair_cause(ctx: &SafetyCheckContext<'_>) -> bool {
     let repairs_endpoint = ctx.playbook.trigger.rule.layer() == StackLayer::Vip
         || ctx.view.holder_responsible_for_lost_vip() == Some(ctx.target_node);
-    let endpoint = &ctx.view.observations.sample_windows.endpoint;
+    let endpoint = &ctx.view.observations.probe_history.control_plane_endpoint;
     // While the endpoint is down, only an operator can know that an earlier fault has been fixed.
     let has_earlier_fault = endpoint.did_leases_stop_before_failure() && ctx.operator_request.is_none();
     if repairs_endpoint && endpoint.has_failed_recently(ctx.view.now) && !has_earlier_fault {
@@ -59,9 +59,10 @@ fn may_repair_cause(ctx: &SafetyCheckContext<'_>) -> bool {
 
 /// Requires another API server that stayed ready. If all failed together, the timing says nothing about the target.
 fn did_leases_stop_with_target_apiserver(ctx: &SafetyCheckContext<'_>) -> bool {
-    let windows = &ctx.view.observations.sample_windows;
+    let probe_history = &ctx.view.observations.probe_history;
     let failure = ctx.view.observations.apiserver_failures.get(ctx.target_node);
     let Some(last_ready_at) = failure.and_then(|failure| failure.last_ready_at) else { return false };
-    let stayed_ready = |node| windows.apiserver_ready_since(node).is_some_and(|since| since < last_ready_at);
-    windows.endpoint.did_leases_stop_at(last_ready_at) && ctx.view.apiserver_nodes().any(stayed_ready)
+    let stayed_ready = |node| probe_history.apiserver_ready_since(node).is_some_and(|since| since < last_ready_at);
+    probe_history.control_plane_endpoint.did_leases_stop_at(last_ready_at)
+        && ctx.view.apiserver_nodes().any(stayed_ready)
 }

@@ -86,7 +86,7 @@ fn change_at(
 impl ChangeTracker {
     /// Compares one observation with the previous one. `vm_ids` maps nodes to their VM IDs.
     pub(super) fn observe(&mut self, observation: &Observation, now: ClockReading, vm_ids: &NodeMap<u64>) {
-        let ProbeOutcome::Healthy(probe_data) = &observation.outcome else { return };
+        let ProbeOutcome::Succeeded(probe_data) = &observation.outcome else { return };
         if let ProbeData::NewWorkloads(workloads) = probe_data {
             self.observe_workloads(workloads, observation.sent_at, now);
         }
@@ -219,7 +219,7 @@ impl ChangeTracker {
 
     /// Appends the pending changes to the journal `records`, and extracts defib's own actions from those records.
     /// `fault_since` is when the current fault began.
-    pub(crate) fn sync_with_journal_records(
+    pub(crate) fn emit_changes_and_track_actions(
         &mut self,
         records: &mut Vec<JournalRecord>,
         fault_since: Option<UnixMs>,

@@ -17,21 +17,22 @@ impl<'a> ClusterView<'a> {
         let talos_log = self.lookup_node_probe(node, ProbeKind::KernelLog);
         if talos_log.probe_data().is_some()
             || matches!(talos_log, ProbeLookup::NoResultYet)
-            || !self.settings.enabled_probes.contains(&ProbeKind::Logs)
+            || !self.settings.enabled_probes.contains(&ProbeKind::ReceivedLogs)
         {
             return None;
         }
         let ProbeLookup::Fresh(Observation {
-            outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)),
+            outcome: ProbeOutcome::Succeeded(ProbeData::ReceivedLogs(logs)),
             access_route,
             sent_at,
             finished_at,
             ..
-        }) = self.lookup_cluster_probe(ProbeKind::Logs)
+        }) = self.lookup_cluster_probe(ProbeKind::ReceivedLogs)
         else {
             return None;
         };
-        let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.unauthenticated_kernel_logs.get(node)?.clone()));
+        let outcome =
+            ProbeOutcome::Succeeded(ProbeData::KernelLog(logs.unauthenticated_kernel_logs.get(node)?.clone()));
         let target = self.node_probe_target(node);
         let kind = ProbeKind::KernelLog;
         let observation = Observation {

@@ -1,6 +1,6 @@
 //! Determines which node holds the VIP and which server responds there.
 //!
-//! `sample_windows` is the recent history of the probe results.
+//! `probe_history` is the recent history of the probe results.
 
 use std::time::Duration;
 
@@ -47,13 +47,13 @@ impl<'a> ClusterView<'a> {
             return self.apiserver_nodes().next();
         }
         let ready_long_enough = |node: &NodeName| {
-            let since = self.observations.sample_windows.apiserver_ready_since(node);
+            let since = self.observations.probe_history.apiserver_ready_since(node);
             since.is_some_and(|since| self.now.duration_since(since) > VIP_TAKEOVER_TIME)
         };
         if !self.nodes().iter().any(ready_long_enough) {
             return None;
         }
-        self.holder_of_unresponsive_vip().or(self.observations.sample_windows.last_vip_holder_by_certificate())
+        self.holder_of_unresponsive_vip().or(self.observations.probe_history.last_vip_holder_by_certificate())
     }
 
     /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
@@ -87,7 +87,7 @@ impl<'a> ClusterView<'a> {
     /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
         match self.lookup_vip_probe().probe_data() {
-            Some(_) => self.observations.sample_windows.last_vip_holder_by_certificate(),
+            Some(_) => self.observations.probe_history.last_vip_holder_by_certificate(),
             None if self.endpoint_is_load_balancer() => None,
             None => self.sole_self_reported_vip_holder(),
         }
@@ -116,7 +116,7 @@ impl<'a> ClusterView<'a> {
                 cluster_node(format!("the load balancer host is up but is not forwarding traffic ({failure})"))
             }
             Some(ProbeFailure::ConnectionRefused) => {
-                let holder = match self.observations.sample_windows.last_vip_holder_by_certificate() {
+                let holder = match self.observations.probe_history.last_vip_holder_by_certificate() {
                     Some(last_holder) if self.apiserver_refuses(last_holder) => Some(last_holder),
                     _ => self.only_node_where(|node| self.apiserver_refuses(node)),
                 };
@@ -147,7 +147,7 @@ impl<'a> ClusterView<'a> {
             }
             Some(_) => None,
             None if lookup.probe_data().is_some()
-                && self.observations.sample_windows.is_vip_certificate_unrecognized(self.apiserver_nodes()) =>
+                && self.observations.probe_history.is_vip_certificate_unrecognized(self.apiserver_nodes()) =>
             {
                 foreign("the certificate served at the VIP matches none of this cluster's API servers".to_owned())
             }

@@ -29,9 +29,9 @@ const PHRASES_BY_CLASS: &[(ErrorClass, &str)] = &[
         ErrorClass::ImagePull,
         "failed to pull|errimagepull|imagepullbackoff|pullimage|error pulling|resolve reference|get sandbox image",
     ),
-    (ErrorClass::KeyProvider, "kms"),
+    (ErrorClass::KmsProvider, "kms"),
     (
-        ErrorClass::NodeName,
+        ErrorClass::NodeNameConflict,
         "same name as the requesting node|not allowed to modify node|node password|duplicate hostname",
     ),
     (ErrorClass::FileAccess, "permission denied|operation not permitted"),
@@ -153,7 +153,7 @@ mod tests {
             ("drm_kms_helper: panic occurred", ErrorClass::Other),
             ("cannot load /etc/letsencrypt/api.pem", ErrorClass::Other),
             ("lease renewal: context deadline exceeded", ErrorClass::Connection),
-            ("dial unix /run/vaultkms.socket: connect: connection refused", ErrorClass::KeyProvider),
+            ("dial unix /run/vaultkms.socket: connect: connection refused", ErrorClass::KmsProvider),
         ] {
             assert_eq!(classify(message), class, "{message}");
         }

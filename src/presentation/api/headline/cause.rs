@@ -79,7 +79,7 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
         }
         // The kubelet is not at fault for a process that it keeps restarting.
         let is_restarting = matches!(rule.component, Component::ControllerManager | Component::Scheduler)
-            && status.finding_contexts.iter().any(|context| context.key == *root && context.is_intermittent);
+            && status.finding_facts_and_steps.iter().any(|context| context.key == *root && context.is_intermittent);
         let hint = unchecked_hint.filter(|_| !is_restarting).unwrap_or_else(|| symptom_hint(rule).to_owned());
         return Some(unidentified_cause(describe_root_cause(status, root), hint));
     }
@@ -175,7 +175,7 @@ pub(super) fn describe_risk(status: &ClusterStatus, top_risk: &Finding) -> Optio
 }
 
 fn related_facts(status: &ClusterStatus, key: &FindingKey) -> Vec<String> {
-    let context = status.finding_contexts.iter().find(|context| context.key == *key);
+    let context = status.finding_facts_and_steps.iter().find(|context| context.key == *key);
     context.map(|context| context.facts.clone()).unwrap_or_default()
 }
 
@@ -187,12 +187,12 @@ fn is_confirmed_by_probes(status: &ClusterStatus, finding: &Finding) -> bool {
 /// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
 fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
     Some(match (rule.component, rule.failure_mode) {
-        (Component::NodeLeases, FailureMode::SymptomOnly) => "check the kubelet logs on an affected node",
-        (Component::Machine, FailureMode::SymptomOnly | FailureMode::ExhaustedOrErroring) => {
+        (Component::NodeLeases, FailureMode::SymptomOfOtherFault) => "check the kubelet logs on an affected node",
+        (Component::Machine, FailureMode::SymptomOfOtherFault | FailureMode::ResourceExhaustedOrFaulty) => {
             "check the logs of the node and its host"
         }
-        (Component::TalosApi, FailureMode::SymptomOnly) => "check the node's console",
-        (Component::Vip, FailureMode::SymptomOnly) => "check the logs of the VIP manager",
+        (Component::TalosApi, FailureMode::SymptomOfOtherFault) => "check the node's console",
+        (Component::Vip, FailureMode::SymptomOfOtherFault) => "check the logs of the VIP manager",
         (Component::EtcdQuorum, FailureMode::Slow) => "check the etcd logs",
         (Component::Apiserver, FailureMode::Slow) => "check that API server's logs",
         (Component::Host, FailureMode::Unavailable) | (Component::Vm, FailureMode::Unresponsive) => {

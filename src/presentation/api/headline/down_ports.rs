@@ -39,27 +39,27 @@ impl PortAvailability<'_> {
 
     /// Counts the node's ports for node access, etcd and the API server that are down.
     pub(super) fn down_port_count(self, node: &NodeName) -> usize {
-        let facts = [
+        let conditions = [
             ObservedNodeCondition::NodeAccessDown,
             ObservedNodeCondition::EtcdPortDown,
             ObservedNodeCondition::ApiserverPortDown,
         ];
-        facts.into_iter().filter(|fact| self.has(Some(node), *fact)).count()
+        conditions.into_iter().filter(|condition| self.has(Some(node), *condition)).count()
     }
 
-    fn has(self, node: Option<&NodeName>, fact: ObservedNodeCondition) -> bool {
+    fn has(self, node: Option<&NodeName>, condition: ObservedNodeCondition) -> bool {
         let metrics = node.and_then(|node| self.status.node_metrics.get(node));
-        metrics.is_some_and(|metrics| metrics.observed_node_conditions.contains(&fact))
+        metrics.is_some_and(|metrics| metrics.observed_node_conditions.contains(&condition))
     }
 
     /// Whether the port is down on every node that has it.
-    fn is_down_everywhere(self, fact: ObservedNodeCondition) -> bool {
-        let nodes = self.status.node_metrics.keys().filter(|node| match fact {
+    fn is_down_everywhere(self, condition: ObservedNodeCondition) -> bool {
+        let nodes = self.status.node_metrics.keys().filter(|node| match condition {
             ObservedNodeCondition::ApiserverPortDown => self.status.topology.runs_apiserver(node),
             ObservedNodeCondition::EtcdPortDown => self.status.topology.runs_etcd(node),
             _ => true,
         });
-        nodes.map(|node| self.has(Some(node), fact)).min() == Some(true)
+        nodes.map(|node| self.has(Some(node), condition)).min() == Some(true)
     }
 
     /// Returns the step templates with every command rerouted, replaced or postponed if its port is down.
@@ -190,7 +190,7 @@ mod tests {
         let mut templates = std::collections::BTreeSet::new();
         for environment in ClusterEnvironment::all() {
             for rule in ALL_RULES {
-                for observed_node_conditions in rule.facts_of_all_step_variants() {
+                for observed_node_conditions in rule.condition_sets_for_step_variants() {
                     templates.extend(
                         rule.next_steps(environment, &TemplateVars { observed_node_conditions, ..Default::default() }),
                     );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::root_cause_context::is_superseded_by_log_quote;
+use defib_engine::diagnosis::root_cause_context::is_redundant_if_log_shows_cause;
 use defib_engine::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, OutageImpact, TemplateVars};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
@@ -55,7 +55,7 @@ pub(super) fn build_next_steps(
         }
         let mut steps = next_steps_with_templates(cluster_and_mode, status, key);
         if Some(key) == root_cause && can_quote_explain_root && top_log_quote_names_cause(status) {
-            steps.retain(|(template, _)| !is_superseded_by_log_quote(template));
+            steps.retain(|(template, _)| !is_redundant_if_log_shows_cause(template));
         }
         label_with_node(steps, key.subject.node().filter(|_| has_several_nodes))
     };
@@ -331,8 +331,8 @@ pub(in crate::api) fn next_steps_with_templates(
         ..configured
     };
     let Some(rule) = diagnosis::find_rule(key.rule_name) else { return Vec::new() };
-    let templates = rule.next_steps_in_context(
-        &status.finding_contexts,
+    let templates = rule.situation_specific_next_steps(
+        &status.finding_facts_and_steps,
         cluster_and_mode.cluster.detected_environment(status),
         &vars,
     );

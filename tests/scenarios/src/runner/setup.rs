@@ -53,7 +53,7 @@ impl ClusterSetup {
             ["vip"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Vip)),
             ["vip-provider", "talos"] => cluster_settings.vip_provider = Some(VipProvider::Talos),
             ["vip-provider", "kube-vip"] => cluster_settings.vip_provider = Some(VipProvider::KubeVip),
-            ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Logs)),
+            ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::ReceivedLogs)),
             ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
             // defib checks the health of its own subsystems, such as alerting.
             ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::DefibSubsystems)),

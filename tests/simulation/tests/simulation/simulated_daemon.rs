@@ -188,7 +188,7 @@ impl SimulatedDaemon {
     /// The model reports a node's clock relative to the true time, but a real probe compares it with defib's clock.
     fn apply_wall_clock_offset(&self, event: &mut EngineEvent) {
         if let EngineEvent::ProbeCompleted(observation) = event
-            && let ProbeOutcome::Healthy(ProbeData::MachineMetrics(machine)) = &mut observation.outcome
+            && let ProbeOutcome::Succeeded(ProbeData::MachineMetrics(machine)) = &mut observation.outcome
         {
             machine.clock_offset_ms = machine.clock_offset_ms.map(|offset_ms| offset_ms - self.wall_clock_offset_ms);
         }

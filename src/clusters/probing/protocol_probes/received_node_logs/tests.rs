@@ -68,8 +68,12 @@ impl KernelLogFixture {
 
     /// The numbers of disk errors, stalls and kills of the API server.
     fn fault_counts_at_minute(&mut self, minute: i64) -> [usize; 3] {
-        let KernelLog { disk_errors, stalls, oom_kills, .. } = self.read_at_minute(minute);
-        [disk_errors.len(), stalls.len(), oom_kills.iter().filter(|kill| kill.process_name == "kube-apiserver").count()]
+        let KernelLog { disk_errors, kernel_faults, oom_kills, .. } = self.read_at_minute(minute);
+        [
+            disk_errors.len(),
+            kernel_faults.len(),
+            oom_kills.iter().filter(|kill| kill.process_name == "kube-apiserver").count(),
+        ]
     }
 }
 

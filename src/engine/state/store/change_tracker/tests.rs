@@ -17,14 +17,14 @@ fn clock_at(at_s: u64) -> ClockReading {
 /// Returns the journal rows that this probe result produces, each with its earliest and latest second.
 fn changes_after(changes: &mut ChangeTracker, at_s: u64, node: &str, data: ProbeData) -> Vec<String> {
     let observation =
-        node_observation(node, ProbeKind::EtcdStatus, clock_at(at_s).monotonic, ProbeOutcome::Healthy(data));
+        node_observation(node, ProbeKind::EtcdStatus, clock_at(at_s).monotonic, ProbeOutcome::Succeeded(data));
     let mut vm_id_by_node = NodeMap::default();
     vm_id_by_node.insert("cp1".to_owned(), 101);
     changes.observe(&observation, clock_at(at_s), &vm_id_by_node);
     let mut records = Vec::new();
     let fault_since = clock_at(5_000).wall;
     // Appends the detected changes to `records`.
-    changes.sync_with_journal_records(&mut records, Some(fault_since), clock_at(at_s));
+    changes.emit_changes_and_track_actions(&mut records, Some(fault_since), clock_at(at_s));
     let second = |at: UnixMs| at.duration_since(clock_at(0).wall).as_secs();
     let row = |record: JournalRecord| match record {
         JournalRecord::ClusterChanged(change) => {
@@ -160,7 +160,7 @@ fn tracks_own_action_without_journaling() {
         outcome_record("reboot-node default on cp2".to_owned(), StepOutcome::Unknown(empty())),
     ];
     let mut changes = ChangeTracker::default();
-    changes.sync_with_journal_records(&mut records, None, clock_at(1));
+    changes.emit_changes_and_track_actions(&mut records, None, clock_at(1));
     assert_eq!(records.len(), 3);
     assert_eq!(
         Vec::from_iter(changes.history().iter().map(|change| change.description.as_str())),

@@ -191,7 +191,7 @@ const GENERAL_ADVICE: &[(ErrorClass, &str, &str)] = &[
         "Restore the key, token or key provider with which the data was encrypted. Do not delete the data",
     ),
     (
-        ErrorClass::KeyProvider,
+        ErrorClass::KmsProvider,
         "a failing KMS provider",
         "Check that the KMS plugin or server runs, listens at that address and can use its key. Do not delete the data",
     ),
@@ -227,7 +227,7 @@ const GENERAL_ADVICE: &[(ErrorClass, &str, &str)] = &[
         "Check that its kubeconfig, token or password is current, and that its user still has the required role",
     ),
     (
-        ErrorClass::NodeName,
+        ErrorClass::NodeNameConflict,
         "a node name that does not match its credential",
         "If the hostname changed, restore it and restart the kubelet. If the node was reinstalled, delete its old Node \
          object and join it again",
