@@ -134,7 +134,7 @@ fn old_flight_recordings_replay() {
         let sources: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
         let settings = replay::settings_from_recording(
             &recording.header,
-            playbook::load_playbooks_from_flight_recording(&sources, None).unwrap(),
+            playbook::load_playbooks_from_recording(&sources, None).unwrap(),
         );
         let result = replay::replay_recording(&recording, &settings, &settings);
         assert!(
@@ -235,7 +235,7 @@ fn a_recording_with_workers_and_oom_kills_replays_the_same() {
     let sources: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
     let settings = replay::settings_from_recording(
         &recording.header,
-        playbook::load_playbooks_from_flight_recording(&sources, None).unwrap(),
+        playbook::load_playbooks_from_recording(&sources, None).unwrap(),
     );
     let result = replay::replay_recording(&recording, &settings, &settings);
     assert!(result.engine_iteration_count > 1_000 && result.first_action_diff.is_none(), "{result:?}");

@@ -36,7 +36,7 @@ pub(super) struct FileWideSettings<'a> {
     pub(super) thresholds: &'a ThresholdOverrides,
     pub(super) hypervisors: &'a HypervisorsByName,
     /// The journal directory, if the log receiver is enabled.
-    pub(super) node_logs_parent_dir: Option<&'a Path>,
+    pub(super) journal_dir_if_receiving_logs: Option<&'a Path>,
 }
 
 /// A possibly incomplete cluster and the source positions of its parts.
@@ -117,7 +117,7 @@ pub(super) fn parse_cluster(
             threshold_overrides: thresholds,
             snapshot_schedule,
             api_fallback,
-            node_logs_parent_dir: globals.node_logs_parent_dir.map(Path::to_owned),
+            journal_dir_if_receiving_logs: globals.journal_dir_if_receiving_logs.map(Path::to_owned),
             owner_contact: parse_single_line(reader, &map, "owner"),
             runbook: parse_single_line(reader, &map, "runbook"),
         },
@@ -299,7 +299,7 @@ fn parse_kubernetes(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path)
     }
     let kubeconfig = parse_path(reader, &fields, "kubeconfig", base_dir);
     let context = fields.get("context").and_then(|node| reader.read_text(node, "context")).map(str::to_owned);
-    Some(KubernetesCredential::Kubeconfig(KubeconfigUser { kubeconfig_file: kubeconfig?, context }))
+    Some(KubernetesCredential::KubeconfigCertificate(KubeconfigUser { kubeconfig_file: kubeconfig?, context }))
 }
 
 fn parse_pem_credential(

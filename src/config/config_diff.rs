@@ -55,7 +55,7 @@ pub fn check_reloadable(old: &Config, new: &Config) -> Result<(), YamlErrors> {
 
 impl ClusterConfig {
     /// Returns whether the same servers are at the same addresses, in which case earlier observations remain valid.
-    pub fn has_same_addresses(&self, other: &ClusterConfig) -> bool {
+    pub fn has_same_probe_targets(&self, other: &ClusterConfig) -> bool {
         let nodes = |cluster: &ClusterConfig| -> Vec<_> {
             cluster.nodes.iter().map(|node| (node.name.clone(), node.address, node.roles)).collect()
         };
@@ -218,12 +218,12 @@ mod tests {
         let old = cluster_with("");
         let allowed = cluster_with("    arm: [restart-kubelet]\n");
         let vip = cluster_with("    vip: 192.0.2.100\n");
-        assert!(old.has_same_probe_settings(&allowed) && old.has_same_addresses(&allowed));
-        assert!(!old.has_same_probe_settings(&vip) && !old.has_same_addresses(&vip));
+        assert!(old.has_same_probe_settings(&allowed) && old.has_same_probe_targets(&allowed));
+        assert!(!old.has_same_probe_settings(&vip) && !old.has_same_probe_targets(&vip));
         let etcd = cluster_with("    etcd: { ca: a, certificate: b, key: c }\n");
-        assert!(!old.has_same_probe_settings(&etcd) && old.has_same_addresses(&etcd));
+        assert!(!old.has_same_probe_settings(&etcd) && old.has_same_probe_targets(&etcd));
         let mut with_vm = old.clone();
         with_vm.nodes[0].vm_id = Some(101);
-        assert!(!old.has_same_probe_settings(&with_vm) && old.has_same_addresses(&with_vm));
+        assert!(!old.has_same_probe_settings(&with_vm) && old.has_same_probe_targets(&with_vm));
     }
 }

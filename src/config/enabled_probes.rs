@@ -67,7 +67,7 @@ impl ClusterConfig {
             ProbeConfigPrerequisite::SnapshotSchedule => self.snapshot_schedule.is_some(),
             ProbeConfigPrerequisite::Hypervisor => self.hypervisor.is_some(),
             ProbeConfigPrerequisite::LogReceiver => {
-                self.node_logs_parent_dir.is_some() && self.talos_credential.is_some()
+                self.journal_dir_if_receiving_logs.is_some() && self.talos_credential.is_some()
             }
             ProbeConfigPrerequisite::ClusterApiManagementCluster => self.cluster_api.is_some(),
         }

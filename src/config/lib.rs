@@ -134,7 +134,7 @@ pub struct ClusterConfig {
     /// The TCP proxy and kubeconfig that reach the API servers while the VIP is down, if enabled.
     pub api_fallback: Option<ApiFallbackConfig>,
     /// The journal directory, in which defib stores the machines' logs. `None` if the log receiver is disabled.
-    pub node_logs_parent_dir: Option<PathBuf>,
+    pub journal_dir_if_receiving_logs: Option<PathBuf>,
     /// `None` if Cluster API does not manage the cluster.
     pub cluster_api: Option<ClusterApiConfig>,
     /// Whom to call when the cluster fails.
@@ -196,7 +196,7 @@ pub enum KubernetesCredential {
     /// In PEM files.
     Pem(PemFilePaths),
     /// The certificate of a kubeconfig's user.
-    Kubeconfig(KubeconfigUser),
+    KubeconfigCertificate(KubeconfigUser),
     /// Any credential that `kubectl` would use. No key of `defib.yaml` selects it.
     KubectlContext(KubeconfigSelection),
 }

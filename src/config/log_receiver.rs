@@ -33,14 +33,15 @@ pub(super) fn parse_log_receiver(
     listeners: &[SocketAddr],
 ) -> Option<LogReceiverConfig> {
     let map = reader.read_map(node, "logs", &key_names(key_definitions::LOG_RECEIVER_KEYS))?;
-    let listen = reader.required_value(&map, "listen").and_then(|node| parse_listen_addr(reader, node, listeners));
+    let listen =
+        reader.required_value(&map, "listen").and_then(|node| parse_log_receiver_addr(reader, node, listeners));
     let mebibytes = map.get("mebibytes").map_or(Some(DEFAULT_LOG_STORAGE_MIB), |node| {
         reader.read_positive_integer(node, "mebibytes", MAX_LOG_STORAGE_MIB)
     });
     Some(LogReceiverConfig { listen_address: listen?, max_storage_bytes: (mebibytes? as u64) << 20 })
 }
 
-fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
+fn parse_log_receiver_addr(reader: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
     let conflict_reason = "conflicts with the dashboard or metrics listener; use a different port";
     parse_listener_addr(reader, node, "listen", "192.0.2.10:6050", listeners, conflict_reason)
 }

@@ -166,7 +166,7 @@ fn parse_document(
         config_dir: base_dir,
         thresholds: &global_thresholds,
         hypervisors: &hypervisors,
-        node_logs_parent_dir: log_receiver.map(|_| &*journal_dir),
+        journal_dir_if_receiving_logs: log_receiver.map(|_| &*journal_dir),
     };
     let clusters_node = match clusters_key {
         ClustersKey::Required => reader.required_value(&map, "clusters"),

@@ -138,7 +138,7 @@ pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Ve
 ///
 /// # Errors
 /// As [`load_playbooks`].
-pub fn load_playbooks_from_flight_recording(
+pub fn load_playbooks_from_recording(
     recorded: &[(&str, &str)],
     dir: Option<&Path>,
 ) -> Result<Vec<Playbook>, YamlErrors> {

@@ -109,7 +109,7 @@ fn service_writes_under_var_lib() {
 fn kubeconfig_and_pem_files_are_mutually_exclusive() {
     let parse = |value: &str| load_text(config_with(&format!("    kubernetes: {value}")));
     let config = parse("{ kubeconfig: admin.conf, context: a@prod }").unwrap();
-    let Some(KubernetesCredential::Kubeconfig(user)) = &config.clusters[0].kubernetes_credential else {
+    let Some(KubernetesCredential::KubeconfigCertificate(user)) = &config.clusters[0].kubernetes_credential else {
         unreachable!()
     };
     assert_eq!(user.kubeconfig_file, config.file.with_file_name("admin.conf"));

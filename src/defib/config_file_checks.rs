@@ -68,7 +68,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
     problems.extend(config.hypervisors.iter().flat_map(|hypervisor| check_hypervisor(config, hypervisor)));
     for cluster in &config.clusters {
         for (key, path) in cluster.ssh.iter().flat_map(defib_config::SshConfig::files) {
-            if let Err(error) = defib_system::input_file::readable_path(path) {
+            if let Err(error) = defib_system::input_file::absolute_path_if_readable(path) {
                 problems.push(to_problem(cluster, &format!("SSH {key}"), path, &error));
             }
         }
@@ -256,7 +256,7 @@ fn check_credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, Cre
     };
     let kubernetes = cluster.kubernetes_credential.as_ref().and_then(|access| match access {
         KubernetesCredential::Pem(credential) => Some(pem(credential)),
-        KubernetesCredential::Kubeconfig(user) => {
+        KubernetesCredential::KubeconfigCertificate(user) => {
             Some((user.kubeconfig_file.clone(), ConfigFileCredential::from_kubeconfig(user).errors()))
         }
         // Discovery has already loaded it.

@@ -345,9 +345,7 @@ async fn run_until_exit(
             // Even an empty batch fails if the journal was removed or replaced, which triggers `journal_replaced`.
             last_journal_check = clock.monotonic_now();
             let unsaved = driver.io.pauses_and_limits.take_unsaved_node_identities();
-            driver
-                .io
-                .append_to_journal(WriteBatch { timestamp_and_configured_nodes: unsaved, ..WriteBatch::default() });
+            driver.io.append_to_journal(WriteBatch { known_nodes_update: unsaved, ..WriteBatch::default() });
         }
         let wake_at = clock.to_instant(wake_at.unwrap_or_else(|| clock.monotonic_now()).max(clock.monotonic_now()));
         tokio::select! {

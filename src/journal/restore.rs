@@ -218,7 +218,7 @@ pub fn apply_record(saved: &mut SavedState, record: &NewRecord, now: Option<&Boo
         }
         RecordBody::OperatorCommand(command) => apply_command(saved, cluster, UnixMs(record.at_ms), command, now),
         RecordBody::ClusterOrNodeRenames(renames) => {
-            state_transfer_on_rename::transfer_state_to_successors(saved, renames)
+            state_transfer_on_rename::apply_renames_to_saved_state(saved, renames)
         }
         _ => {}
     }

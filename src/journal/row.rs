@@ -158,7 +158,7 @@ pub struct WriteBatch {
     pub outcomes: Vec<StepOutcomeRow>,
     pub records: Vec<NewRecord>,
     /// The nodes monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
-    pub timestamp_and_configured_nodes: Option<(i64, Vec<KnownNode>)>,
+    pub known_nodes_update: Option<(i64, Vec<KnownNode>)>,
     /// Monitored and outage minutes to add to each day's totals.
     pub uptime_increments: Vec<DailyUptime>,
 }

@@ -25,8 +25,8 @@ mod uuid;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_matching::ClusterMatcher;
+pub use inherit::apply_renames_to_saved_state;
 pub(super) use inherit::numeric_suffix;
-pub use inherit::transfer_state_to_successors;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use uuid::detect_renames_by_uuid;

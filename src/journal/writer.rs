@@ -205,7 +205,7 @@ pub(super) fn insert_batch(
     batch: &WriteBatch,
     to_error: &SqliteErrorMapper<'_>,
 ) -> Result<(), JournalError> {
-    if let Some((at_ms, configured_nodes)) = &batch.timestamp_and_configured_nodes {
+    if let Some((at_ms, configured_nodes)) = &batch.known_nodes_update {
         for renames in
             state_transfer_on_rename::machine_table::save_nodes_and_detect_renames(transaction, configured_nodes)
                 .map_err(to_error)?

@@ -32,7 +32,7 @@ pub fn to_dmesg_line(line: &LogLine) -> Option<String> {
 
 /// Returns whether a line in the format of Talos's `Dmesg` reports an OOM kill, a disk error or a stall.
 pub fn reports_kernel_fault(text: &str) -> bool {
-    dmesg::reports_oom_kill(text) || disk_errors::reports_disk_error(text) || kernel_stalls::reports_kernel_stall(text)
+    dmesg::reports_oom_kill(text) || disk_errors::reports_disk_error(text) || kernel_stalls::matches_fault_pattern(text)
 }
 
 /// Whether a line of containerd's log says that a container has started or exited.

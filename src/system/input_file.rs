@@ -142,7 +142,7 @@ pub fn file_mtime_and_size(path: &Path) -> Result<FileMtimeAndSize> {
 ///
 /// # Errors
 /// The file does not exist, or may not be read.
-pub fn readable_path(path: &Path) -> Result<PathBuf> {
+pub fn absolute_path_if_readable(path: &Path) -> Result<PathBuf> {
     let result = with_systemd_credential_fallback(path, |path| {
         rustix::fs::access(path, rustix::fs::Access::READ_OK)?;
         std::path::absolute(path)

@@ -147,11 +147,11 @@ impl KubeconfigRoute {
         let ServerUrl { host, port, .. } = &self.server;
         if let Some(proxy) = &self.proxy {
             let tunnel = proxy.connect((host, *port), &self.proxy_tls_config, deadline).await;
-            return tunnel.map_err(|error| self.reclassify_proxy_failure(error));
+            return tunnel.map_err(|error| self.proxy_failure_to_unknown_state(error));
         }
         match self.dns_cache.dial(host, *port, deadline).await {
             Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => Err(self.reclassify_proxy_failure(error)),
+            Err(error) => Err(self.proxy_failure_to_unknown_state(error)),
         }
     }
 
@@ -161,7 +161,7 @@ impl KubeconfigRoute {
     }
 
     /// Turns a failure of a proxy or a provider's endpoint into "state unknown": the cluster may still be healthy.
-    pub fn reclassify_proxy_failure(&self, error: ProbeError) -> ProbeError {
+    pub fn proxy_failure_to_unknown_state(&self, error: ProbeError) -> ProbeError {
         match error {
             ProbeError::ServerFailed(failure) if self.can_fail_while_cluster_is_healthy() => {
                 let is_provider = self.is_managed_cluster
@@ -238,7 +238,7 @@ mod tests {
             let name = ServerName::try_from(KUBERNETES_SERVICE_NAME).unwrap();
             let route = KubeconfigRoute::new(ServerUrl::parse(url).unwrap(), name, verifier, None).unwrap();
             let error =
-                route.reclassify_proxy_failure(defib_engine::observation::ProbeFailure::ConnectionRefused.into());
+                route.proxy_failure_to_unknown_state(defib_engine::observation::ProbeFailure::ConnectionRefused.into());
             assert_eq!(matches!(error, ProbeError::ServerStateUnknown(_)), is_unknown, "{url}");
         }
     }

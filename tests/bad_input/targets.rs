@@ -226,7 +226,7 @@ fn fuzz_recording(bytes: &[u8]) {
             Ok(recording) => {
                 let texts: Vec<_> =
                     recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
-                if let Ok(playbooks) = playbook::load_playbooks_from_flight_recording(&texts, None) {
+                if let Ok(playbooks) = playbook::load_playbooks_from_recording(&texts, None) {
                     let settings = replay::settings_from_recording(&recording.header, playbooks);
                     let _ = replay::replay_recording(&recording, &settings, &settings);
                 }

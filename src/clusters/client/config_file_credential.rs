@@ -132,7 +132,9 @@ impl ConfigFileCredential {
 pub fn kubernetes_credential_cache(credential: &KubernetesCredential) -> CredentialCache {
     match credential {
         KubernetesCredential::Pem(credential) => CredentialCache::new(PemCredentialLoader::new(credential)),
-        KubernetesCredential::Kubeconfig(user) => CredentialCache::new(ConfigFileCredential::from_kubeconfig(user)),
+        KubernetesCredential::KubeconfigCertificate(user) => {
+            CredentialCache::new(ConfigFileCredential::from_kubeconfig(user))
+        }
         KubernetesCredential::KubectlContext(selection) => kubectl::credential_cache(selection),
     }
 }

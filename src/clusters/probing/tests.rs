@@ -32,7 +32,7 @@ pub(crate) fn minimal_cluster_config(name: &str, nodes: Vec<NodeConfig>, ports: 
         maintenance_windows: Vec::new(),
         threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
         api_fallback: None,
-        node_logs_parent_dir: None,
+        journal_dir_if_receiving_logs: None,
         cluster_api: None,
         owner_contact: None,
         runbook: None,

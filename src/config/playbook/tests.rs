@@ -290,11 +290,11 @@ fn lints_added_playbooks_but_not_recorded_ones() {
     let short = with_replaced("cooldown: 5m", "cooldown: 2m");
     let recorded = [("restart-kubelet", short.as_str())];
     assert!(load_playbooks(&recorded, None).is_err());
-    let loaded = load_playbooks_from_flight_recording(&recorded, None).unwrap();
+    let loaded = load_playbooks_from_recording(&recorded, None).unwrap();
     assert_eq!((loaded[0].name.as_str(), loaded[0].limits.cooldown), ("restart-kubelet", Duration::from_secs(120)));
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("mine.yaml"), &short).unwrap();
-    assert!(load_playbooks_from_flight_recording(&recorded, Some(dir.path())).is_err());
+    assert!(load_playbooks_from_recording(&recorded, Some(dir.path())).is_err());
 }
 
 #[test]
@@ -346,9 +346,7 @@ fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
     assert_eq!(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, is_exempt_from_conflict_check), []);
     assert!(playbooks.iter().all(|playbook| find_superseding_playbook(&playbooks, playbook).is_none()));
     let custom = with_replaced("name: restart-kubelet", "name: mine");
-    assert!(
-        load_playbooks_from_flight_recording(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok()
-    );
+    assert!(load_playbooks_from_recording(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok());
 }
 
 #[test]

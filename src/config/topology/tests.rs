@@ -111,13 +111,13 @@ fn contradictions_are_reported_on_their_line() {
 fn reload_keeps_observations_unless_the_servers_change() {
     let old = parse(STACKED, &[]).unwrap();
     let named = parse(STACKED, &["distribution: rke2"]).unwrap();
-    assert!(old.has_same_addresses(&named) && old.has_same_probe_settings(&named));
+    assert!(old.has_same_probe_targets(&named) && old.has_same_probe_settings(&named));
     for keys in ["datastore: sql", "distribution: k0s"] {
         let new = parse(STACKED, &[keys]).unwrap();
-        assert!(!old.has_same_addresses(&new) && !old.has_same_probe_settings(&new), "{keys}");
+        assert!(!old.has_same_probe_targets(&new) && !old.has_same_probe_settings(&new), "{keys}");
     }
     let external = parse(EXTERNAL, &[]).unwrap();
     let mut stacked = external.clone();
     stacked.nodes[0].roles = NodeRoles::Stacked;
-    assert!(!external.has_same_addresses(&stacked));
+    assert!(!external.has_same_probe_targets(&stacked));
 }

@@ -115,9 +115,8 @@ struct ReplaySettings {
 fn apply_overrides(args: &ReplayArgs, header: &RecordingHeader) -> Result<ReplaySettings, Vec<String>> {
     let texts: Vec<(&str, &str)> =
         header.playbook_sources.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-    let load = |dir| {
-        playbook::load_playbooks_from_flight_recording(&texts, dir).map_err(|problems| vec![problems.to_string()])
-    };
+    let load =
+        |dir| playbook::load_playbooks_from_recording(&texts, dir).map_err(|problems| vec![problems.to_string()]);
     let recorded = load(None)?;
     let mut playbooks = load(args.playbooks.as_deref())?;
     let mut changes = describe_playbook_changes(header, &playbooks);

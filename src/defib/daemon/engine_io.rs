@@ -277,7 +277,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
             engine_output_to_rows::to_write_batch(&batch, defib_system::clock::boot_id_and_uptime().as_ref());
         // Store new host names and UUIDs with the intent, so that its rate limit usage can follow a later rename.
         if !rows.step_intents.is_empty() {
-            rows.timestamp_and_configured_nodes = self.pauses_and_limits.take_unsaved_node_identities();
+            rows.known_nodes_update = self.pauses_and_limits.take_unsaved_node_identities();
         }
         for record in &rows.records {
             self.broadcast(record);

@@ -89,7 +89,7 @@ impl PauseAndLimitStore {
 
     /// Transfers pauses, rate limits and disabled repairs to the new names. Returns the journal batch.
     fn transfer_pauses_and_limits(&mut self, renames: &RenamesRecordBody, now: ClockReading) -> WriteBatch {
-        state_transfer_on_rename::transfer_state_to_successors(&mut self.saved, renames);
+        state_transfer_on_rename::apply_renames_to_saved_state(&mut self.saved, renames);
         for ClusterRenameMapping { old_cluster, new_cluster, node_successors, .. } in &renames.successors {
             if old_cluster != new_cluster {
                 tracing::warn!(
@@ -104,10 +104,7 @@ impl PauseAndLimitStore {
                 }
             }
         }
-        WriteBatch {
-            timestamp_and_configured_nodes: Some(self.timestamp_and_configured_machines(now)),
-            ..WriteBatch::default()
-        }
+        WriteBatch { known_nodes_update: Some(self.timestamp_and_configured_machines(now)), ..WriteBatch::default() }
     }
 
     /// Returns the Unix time in milliseconds and the configured machines, if any has reported a host name or UUID that

@@ -243,7 +243,7 @@ impl ConfigManager {
         let old = &old.config;
         let settings = engine_settings_from_config::engine_settings(config, playbooks.clone());
         let keeps_addresses = |before: &&ClusterConfig| {
-            config.clusters.iter().any(|after| after.name == before.name && after.has_same_addresses(before))
+            config.clusters.iter().any(|after| after.name == before.name && after.has_same_probe_targets(before))
         };
         let readdressed_clusters: BTreeSet<ClusterId> =
             old.clusters.iter().filter(|before| !keeps_addresses(before)).map(|before| before.name.clone()).collect();

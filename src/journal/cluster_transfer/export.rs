@@ -57,7 +57,7 @@ pub fn export_cluster(
     let mut records = command_records(&saved, cluster);
     records.extend(reservations.iter().filter_map(|reservation| run_end_record(reservation)));
     let last_step_at = reservations.iter().map(|reservation| reservation.reserved_at).max().unwrap_or(UnixMs(0));
-    records.extend(disabled_repair_records(&saved, cluster, last_step_at));
+    records.extend(repair_blocking_records(&saved, cluster, last_step_at));
     let intents = reservations.into_iter().map(intent_row).collect();
     ClusterExport::new(ExportedState { cluster: cluster.to_owned(), nodes, intents, records })
 }
@@ -148,7 +148,7 @@ fn command_records(saved: &SavedState, cluster: &str) -> Vec<NewRecord> {
 }
 
 /// Returns the findings that playbooks left open, and the regression. Their time does not affect any decision.
-fn disabled_repair_records(saved: &SavedState, cluster: &str, at: UnixMs) -> Vec<NewRecord> {
+fn repair_blocking_records(saved: &SavedState, cluster: &str, at: UnixMs) -> Vec<NewRecord> {
     let mut records = Vec::new();
     for unresolved in saved.findings_unresolved_by_runs.get(cluster).into_iter().flatten() {
         let body = RunEndBody {

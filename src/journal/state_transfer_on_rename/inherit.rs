@@ -28,7 +28,7 @@ pub(crate) fn numeric_suffix(id: &str) -> u64 {
 }
 
 /// Applies a rename record. Reservations of later runs that `saved` already contains are left unchanged.
-pub fn transfer_state_to_successors(saved: &mut SavedState, renames: &RenamesRecordBody) {
+pub fn apply_renames_to_saved_state(saved: &mut SavedState, renames: &RenamesRecordBody) {
     let global_pause = saved.global_pauses.values().max_by(|left, right| cmp_by_expiry(left, right)).cloned();
     if !renames.successors.is_empty() {
         let before = saved.clone();

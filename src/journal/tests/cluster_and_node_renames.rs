@@ -42,8 +42,8 @@ impl JournalFixture {
                 firmware_uuids,
             }
         };
-        let timestamp_and_configured_nodes = Some((NOW.0, config.split(' ').map(parse_node).collect()));
-        self.write(WriteBatch { timestamp_and_configured_nodes, ..WriteBatch::default() })
+        let known_nodes_update = Some((NOW.0, config.split(' ').map(parse_node).collect()));
+        self.write(WriteBatch { known_nodes_update, ..WriteBatch::default() })
     }
 
     pub(super) fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
@@ -305,7 +305,7 @@ fn a_host_name_stays_with_the_address_or_else_with_the_name() {
         let known = fixture.opened.as_ref().unwrap().startup_state.known_nodes[0].clone();
         let named = KnownNode { host_name: Some("talos-7f1".to_owned()), ..known };
         fixture
-            .write(WriteBatch { timestamp_and_configured_nodes: Some((NOW.0, vec![named])), ..WriteBatch::default() })
+            .write(WriteBatch { known_nodes_update: Some((NOW.0, vec![named])), ..WriteBatch::default() })
             .configure(new_config);
         fixture.restart();
         let host_name = fixture.opened.unwrap().startup_state.known_nodes.remove(0).host_name;

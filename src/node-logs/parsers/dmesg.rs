@@ -123,7 +123,7 @@ impl OomKillCollector {
 
     /// Bounds memory use for an endless log: evicts the victims with the oldest kills, but never the API server or
     /// etcd. The API server's cgroup may be evicted, so this is only for callers that have no pod list.
-    pub fn evict_oldest_victims(&mut self) {
+    pub fn evict_oldest_kill_records(&mut self) {
         let priority = |(victim, kills): &(&OomVictim, &VecDeque<OomKillRecord>)| {
             let important = matches!(victim, OomVictim::Process(name) if name == APISERVER || name == ETCD);
             (important, kills.back().map(|kill| kill.at_ms))

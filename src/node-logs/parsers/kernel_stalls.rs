@@ -15,7 +15,7 @@ use super::secrets::mask_secrets_and_shorten;
 
 /// The substrings that identify each kind of stall. A TSC that is unsynchronized between CPUs at boot is excluded,
 /// because the kernel then uses another clock source from the start.
-const STALL_PATTERNS: [(KernelLogFaultKind, &[&str]); 5] = [
+const FAULT_PATTERNS: [(KernelLogFaultKind, &[&str]); 5] = [
     (KernelLogFaultKind::HungTask, &[" blocked for more than "]),
     (
         KernelLogFaultKind::CpuLockup,
@@ -40,8 +40,8 @@ const STATIC_POD_CONTROLLERS: [&str; 3] = [
 ];
 
 /// Returns whether the line reports a stall.
-pub fn reports_kernel_stall(line: &str) -> bool {
-    STALL_PATTERNS.iter().flat_map(|(_, patterns)| *patterns).any(|pattern| line.contains(pattern))
+pub fn matches_fault_pattern(line: &str) -> bool {
+    FAULT_PATTERNS.iter().flat_map(|(_, patterns)| *patterns).any(|pattern| line.contains(pattern))
         || parse_static_pod_failure(line).is_some()
 }
 
@@ -67,7 +67,7 @@ impl KernelStallCollector {
         }
         let Some((at_ms, message)) = parse_dmesg_line(line) else { return };
         let matched =
-            STALL_PATTERNS.iter().find(|(_, patterns)| patterns.iter().any(|pattern| message.contains(pattern)));
+            FAULT_PATTERNS.iter().find(|(_, patterns)| patterns.iter().any(|pattern| message.contains(pattern)));
         if let Some((kind, _)) = matched {
             self.0.insert(*kind, (sanitize_server_text(message), at_ms));
         }
@@ -137,7 +137,7 @@ mod tests {
             let line = format!("user: warning: [2024-05-13T15:13:11Z]: [talos] {message} {fields}\n");
             let mut stalls = KernelStallCollector::default();
             stalls.push_line(&line);
-            (reports_kernel_stall(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.log_line)))
+            (matches_fault_pattern(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.log_line)))
         };
         let render_controller = "RenderSecretsStaticPodController";
         assert_eq!(

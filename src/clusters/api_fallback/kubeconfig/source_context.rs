@@ -80,7 +80,7 @@ impl SourceKubeconfigContext {
         };
         match ca_source {
             Some(KubernetesCredential::Pem(credential)) => source.embed_ca(&credential.ca_file)?,
-            Some(KubernetesCredential::Kubeconfig(user)) => {
+            Some(KubernetesCredential::KubeconfigCertificate(user)) => {
                 let other = SourceKubeconfigContext::read(&user.kubeconfig_file, user.context.as_deref())?;
                 source.cluster_fields.extend(other.cluster_fields.into_iter().filter(|(key, _)| key == CA_DATA_KEY));
             }

@@ -69,7 +69,7 @@ impl ConnectionRouting {
                 let host = route.server.authority();
                 let established =
                     establish_connection(stream, tls_name, host, auth.clone(), started_at, deadline, notifier).await;
-                established.map_err(|error| route.reclassify_proxy_failure(error))?
+                established.map_err(|error| route.proxy_failure_to_unknown_state(error))?
             }
         };
         // The connection is reusable for as long as this credential is current, not its copy for the node.
@@ -104,6 +104,6 @@ impl ConnectionRouting {
             Ok(response) => response.into_failure().into(),
             Err(error) => error,
         };
-        Err(self.route.reclassify_proxy_failure(error))
+        Err(self.route.proxy_failure_to_unknown_state(error))
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use defib_config::SshConfig;
-use defib_system::input_file::{read_with_size_limit, readable_path};
+use defib_system::input_file::{absolute_path_if_readable, read_with_size_limit};
 
 /// The user that `deploy/node/install.sh` creates.
 const NODE_USER: &str = "defib-node";
@@ -67,10 +67,16 @@ pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole) 
     };
     config.client_config_file.as_deref().map_or(Ok(()), check_jump_host_options)?;
     let mut command = Command::new("ssh");
-    command.arg("-F").arg(readable_path(config.client_config_file.as_deref().unwrap_or(Path::new("/dev/null")))?);
+    command
+        .arg("-F")
+        .arg(absolute_path_if_readable(config.client_config_file.as_deref().unwrap_or(Path::new("/dev/null")))?);
     for (option, file) in [("IdentityFile", key_file), ("UserKnownHostsFile", &config.known_hosts_file)] {
         // ssh splits the value at spaces and expands `%`.
-        let path = readable_path(file)?.to_string_lossy().replace('%', "%%").replace('\\', r"\\").replace('"', "\\\"");
+        let path = absolute_path_if_readable(file)?
+            .to_string_lossy()
+            .replace('%', "%%")
+            .replace('\\', r"\\")
+            .replace('"', "\\\"");
         command.arg(format!("-o{option}=\"{path}\""));
     }
     command.args(SSH_OPTIONS.map(|option| format!("-o{option}")));

@@ -38,7 +38,7 @@ pub struct ReceivedLogs {
 impl ReceivedLogs {
     /// Returns `None` if the log receiver is not configured.
     pub fn for_cluster(cluster: &ClusterConfig) -> Option<ReceivedLogs> {
-        let log_dir = ReceivedLogsRoot::in_journal_dir(cluster.node_logs_parent_dir.as_ref()?);
+        let log_dir = ReceivedLogsRoot::in_journal_dir(cluster.journal_dir_if_receiving_logs.as_ref()?);
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), log_dir.node_log(&cluster.name, &node.name)));
         let followers = cluster.nodes.iter().map(|_| KernelLogFollower::default()).collect();
         Some(ReceivedLogs { nodes: nodes.collect(), log_dir, followers: Arc::new(Mutex::new(followers)) })
@@ -140,7 +140,7 @@ impl KernelLogFollower {
         let recent = if is_fault_line { &mut self.recent_fault_lines } else { &mut self.recent_other_lines };
         if recent.insert(line) {
             self.oom_kills.push_line(&text);
-            self.oom_kills.evict_oldest_victims();
+            self.oom_kills.evict_oldest_kill_records();
         }
     }
 }

@@ -227,7 +227,9 @@ mod tests {
         let reported_by = Some("192.0.2.1:50000");
         let cluster = parse_draft(&sample_draft(50_000, reported_by, Some("https://192.0.2.100:6443")));
         assert_eq!(cluster.vip, Some("192.0.2.100:6443".parse::<std::net::SocketAddr>().unwrap().into()));
-        let Some(KubernetesCredential::Kubeconfig(user)) = cluster.kubernetes_credential else { unreachable!() };
+        let Some(KubernetesCredential::KubeconfigCertificate(user)) = cluster.kubernetes_credential else {
+            unreachable!()
+        };
         assert_eq!(user.context.as_deref(), Some("admin@prod"));
         let cluster = parse_draft(&sample_draft(50_000, reported_by, Some("https://192.0.2.2:443")));
         assert_eq!((cluster.vip, cluster.ports.apiserver), (None, 443));

@@ -138,7 +138,7 @@ mod tests {
         let with_host_name = |machine| KnownNode { host_name: Some("talos-7f1".to_owned()), ..machine };
         let configured = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
-        journal.append(WriteBatch { timestamp_and_configured_nodes: configured, ..WriteBatch::default() }, drop);
+        journal.append(WriteBatch { known_nodes_update: configured, ..WriteBatch::default() }, drop);
         drop(journal);
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-7f1")), observe("cp1"));
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("talos-000"));

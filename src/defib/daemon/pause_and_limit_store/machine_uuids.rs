@@ -157,7 +157,7 @@ mod tests {
             self.driver.run_iteration([event], now);
             let unsaved_machines = self.driver.io.pauses_and_limits.take_unsaved_node_identities();
             self.driver.io.append_to_journal(defib_journal::WriteBatch {
-                timestamp_and_configured_nodes: unsaved_machines,
+                known_nodes_update: unsaved_machines,
                 ..Default::default()
             });
         }

@@ -204,7 +204,7 @@ fn check_recordings_replay() -> Result<(), Failed> {
             let replayed = Recording::read(&path).map_err(|error| error.to_string()).and_then(|recording| {
                 let texts: Vec<_> =
                     recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
-                let playbooks = defib_config::playbook::load_playbooks_from_flight_recording(&texts, None)
+                let playbooks = defib_config::playbook::load_playbooks_from_recording(&texts, None)
                     .map_err(|problems| problems.to_string())?;
                 let settings = replay::settings_from_recording(&recording.header, playbooks);
                 let result = replay::replay_recording(&recording, &settings, &settings);
