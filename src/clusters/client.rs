@@ -30,6 +30,6 @@ use defib_transport::CONNECT_TIMEOUT;
 const MAX_REDIAL_LEAD_TIME: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
 /// Returns how long before a request's deadline an unresponsive server is dialed again.
-fn redial_lead_time(timeout: Duration) -> Duration {
+fn redial_margin_before_deadline(timeout: Duration) -> Duration {
     MAX_REDIAL_LEAD_TIME.min(timeout * 2 / 3)
 }

@@ -82,7 +82,7 @@ pub async fn save_snapshot(member: &EtcdMemberClient, file: &Path) -> Result<Sav
     let (saved, output) = download(&mut snapshot, output, &partial).await?;
     let source = partial.clone();
     let destination = file.to_owned();
-    run_blocking(move || persist(&output, &source, &destination)).await.map_err(write_error)?;
+    run_blocking(move || sync_and_link_into_place(&output, &source, &destination)).await.map_err(write_error)?;
     Ok(saved)
 }
 
@@ -120,7 +120,7 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
 
 /// Syncs the file, links it to its final name, and syncs the directory. Unlike a rename, a link never replaces a file
 /// that appeared in the meantime.
-pub(crate) fn persist(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
+pub(crate) fn sync_and_link_into_place(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
     output.sync_all()?;
     std::fs::hard_link(partial, file)?;
     let dir = match file.parent() {

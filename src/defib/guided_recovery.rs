@@ -71,7 +71,7 @@ pub(crate) enum VerificationFailure {
     #[error("{0} restarted with the reverted configuration")]
     Restarted(String),
     #[error("something changed the configuration of {0} again; revert the change at its source")]
-    ChangedAgain(String),
+    ConfigChangedAgain(String),
 }
 
 /// The nodes of one cluster, reached through the operator's login. Calls run one at a time, because ssh may prompt.
@@ -108,7 +108,7 @@ fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result
     let started = Instant::now();
     loop {
         match attempt() {
-            result @ Err(RecoveryError::NotVerified(VerificationFailure::ChangedAgain(_))) => return result,
+            result @ Err(RecoveryError::NotVerified(VerificationFailure::ConfigChangedAgain(_))) => return result,
             Err(_) if started.elapsed() < timeout => std::thread::sleep(POLL_INTERVAL),
             result => return result,
         }
@@ -126,8 +126,8 @@ mod tests {
 
     #[test]
     fn retry_ends_when_the_configuration_changes_again() {
-        let mut failures = [VerificationFailure::NotReady, VerificationFailure::ChangedAgain].into_iter();
+        let mut failures = [VerificationFailure::NotReady, VerificationFailure::ConfigChangedAgain].into_iter();
         let result = retry::<()>(Duration::MAX, || Err(failures.next().unwrap()("etcd".to_owned()).into()));
-        assert!(matches!(result, Err(RecoveryError::NotVerified(VerificationFailure::ChangedAgain(_)))));
+        assert!(matches!(result, Err(RecoveryError::NotVerified(VerificationFailure::ConfigChangedAgain(_)))));
     }
 }

@@ -97,7 +97,7 @@ impl ControlPlaneEndpoint {
 
     /// Makes the API servers' clients reconnect. An API server loads a new certificate without closing its
     /// connections, so a bad one would otherwise fail only at the endpoint, and look like the endpoint's fault.
-    pub fn recheck_backend_certificates(&self) {
+    pub fn close_old_backend_connections(&self) {
         for backend in &self.backends {
             backend.close_connection_older_than(CERTIFICATE_RECHECK_INTERVAL);
         }

@@ -42,7 +42,7 @@ use tonic::{Code, Status};
 pub use self::channel::GrpcChannel;
 use super::connection_expiry::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
-use super::{handshake_queue, redial_lead_time};
+use super::{handshake_queue, redial_margin_before_deadline};
 
 /// An address and the cached connection to it, if any. Requests go through a client of type `Client`.
 pub struct CachedGrpcConnection<Client = GrpcChannel> {
@@ -124,7 +124,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         self.lock_connection().take_if(|connection| !connection.expiry.is_reusable());
         let cached = self.lock_connection().as_ref().map(|connection| connection.client.clone());
         if let Some(client) = cached {
-            let lead_time = redial_lead_time(timeout);
+            let lead_time = redial_margin_before_deadline(timeout);
             match self.await_with_redial(self.await_response(deadline, request(client)), deadline, lead_time).await {
                 Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 response => return response,

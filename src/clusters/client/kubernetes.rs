@@ -49,7 +49,7 @@ use self::routed_connection::ConnectionRouting;
 pub(super) use self::routed_connection::connect_via_kubeconfig;
 use super::connection_expiry::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
-use super::{handshake_queue, redial_lead_time};
+use super::{handshake_queue, redial_margin_before_deadline};
 
 /// The reason reported when the server authenticates the client but no role permits the request.
 pub(crate) const HTTP_403_MESSAGE: &str = "status 403";
@@ -248,7 +248,7 @@ impl ApiServerClient {
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let lead_time = redial_lead_time(deadline.saturating_duration_since(StallAwareInstant::now()));
+            let lead_time = redial_margin_before_deadline(deadline.saturating_duration_since(StallAwareInstant::now()));
             sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await
@@ -433,7 +433,7 @@ impl ApiServerConnection {
         let request = self.build_request(request)?;
         let response = self.exchange(request, deadline).await;
         match &self.routing {
-            Some(routing) => routing.check_response(response),
+            Some(routing) => routing.handle_rejection_or_proxy_error(response),
             None => response,
         }
     }

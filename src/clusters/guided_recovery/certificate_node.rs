@@ -40,10 +40,10 @@ pub struct CertificateState {
     pub kind: NodeCertificateKind,
     pub ca_fingerprint: String,
     /// The addresses that clients use but the certificate lacks, such as `IP:192.0.2.2`.
-    pub missing_names: Vec<String>,
+    pub missing_sans: Vec<String>,
     pub is_expired: bool,
     /// Whether the node has the CA that issued the certificate, unexpired and with its key.
-    pub can_sign: bool,
+    pub has_usable_issuing_ca: bool,
 }
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub struct NodeCertificates {
     /// The absolute difference from this host's clock.
     pub clock_offset: Duration,
     /// A certificate that `kubeadm certs renew` covers has expired.
-    pub needs_renewal: bool,
+    pub has_expired_kubeadm_cert: bool,
     pub certificates: Vec<CertificateState>,
 }
 
@@ -74,15 +74,15 @@ impl<'a> NodeCertificateScript<'a> {
             Ok(CertificateState {
                 kind: kind.ok_or(NodeScriptError::InvalidOutput("certificate"))?,
                 ca_fingerprint: required_value(section, "ca")?,
-                missing_names: values_for_key(section, "missing_name").map(sanitize_server_text).collect(),
+                missing_sans: values_for_key(section, "missing_name").map(sanitize_server_text).collect(),
                 is_expired: value_for_key(section, "expired").is_some(),
-                can_sign: value_for_key(section, "can_sign").is_some(),
+                has_usable_issuing_ca: value_for_key(section, "can_sign").is_some(),
             })
         };
         Ok(NodeCertificates {
             kubernetes_name: required_value(&output, "node_name")?,
             clock_offset: UNIX_EPOCH.elapsed().unwrap_or_default().abs_diff(node_time),
-            needs_renewal: value_for_key(&output, "needs_renewal").is_some(),
+            has_expired_kubeadm_cert: value_for_key(&output, "needs_renewal").is_some(),
             certificates: sections(&output, "\ncertificate=").map(parse).collect::<Result<_>>()?,
         })
     }

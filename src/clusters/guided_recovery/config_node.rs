@@ -79,7 +79,7 @@ impl FailingComponent {
 /// A component after a revert.
 #[derive(Clone, Copy, Debug)]
 pub enum ComponentStateAfterRevert {
-    ChangedAgain,
+    ConfigChangedAgain,
     NotReady,
     /// The time is in seconds since the epoch.
     Ready {
@@ -89,11 +89,11 @@ pub enum ComponentStateAfterRevert {
 
 /// A kubeadm, k3s or RKE2 control plane node.
 #[derive(Clone, Copy)]
-pub struct NodeConfigScript<'a>(ScriptRunner<'a>);
+pub struct ConfigRevertScript<'a>(ScriptRunner<'a>);
 
-impl<'a> NodeConfigScript<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> NodeConfigScript<'a> {
-        NodeConfigScript(ScriptRunner { login, address, script: SCRIPT })
+impl<'a> ConfigRevertScript<'a> {
+    pub fn new(login: &'a AdminLogin, address: IpAddr) -> ConfigRevertScript<'a> {
+        ConfigRevertScript(ScriptRunner { login, address, script: SCRIPT })
     }
 
     pub fn inspect(&self) -> Result<NodeConfigState, NodeScriptError> {
@@ -113,7 +113,7 @@ impl<'a> NodeConfigScript<'a> {
     pub fn state_of(&self, component: &FailingComponent) -> Result<ComponentStateAfterRevert, NodeScriptError> {
         let output = self.0.call(&["describe_process", &component.name])?;
         Ok(match (value_for_key(&output, "changed"), number_for_key(&output, "started_at")) {
-            (Some(_), _) => ComponentStateAfterRevert::ChangedAgain,
+            (Some(_), _) => ComponentStateAfterRevert::ConfigChangedAgain,
             (None, Some(started_at)) => ComponentStateAfterRevert::Ready { started_at },
             (None, None) => ComponentStateAfterRevert::NotReady,
         })

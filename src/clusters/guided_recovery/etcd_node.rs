@@ -10,7 +10,7 @@ use ring::digest::{Context, SHA256};
 
 use super::etcd_node_state::{DatabaseState, EtcdNodeState, KeyValueHash, MemberReport, parse_json};
 use super::script_runner::{NodeScriptError, ScriptRunner};
-use crate::etcd_snapshot::{MAX_SNAPSHOT_BYTES, PartialFileGuard, persist};
+use crate::etcd_snapshot::{MAX_SNAPSHOT_BYTES, PartialFileGuard, sync_and_link_into_place};
 use crate::node_driver::ssh::installation::AdminLogin;
 use crate::node_driver::ssh::responses::value_for_key;
 
@@ -67,7 +67,7 @@ impl<'a> NodeEtcdScript<'a> {
         EtcdNodeState::parse(&self.0.call(&["inspect"])?)
     }
 
-    pub fn describe_member(&self) -> Result<MemberReport> {
+    pub fn query_member_report(&self) -> Result<MemberReport> {
         MemberReport::parse(&self.0.call(&["describe_member"])?)
     }
 
@@ -127,7 +127,7 @@ impl<'a> NodeEtcdScript<'a> {
         let arguments = ["read_file", DatabaseCopy::FromLocalMember.file_name()];
         self.0.call_with_streams(&arguments, &mut io::empty(), &mut output, MAX_SNAPSHOT_BYTES)?;
         self.verify_checksum(DatabaseCopy::FromLocalMember, &partial)?;
-        Ok(persist(&output, &partial, file)?)
+        Ok(sync_and_link_into_place(&output, &partial, file)?)
     }
 
     fn verify_checksum(&self, copy: DatabaseCopy, file: &Path) -> Result<()> {

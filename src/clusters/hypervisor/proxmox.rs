@@ -41,7 +41,7 @@ use self::vm_identity::VmIdentitiesById;
 use super::{DriverFuture, HypervisorDriver, NodeVmSearchCriteria, VmHandle, VmOperationRequest};
 
 /// How long the result of a detailed query is cached.
-const DETAILED_QUERY_CACHE_TTL: Duration = Duration::from_secs(30);
+const PER_VM_OR_HOST_QUERY_CACHE_TTL: Duration = Duration::from_secs(30);
 
 /// The driver for one Proxmox cluster, with its cached responses.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl ProxmoxDriver {
         }
     }
 
-    fn lock_cluster_by_vm_id(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
+    fn lock_vm_id_to_cluster_map(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
         self.cluster_by_node_vm_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -99,7 +99,7 @@ impl HypervisorDriver for ProxmoxDriver {
     }
 
     fn forget_cluster_vms(&self, cluster: &str) {
-        self.lock_cluster_by_vm_id().retain(|_, owner| owner != cluster);
+        self.lock_vm_id_to_cluster_map().retain(|_, owner| owner != cluster);
     }
 
     fn missing_privileges<'a>(

@@ -4,7 +4,7 @@ use defib_engine::observation::{KernelLog, PodContainer};
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
+use defib_node_logs::parsers::kernel_stalls::KernelLogFaultCollector;
 use defib_node_logs::parsers::talos_config_apply;
 
 /// The parsers that receive each line of the kernel log.
@@ -12,7 +12,7 @@ use defib_node_logs::parsers::talos_config_apply;
 pub(super) struct KernelLogParsers {
     pub(super) oom_kills: OomKillCollector,
     disks: DiskErrorCollector,
-    kernel_faults: KernelStallCollector,
+    kernel_faults: KernelLogFaultCollector,
     machine_config_applied_at: Option<UnixMs>,
 }
 

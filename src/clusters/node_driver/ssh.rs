@@ -32,7 +32,7 @@ use defib_transport::ProbeError;
 
 use self::channel::PersistentSshSession;
 pub use self::login::SshRole;
-use self::session::{ScriptSession, sanitized_last_line};
+use self::session::{NodeScriptSession, sanitized_last_line};
 use super::{NodeDriver, NodeOperation, NodeOperationRequest};
 use crate::hypervisor::DriverFuture;
 
@@ -49,15 +49,15 @@ pub struct SshDriver {
     other_nodes: Vec<String>,
     platform: Platform,
     vip: Option<IpAddr>,
-    fast_query_channel: PersistentSshSession,
+    fast_query_session: PersistentSshSession,
     /// For the container runtime and for logs, so that neither delays the other requests if it hangs.
-    slow_query_channel: PersistentSshSession,
+    slow_query_session: PersistentSshSession,
 }
 
 impl SshDriver {
     /// Opens no files or connections. Returns `None` if the cluster has no `ssh` configuration.
     pub fn new(cluster: &ClusterConfig, node: &NodeConfig) -> Option<SshDriver> {
-        let fast_query_channel = PersistentSshSession::default();
+        let fast_query_session = PersistentSshSession::default();
         let names = cluster.nodes.iter().map(|node| node.name.clone());
         Some(SshDriver {
             config: cluster.ssh.clone()?,
@@ -65,8 +65,8 @@ impl SshDriver {
             other_nodes: names.filter(|name| !is_same_hostname(name, &node.name)).collect(),
             platform: cluster.platform(),
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
-            slow_query_channel: fast_query_channel.new_with_same_key(),
-            fast_query_channel,
+            slow_query_session: fast_query_session.new_session_to_same_node(),
+            fast_query_session,
         })
     }
 
@@ -79,10 +79,10 @@ impl SshDriver {
         PersistentSshSession::default().request("version", deadline, || self.start_session(role)).await.map(drop)
     }
 
-    fn start_session(&self, role: SshRole) -> Result<ScriptSession, ProbeError> {
+    fn start_session(&self, role: SshRole) -> Result<NodeScriptSession, ProbeError> {
         let command = login::login_command(&self.config, self.node.address, role);
         let command = command.map_err(ProbeError::from_local_error)?;
-        ScriptSession::spawn(command, self.node.address, role, self.expected_hostnames()?)
+        NodeScriptSession::spawn(command, self.node.address, role, self.expected_hostnames()?)
     }
 
     /// Returns the node's name, and the hostname that was pinned with its host key unless that names another node.
@@ -121,7 +121,7 @@ impl SshDriver {
         })
     }
 
-    async fn send_operation(&self, mut session: ScriptSession, request: NodeOperationRequest) -> StepOutcome {
+    async fn send_operation(&self, mut session: NodeScriptSession, request: NodeOperationRequest) -> StepOutcome {
         let verb = match self.script_request(request.operation) {
             Ok(verb) => verb,
             Err(reason) => return StepOutcome::Refused(reason),
@@ -133,7 +133,7 @@ impl SshDriver {
             matches!(request.operation, NodeOperation::RenewCertificates) && !self.platform.is_k3s_or_rke2();
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
             Ok(Ok(response)) if response.status == 0 && is_renewal => {
-                StepOutcome::Done(describe_renewal(&response.output))
+                StepOutcome::Done(describe_renewal_undo(&response.output))
             }
             Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(format!("the node accepted \"{verb}\"")),
             Ok(Ok(response)) if response.is_refused() => StepOutcome::Refused(sanitized_last_line(&response.output)),
@@ -149,7 +149,7 @@ impl SshDriver {
 }
 
 /// Returns how to restore the backup that the script's response names. Only a number from the node enters the command.
-fn describe_renewal(output: &str) -> String {
+fn describe_renewal_undo(output: &str) -> String {
     let response = sanitized_last_line(output);
     let timestamp = response.rsplit_once("/defib-certificates-").and_then(|(_, name)| name.strip_suffix(".tar"));
     let Some(Ok(timestamp)) = timestamp.map(str::parse::<u64>) else { return response };
@@ -160,7 +160,7 @@ fn describe_renewal(output: &str) -> String {
     )
 }
 
-async fn log_in_before(session: &mut ScriptSession, deadline: Instant) -> Result<(), String> {
+async fn log_in_before(session: &mut NodeScriptSession, deadline: Instant) -> Result<(), String> {
     let login = tokio::time::timeout_at(deadline.into(), session.log_in()).await;
     let login = login.ok().filter(|_| Instant::now() < deadline).ok_or("the SSH login took too long")?;
     login.map_err(|error| error.to_string())

@@ -84,14 +84,14 @@ mod tests {
 
     #[tokio::test]
     async fn urgent_and_promoted_probes_start_before_a_backlog_of_routine_ones() {
-        let admission = Arc::new(ProbeStartThrottle::default());
+        let start_throttle = Arc::new(ProbeStartThrottle::default());
         let started = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         let mut spawn = |name: &'static str, priority, priority_boost: Arc<Notify>| {
-            let admission = Arc::clone(&admission);
+            let start_throttle = Arc::clone(&start_throttle);
             let started = Arc::clone(&started);
             tasks.spawn(async move {
-                admission.wait_for_turn(priority, &priority_boost, || false).await;
+                start_throttle.wait_for_turn(priority, &priority_boost, || false).await;
                 started.lock().unwrap().push(name);
             });
         };
@@ -112,11 +112,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_routine_probes_wait_for_the_engine() {
-        let admission = ProbeStartThrottle::default();
+        let start_throttle = ProbeStartThrottle::default();
         for (priority, expected_checks) in [(ProbePriority::Routine, 3), (ProbePriority::Urgent, 0)] {
             let checks = Cell::new(0);
             let is_behind_twice = || checks.replace(checks.get() + 1) < 2;
-            admission.wait_for_turn(priority, &Notify::new(), is_behind_twice).await;
+            start_throttle.wait_for_turn(priority, &Notify::new(), is_behind_twice).await;
             assert_eq!(checks.get(), expected_checks, "{priority:?}");
         }
     }

@@ -82,7 +82,7 @@ impl ControlPlaneObjectsProbe {
     pub(super) async fn probe_objects(&self, timeout: Duration) -> ProbeOutcome {
         let started = StallAwareInstant::now();
         let (poller, first_index) = &mut *self.state.lock().await;
-        if poller.is_in_denial_backoff(Instant::now()) {
+        if poller.is_in_rbac_denial_backoff(Instant::now()) {
             return ProbeOutcome::Succeeded(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
         }
         let readiness = self.wait_for_readiness(started, timeout).await;

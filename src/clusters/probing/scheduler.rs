@@ -13,7 +13,7 @@
 //! protocols are in `protocol_probes`.
 //!
 //! Probes start at multiples of [`START_TIME_GRANULARITY`], so that a thread wakes once for many of them, and then wait for their
-//! turn in `admission`.
+//! turn in `start_throttle`.
 //!
 //! A `ClusterObserver` holds the clients that send the probes. The *stall detection timer* notices when defib itself
 //! was not running, so that this time does not count towards probe timeouts.
@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use super::ClusterObserver;
 use super::admission::{ProbePriority, ProbeStartThrottle};
-use super::talos_watch_cache::{FAULT_HOLD_TIME, shows_control_plane_fault};
+use super::talos_watch_cache::{FAULT_SUSPECTED_DURATION, shows_control_plane_fault};
 
 /// A scheduled probe starts at the last multiple of this time before it is due.
 const START_TIME_GRANULARITY: Duration = Duration::from_millis(20);
@@ -61,7 +61,7 @@ pub async fn run_probe_scheduler_on_shared_thread(
     observer: Arc<ClusterObserver>,
     mut probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,
-    admission: Arc<ProbeStartThrottle>,
+    start_throttle: Arc<ProbeStartThrottle>,
     probes_started_earlier: usize,
 ) {
     let clock = observer.clock();
@@ -76,7 +76,7 @@ pub async fn run_probe_scheduler_on_shared_thread(
     let runner = Arc::new(ProbeRunner {
         observer: Arc::clone(&observer),
         events: events.clone(),
-        admission,
+        start_throttle,
         priority_boost: Arc::clone(&scheduler.priority_boost),
     });
     let mut events_closed = std::pin::pin!(events.closed());
@@ -147,7 +147,7 @@ fn round_down_start_time(time: MonotonicTime) -> MonotonicTime {
 struct ProbeRunner {
     observer: Arc<ClusterObserver>,
     events: mpsc::Sender<EngineEvent>,
-    admission: Arc<ProbeStartThrottle>,
+    start_throttle: Arc<ProbeStartThrottle>,
     priority_boost: Arc<Notify>,
 }
 
@@ -162,7 +162,7 @@ impl ProbeRunner {
         priority: ProbePriority,
     ) -> FinishedProbe {
         let is_engine_behind = || self.events.capacity() < self.events.max_capacity() / 2;
-        self.admission.wait_for_turn(priority, &self.priority_boost, is_engine_behind).await;
+        self.start_throttle.wait_for_turn(priority, &self.priority_boost, is_engine_behind).await;
         let observation = if is_scheduled {
             self.observer.probe_scheduled(&target, kind).await
         } else {
@@ -295,7 +295,7 @@ impl ProbeScheduler {
     /// Records a finished probe. Returns its index if it was requested again meanwhile.
     fn on_finished(&mut self, finished: FinishedProbe, now: MonotonicTime) -> Option<usize> {
         if finished.suggests_fault {
-            self.fault_suspected_until = now + FAULT_HOLD_TIME;
+            self.fault_suspected_until = now + FAULT_SUSPECTED_DURATION;
             self.priority_boost.notify_waiters();
         }
         if let Some(apiserver_running) = finished.apiserver_running {

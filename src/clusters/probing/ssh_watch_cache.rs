@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::talos_watch_cache::{
-    CHANGE_VISIBILITY_DELAY, FAULT_HOLD_TIME, lock_ignoring_poison, shows_control_plane_fault,
+    CHANGE_VISIBILITY_DELAY, FAULT_SUSPECTED_DURATION, lock_ignoring_poison, shows_control_plane_fault,
 };
 use crate::node_driver::ssh::SshDriver;
 use crate::node_driver::ssh::watch::SshWatchEvent;
@@ -105,7 +105,7 @@ impl WatchedResults {
     fn record_observation(&mut self, observation: &Observation) {
         let Observation { kind, outcome, finished_at, .. } = observation;
         if shows_control_plane_fault(*kind, outcome) {
-            self.faulty_until = *finished_at + FAULT_HOLD_TIME;
+            self.faulty_until = *finished_at + FAULT_SUSPECTED_DURATION;
         }
         if CACHED_KINDS.contains(kind) && is_steady_state(outcome) {
             self.latest.insert(*kind, observation.clone());

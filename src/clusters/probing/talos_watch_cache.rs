@@ -44,7 +44,7 @@ const WATCHES: [(TalosWatchSource, &[ProbeKind]); 8] = [
 /// A log may report a change shortly before the API shows it, so a response within this time is not reused.
 pub(super) const CHANGE_VISIBILITY_DELAY: Duration = Duration::from_secs(1);
 /// How long a node counts as faulty after a probe saw a fault.
-pub(super) const FAULT_HOLD_TIME: Duration = Duration::from_secs(10);
+pub(super) const FAULT_SUSPECTED_DURATION: Duration = Duration::from_secs(10);
 /// Minimum time between two starts of a watch. The delay doubles while watches end early.
 const MIN_RESTART_DELAY: Duration = Duration::from_secs(15);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(15 * 60);
@@ -199,7 +199,7 @@ impl WatchCacheState {
     fn record(&mut self, observation: &Observation) -> bool {
         let Observation { kind, sent_at, finished_at, outcome, .. } = observation;
         if shows_control_plane_fault(*kind, outcome) {
-            self.faulty_until = *finished_at + FAULT_HOLD_TIME;
+            self.faulty_until = *finished_at + FAULT_SUSPECTED_DURATION;
         }
         match (kind, outcome) {
             (ProbeKind::MachineMetrics, ProbeOutcome::Succeeded(_)) => self.last_response_at = *finished_at,

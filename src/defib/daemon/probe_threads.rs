@@ -16,14 +16,14 @@ const CLUSTERS_PER_THREAD: usize = 64;
 
 pub(super) struct ProbeThread {
     runtime: RuntimeThread,
-    pub(super) admission: Arc<ProbeStartThrottle>,
+    pub(super) start_throttle: Arc<ProbeStartThrottle>,
 }
 
 impl ProbeThread {
     fn start() -> io::Result<Arc<ProbeThread>> {
         let runtime =
             RuntimeThread::start("clusters", async { match timeout_clock::run_stall_detection_timer().await {} })?;
-        Ok(Arc::new(ProbeThread { runtime, admission: Arc::default() }))
+        Ok(Arc::new(ProbeThread { runtime, start_throttle: Arc::default() }))
     }
 
     /// Tasks that are spawned while this guard lives run on this thread.

@@ -159,7 +159,7 @@ impl ProbeSupervisor {
             Arc::clone(&observer),
             request_rx,
             self.events.clone(),
-            Arc::clone(&thread.admission),
+            Arc::clone(&thread.start_throttle),
             *started_probe_count,
         ));
         *started_probe_count += observer.configured_probes().len();

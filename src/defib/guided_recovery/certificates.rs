@@ -111,10 +111,16 @@ impl<'a> ReissuePlan<'a> {
 
 impl<'a> NodeReissue<'a> {
     fn select(node: &'a NodeConfig, state: NodeCertificates) -> Result<Option<NodeReissue<'a>>> {
-        let NodeCertificates { kubernetes_name, mut certificates, needs_renewal: renews_all_kubeadm_certs, .. } = state;
-        let is_unusable = |state: &CertificateState| state.is_expired || !state.missing_names.is_empty();
-        if let Some(state) =
-            certificates.iter().find(|state| !state.can_sign && (renews_all_kubeadm_certs || is_unusable(state)))
+        let NodeCertificates {
+            kubernetes_name,
+            mut certificates,
+            has_expired_kubeadm_cert: renews_all_kubeadm_certs,
+            ..
+        } = state;
+        let is_unusable = |state: &CertificateState| state.is_expired || !state.missing_sans.is_empty();
+        if let Some(state) = certificates
+            .iter()
+            .find(|state| !state.has_usable_issuing_ca && (renews_all_kubeadm_certs || is_unusable(state)))
         {
             return Err(Refusal::CannotSign(node.name.clone(), state.kind.name()).into());
         }

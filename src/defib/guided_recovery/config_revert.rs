@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use defib_clusters::guided_recovery::config_node::{
-    ComponentStateAfterRevert, ConfigManagementTool, FailingComponent, NodeConfigScript,
+    ComponentStateAfterRevert, ConfigManagementTool, ConfigRevertScript, FailingComponent,
 };
 use defib_clusters::guided_recovery::protected_settings;
 use defib_config::NodeConfig;
@@ -65,7 +65,7 @@ pub(crate) struct ConfigRevert<'a> {
 impl<'a> ConfigRevert<'a> {
     /// Selects the first component that fails and has changed. The components that depend on it may recover with it.
     pub(crate) fn find(access: &'a AdminSshAccess<'a>, node: &'a NodeConfig) -> Result<ConfigRevert<'a>> {
-        let state = NodeConfigScript::new(&access.login, node.address)
+        let state = ConfigRevertScript::new(&access.login, node.address)
             .inspect()
             .map_err(RecoveryError::for_node(&node.name))?;
         let owner = state.owner.or(access.cluster.cluster_api.as_ref().map(|_| ConfigManagementTool::ClusterApi));
@@ -135,11 +135,11 @@ impl<'a> ConfigRevert<'a> {
         match self.script().state_of(&self.component).map_err(RecoveryError::for_node(&self.node.name))? {
             ComponentStateAfterRevert::Ready { started_at } => Ok(started_at),
             ComponentStateAfterRevert::NotReady => Err(VerificationFailure::NotReady(name).into()),
-            ComponentStateAfterRevert::ChangedAgain => Err(VerificationFailure::ChangedAgain(name).into()),
+            ComponentStateAfterRevert::ConfigChangedAgain => Err(VerificationFailure::ConfigChangedAgain(name).into()),
         }
     }
 
-    fn script(&self) -> NodeConfigScript<'a> {
-        NodeConfigScript::new(&self.access.login, self.node.address)
+    fn script(&self) -> ConfigRevertScript<'a> {
+        ConfigRevertScript::new(&self.access.login, self.node.address)
     }
 }

@@ -58,9 +58,9 @@ fn parse_static_pod_failure(line: &str) -> Option<(i64, &str)> {
 
 /// Collects the newest kernel log line for each kind of stall, with its time in Unix milliseconds.
 #[derive(Clone, Debug, Default)]
-pub struct KernelStallCollector(BTreeMap<KernelLogFaultKind, (String, i64)>);
+pub struct KernelLogFaultCollector(BTreeMap<KernelLogFaultKind, (String, i64)>);
 
-impl KernelStallCollector {
+impl KernelLogFaultCollector {
     pub fn push_line(&mut self, line: &str) {
         if let Some((at_ms, error)) = parse_static_pod_failure(line) {
             self.0.insert(KernelLogFaultKind::StaticPodController, (mask_secrets_and_shorten(error), at_ms));
@@ -93,7 +93,7 @@ mod tests {
     const NOW: i64 = 1_715_613_251_000;
 
     fn parse_messages(messages: &[&str]) -> Vec<(KernelLogFaultKind, u64)> {
-        let mut stalls = KernelStallCollector::default();
+        let mut stalls = KernelLogFaultCollector::default();
         for (message, second) in messages.iter().zip(10..) {
             stalls.push_line(&format!("kern:     err: [2024-05-13T15:13:{second}.99476118Z]: {message}\n"));
         }
@@ -135,7 +135,7 @@ mod tests {
                 r#"{{"component": "controller-runtime", "controller": "k8s.{controller}", "error": "no file"}}"#
             );
             let line = format!("user: warning: [2024-05-13T15:13:11Z]: [talos] {message} {fields}\n");
-            let mut stalls = KernelStallCollector::default();
+            let mut stalls = KernelLogFaultCollector::default();
             stalls.push_line(&line);
             (matches_fault_pattern(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.log_line)))
         };
@@ -162,7 +162,7 @@ mod tests {
             "",
         ];
         assert!(parse_messages(&other_messages).is_empty());
-        let mut stalls = KernelStallCollector::default();
+        let mut stalls = KernelLogFaultCollector::default();
         stalls.push_line(&format!("user: warning: [2024-05-13T15:13:11Z]: {task}"));
         stalls.push_line(task);
         assert!(stalls.finish(NOW).is_empty(), "only lines with the kern facility should count");

@@ -7,7 +7,7 @@ use defib_engine::observation::{KernelLog, KubeletLog};
 use defib_engine::time::MonotonicTime;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
+use defib_node_logs::parsers::kernel_stalls::KernelLogFaultCollector;
 use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog};
 
 use super::world::{parse_duration, wall_clock_at};
@@ -109,7 +109,7 @@ impl NodeLogs {
     /// Parses the node's kernel log.
     pub(crate) fn kernel_log(&self, probe_sent_at: MonotonicTime) -> KernelLog {
         let mut disks = DiskErrorCollector::default();
-        let mut kernel_faults = KernelStallCollector::default();
+        let mut kernel_faults = KernelLogFaultCollector::default();
         for (message, at) in &self.kernel_lines {
             let facility_and_level = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
             let line = format!("{facility_and_level}: [{}]: {message}", log_timestamp(*at));

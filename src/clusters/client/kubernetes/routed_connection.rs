@@ -88,7 +88,7 @@ impl ConnectionRouting {
 
     /// Reports a rejection to the credential's source, and keeps a reverse proxy's failure from counting as the
     /// cluster's.
-    pub(super) fn check_response(
+    pub(super) fn handle_rejection_or_proxy_error(
         &self,
         response: Result<ApiServerResponse, ProbeError>,
     ) -> Result<ApiServerResponse, ProbeError> {

@@ -314,12 +314,12 @@ impl ProxmoxClient {
 
 /// Returns the deadline of one attempt when `remaining` endpoints are left, including this one.
 fn failover_attempt_deadline(deadline: StallAwareInstant, remaining: usize) -> StallAwareInstant {
-    if remaining > 1 { deadline_with_retry_reserve(deadline) } else { deadline }
+    if remaining > 1 { deadline_leaving_spare_time(deadline) } else { deadline }
 }
 
 /// Returns a deadline after five eighths of the remaining time. That is 5 s of a probe's 8 s: enough for the status of
 /// a VM whose QEMU hangs, which takes 3.15 s.
-fn deadline_with_retry_reserve(deadline: StallAwareInstant) -> StallAwareInstant {
+fn deadline_leaving_spare_time(deadline: StallAwareInstant) -> StallAwareInstant {
     let now = StallAwareInstant::now();
     now + deadline.saturating_duration_since(now) * 5 / 8
 }

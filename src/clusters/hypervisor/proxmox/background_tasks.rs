@@ -24,7 +24,7 @@ pub(super) struct CachedZfsScan {
 
 impl ProxmoxDriver {
     /// Returns the replications and scans on a host, and the pool that is being scanned.
-    pub(super) async fn background_tasks(
+    pub(super) async fn replication_and_scrub_tasks(
         &self,
         host: &str,
         deadline: StallAwareInstant,

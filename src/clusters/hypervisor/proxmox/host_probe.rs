@@ -22,7 +22,7 @@ use defib_transport::io_errors::dial;
 
 use super::api::{self, ProxmoxGuestKind, ProxmoxHostStatus, TokenPermissions, VmRef};
 use super::inventory::ProxmoxClusterInventory;
-use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, defib_location, unknown_state_error};
+use super::{PER_VM_OR_HOST_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, defib_location, unknown_state_error};
 
 /// The port of every host's API. The configured endpoints may use a different port.
 const API_PORT: u16 = 8006;
@@ -89,7 +89,7 @@ impl ProxmoxVmHandle {
         match detail {
             Ok(detail) => Ok(HypervisorHost {
                 vm_permissions: vm_permissions(detail.permissions.as_ref(), vm_id),
-                ..build_host_observation(&inventory, &name, &detail, &self.driver.lock_cluster_by_vm_id())
+                ..build_host_observation(&inventory, &name, &detail, &self.driver.lock_vm_id_to_cluster_map())
             }),
             // No endpoint reaches the host. Only its own address shows whether it is down.
             Err(ProbeError::ServerFailed(failure))
@@ -136,7 +136,7 @@ impl ProxmoxVmHandle {
     ) -> Result<DetailedHostStatus, ProbeError> {
         let driver = &self.driver;
         let hosts = || driver.host_details.lock().unwrap_or_else(PoisonError::into_inner);
-        let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { DETAILED_QUERY_CACHE_TTL };
+        let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { PER_VM_OR_HOST_QUERY_CACHE_TTL };
         if let Some((fetched_at, detail)) = hosts().get(name)
             && fetched_at.elapsed() < ttl
         {
@@ -148,7 +148,10 @@ impl ProxmoxVmHandle {
                 return Default::default();
             }
             let deadline = deadline.min(StallAwareInstant::now() + BUSY_QUERY_TIMEOUT);
-            tokio::join!(driver.guest_cpu_pressure(inventory, name, deadline), driver.background_tasks(name, deadline))
+            tokio::join!(
+                driver.guest_cpu_pressure(inventory, name, deadline),
+                driver.replication_and_scrub_tasks(name, deadline)
+            )
         };
         let (status, tasks, permissions, (cpu_pressure, (background, scrubbing_zfs_pool))) = tokio::join!(
             client.host_status(name, deadline),

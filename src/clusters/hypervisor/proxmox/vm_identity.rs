@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::api::{ProxmoxGuest, ProxmoxGuestKind, ProxmoxVmConfig, READ_TOKEN_ROLE, VmRef};
 use super::defib_location::DefibMachineIdentity;
 use super::inventory::ProxmoxClusterInventory;
-use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_state_error};
+use super::{PER_VM_OR_HOST_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_state_error};
 
 /// Timeout for the UUID query. The response takes milliseconds, and a hung machine must not use up the time of the
 /// other requests.
@@ -132,7 +132,7 @@ impl ProxmoxVmHandle {
                 )));
             }
         };
-        self.driver.lock_cluster_by_vm_id().insert(id, self.vm_search_criteria.cluster.clone());
+        self.driver.lock_vm_id_to_cluster_map().insert(id, self.vm_search_criteria.cluster.clone());
         Ok(id)
     }
 
@@ -196,7 +196,7 @@ impl ProxmoxVmHandle {
         let cached = self.lock_cache().last_known_node_uuid.clone();
         if !bypass_cache
             && let Some((read_at, uuid)) = &cached
-            && read_at.elapsed() < DETAILED_QUERY_CACHE_TTL
+            && read_at.elapsed() < PER_VM_OR_HOST_QUERY_CACHE_TTL
         {
             return Some(uuid.clone());
         }

@@ -11,7 +11,7 @@ use super::api::{self, ProxmoxTask, ProxmoxTaskId, ProxmoxVmConfig, ProxmoxVmSta
 use super::inventory::ProxmoxClusterInventory;
 use super::stop_cause::find_stop_initiator;
 use super::vm_identity::VmIdentitiesById;
-use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxVmHandle, unknown_state_error};
+use super::{PER_VM_OR_HOST_QUERY_CACHE_TTL, ProxmoxVmHandle, unknown_state_error};
 
 /// The default CPU weight, by the host's cgroup version.
 const DEFAULT_CPU_UNITS_V1: u64 = 1_024;
@@ -94,7 +94,7 @@ impl ProxmoxVmHandle {
         let is_running = [&vm, detail].iter().all(|sample| sample.state == VmState::Running);
         let is_healthy =
             is_running && detail.is_qemu_responding != Some(false) && vm.describe_if_down_or_hung().is_none();
-        let is_unchanged = fetched_at.elapsed() < DETAILED_QUERY_CACHE_TTL
+        let is_unchanged = fetched_at.elapsed() < PER_VM_OR_HOST_QUERY_CACHE_TTL
             && guest.host == detail.host
             && vm.active_operations().next().is_none();
         let is_inventory_sufficient =
@@ -264,7 +264,7 @@ impl ProxmoxVmHandle {
         default_units: u64,
         identities: &VmIdentitiesById,
     ) -> Option<u64> {
-        let cluster_by_vm_id = self.driver.lock_cluster_by_vm_id();
+        let cluster_by_vm_id = self.driver.lock_vm_id_to_cluster_map();
         let others = inventory.vms().filter(|guest| guest.host == host && guest.state != "stopped");
         let others = others.filter(|guest| cluster_by_vm_id.get(&guest.id) != Some(&self.vm_search_criteria.cluster));
         // Excludes defib's own VM, because its recommended weight is larger.

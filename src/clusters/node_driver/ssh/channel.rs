@@ -8,7 +8,7 @@ use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
 use defib_transport::ProbeError;
 use tokio::sync::Mutex;
 
-use super::session::{ScriptResponse, ScriptSession};
+use super::session::{NodeScriptSession, ScriptResponse};
 
 /// The script limits a watch to two minutes and other commands to seconds, so a request of this age is stuck.
 pub(super) const STUCK_REQUEST_AGE: Duration = Duration::from_secs(300);
@@ -20,14 +20,14 @@ const REJECTED_KEY_BACKOFF: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
 pub(super) struct PersistentSshSession {
-    state: Mutex<ChannelState>,
+    state: Mutex<PersistentSessionState>,
     /// Shared by all channels with the same key.
     key_rejection: Arc<Mutex<Option<CachedError>>>,
 }
 
 #[derive(Debug, Default)]
-struct ChannelState {
-    session: Option<ScriptSession>,
+struct PersistentSessionState {
+    session: Option<NodeScriptSession>,
     last_error: Option<CachedError>,
     backoff: Duration,
 }
@@ -41,7 +41,7 @@ struct CachedError {
 
 impl PersistentSshSession {
     /// Returns another channel that logs in to the same node with the same key.
-    pub(super) fn new_with_same_key(&self) -> PersistentSshSession {
+    pub(super) fn new_session_to_same_node(&self) -> PersistentSshSession {
         PersistentSshSession { state: Mutex::default(), key_rejection: Arc::clone(&self.key_rejection) }
     }
 
@@ -56,7 +56,7 @@ impl PersistentSshSession {
         &self,
         request: &str,
         deadline: StallAwareInstant,
-        connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
+        connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
     ) -> Result<String, ProbeError> {
         self.stream(request, deadline, connect, |_| {}).await
     }
@@ -66,7 +66,7 @@ impl PersistentSshSession {
         &self,
         request: &str,
         deadline: StallAwareInstant,
-        connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
+        connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
         on_line: impl Fn(&str),
     ) -> Result<String, ProbeError> {
         let exchange = self.exchange(request, connect, on_line);
@@ -77,7 +77,7 @@ impl PersistentSshSession {
     async fn exchange(
         &self,
         request: &str,
-        connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
+        connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
         on_line: impl Fn(&str),
     ) -> Result<String, ProbeError> {
         let state = &mut *self.state.lock().await;
@@ -122,7 +122,7 @@ impl PersistentSshSession {
 
     async fn log_in_and_stream(
         &self,
-        session: &mut ScriptSession,
+        session: &mut NodeScriptSession,
         request: &str,
         on_line: impl Fn(&str),
     ) -> Result<ScriptResponse, ProbeError> {

@@ -30,16 +30,16 @@ impl SshDriver {
         &self,
         deadline: StallAwareInstant,
     ) -> Result<ComponentReport, ProbeError> {
-        let output = self.query(&self.slow_query_channel, "configs", deadline).await?;
+        let output = self.query(&self.slow_query_session, "configs", deadline).await?;
         let utc_offset_ms = responses::utc_offset_ms(&output).unwrap_or(0);
         let clock = NodeClock { now_ms: responses::node_time_ms(&output)?, utc_offset_ms };
         let mut logs = Vec::new();
-        let kernel_log = self.query(&self.slow_query_channel, "kernel-log", deadline).await.unwrap_or_default();
+        let kernel_log = self.query(&self.slow_query_session, "kernel-log", deadline).await.unwrap_or_default();
         logs.extend(responses::to_dmesg_lines(&kernel_log).ok().map(|lines| (Kernel, lines.join("\n"))));
         for program in programs_on(self.platform) {
             let request = format!("component-log {}", program.name());
             // After a timeout, the disk probably hangs, and each further request would leave a blocked process.
-            let Ok(log) = self.query(&self.slow_query_channel, &request, deadline).await else { break };
+            let Ok(log) = self.query(&self.slow_query_session, &request, deadline).await else { break };
             logs.push((program, log));
         }
         build_report(logs, parse_configs(&output, self.platform, clock.now_ms), clock).await

@@ -34,11 +34,11 @@ pub(super) fn required_static_pods(platform: Platform, roles: NodeRoles) -> &'st
 impl SshDriver {
     pub(super) async fn query(
         &self,
-        channel: &PersistentSshSession,
+        session: &PersistentSshSession,
         request: &str,
         deadline: StallAwareInstant,
     ) -> Result<String, ProbeError> {
-        channel.request(request, deadline, || self.start_session(SshRole::Reader)).await
+        session.request(request, deadline, || self.start_session(SshRole::Reader)).await
     }
 
     pub(super) async fn fetch_probe_data(
@@ -46,14 +46,14 @@ impl SshDriver {
         kind: ProbeKind,
         deadline: StallAwareInstant,
     ) -> Result<ProbeData, ProbeError> {
-        let query_state = |request| self.query(&self.fast_query_channel, request, deadline);
+        let query_state = |request| self.query(&self.fast_query_session, request, deadline);
         Ok(match kind {
             ProbeKind::NodeContainers => {
-                let output = self.query(&self.slow_query_channel, "containers", deadline).await?;
+                let output = self.query(&self.slow_query_session, "containers", deadline).await?;
                 ProbeData::NodeContainers(responses::parse_containers(&output)?)
             }
             ProbeKind::CertificateFiles => {
-                let output = self.query(&self.slow_query_channel, "certificates", deadline).await?;
+                let output = self.query(&self.slow_query_session, "certificates", deadline).await?;
                 ProbeData::CertificateFiles(responses::parse_certificate_files(&output))
             }
             ProbeKind::ComponentReport => ProbeData::ComponentReport(self.fetch_component_report(deadline).await?),
@@ -84,7 +84,7 @@ impl SshDriver {
     }
 
     async fn fetch_services(&self, deadline: StallAwareInstant) -> Result<NodeServices, ProbeError> {
-        let output = self.query(&self.fast_query_channel, "services", deadline).await?;
+        let output = self.query(&self.fast_query_session, "services", deadline).await?;
         let mut listed = units::parse_services(&output, self.platform)?;
         // An API server node must have its distribution's kubelet unit.
         if listed.kubelet().is_none() && self.node.runs_apiserver() {
@@ -97,7 +97,7 @@ impl SshDriver {
             }
             let request =
                 if service.id == ETCD_POD_ID { "pod-log etcd".to_owned() } else { format!("unit-log {}", service.id) };
-            let log = self.query(&self.fast_query_channel, &request, deadline).await.unwrap_or_default();
+            let log = self.query(&self.fast_query_session, &request, deadline).await.unwrap_or_default();
             service.last_event_message = fatal_line::find_fatal_error(&log).unwrap_or_default();
         }
         Ok(listed)
@@ -111,10 +111,10 @@ impl SshDriver {
     }
 
     async fn fetch_kubelet_log(&self, deadline: StallAwareInstant) -> Result<KubeletLog, ProbeError> {
-        let output = self.query(&self.slow_query_channel, &self.kubelet_log_request(), deadline).await?;
+        let output = self.query(&self.slow_query_session, &self.kubelet_log_request(), deadline).await?;
         let last_container_exit = self.fetch_apiserver_exit(deadline).await;
         let log = KubeletLog { last_container_exit, ..responses::parse_kubelet_log(&output)? };
-        let runtime_log = self.query(&self.slow_query_channel, "unit-log containerd.service", deadline).await;
+        let runtime_log = self.query(&self.slow_query_session, "unit-log containerd.service", deadline).await;
         Ok(image_pull::merge_runtime_log(log, &runtime_log.unwrap_or_default(), responses::node_time_ms(&output)?))
     }
 
@@ -122,10 +122,10 @@ impl SshDriver {
     async fn fetch_apiserver_exit(&self, deadline: StallAwareInstant) -> Option<ContainerExit> {
         let [state_request, log_request] =
             ["last-container", "pod-log"].map(|verb| format!("{verb} {APISERVER_POD_NAME}"));
-        let state = self.query(&self.slow_query_channel, &state_request, deadline).await.ok()?;
+        let state = self.query(&self.slow_query_session, &state_request, deadline).await.ok()?;
         // The response is `STATE=EXIT_CODE`, with the container runtime's name for the state.
         let exit_code = responses::value_for_key(&state, "CONTAINER_EXITED")?;
-        let log = self.query(&self.slow_query_channel, &log_request, deadline).await.ok()?;
+        let log = self.query(&self.slow_query_session, &log_request, deadline).await.ok()?;
         let exit = apiserver_exit_reason::parse_container_exit(&log, responses::node_time_ms(&log).ok()?)?;
         Some(apiserver_exit_reason::correct_cause_with_exit_code(exit, Some(exit_code)))
     }
@@ -147,7 +147,7 @@ impl SshDriver {
         let mut sections = Vec::new();
         for request in requests {
             let output =
-                self.query(&self.slow_query_channel, request, deadline).await.unwrap_or_else(|error| error.to_string());
+                self.query(&self.slow_query_session, request, deadline).await.unwrap_or_else(|error| error.to_string());
             let start = output.ceil_char_boundary(output.len().saturating_sub(MAX_EVIDENCE_BYTES_PER_REQUEST));
             sections.push(format!("\n== {request}\n{}\n", &output[start..]));
         }

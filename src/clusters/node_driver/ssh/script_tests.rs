@@ -355,13 +355,13 @@ fn printed_undo_command_restores_the_old_certificates() {
     let renewal = "role=operator KUBERNETES=$PWD; mkdir pki; echo old > pki/apiserver.crt
         timeout() { shift; \"$@\"; }; curl() { :; }; crictl() { :; }; restart_containers() { :; }
         kubeadm() { echo new > pki/apiserver.crt; }; change_state renew-certificates ''";
-    let text = super::describe_renewal(&run_with_script_functions(dir.path(), renewal));
+    let text = super::describe_renewal_undo(&run_with_script_functions(dir.path(), renewal));
     let undo = text.split('`').nth(1).unwrap().replace("/etc/kubernetes", ".");
     let commands = format!("cat pki/apiserver.crt; {undo}; cat pki/apiserver.crt");
     assert_eq!(run_with_script_functions(dir.path(), &commands), "new\nold\n");
 
     let unexpected = "saved in /tmp/defib-certificates-1; false.tar";
-    assert_eq!(super::describe_renewal(unexpected), unexpected);
+    assert_eq!(super::describe_renewal_undo(unexpected), unexpected);
 }
 
 #[test]

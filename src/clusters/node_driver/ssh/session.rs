@@ -27,7 +27,7 @@ const MAX_STDERR_BYTES: u64 = 16 << 10;
 const REFUSAL_STATUSES: [u16; 3] = [64, 69, 77];
 
 #[derive(Debug)]
-pub(super) struct ScriptSession {
+pub(super) struct NodeScriptSession {
     child: Child,
     stdin: ChildStdin,
     stdout: BufReader<ChildStdout>,
@@ -81,13 +81,13 @@ pub(super) fn sanitized_last_line(text: &str) -> String {
     sanitize_server_text(text.trim_end().lines().last().unwrap_or("no output"))
 }
 
-impl ScriptSession {
+impl NodeScriptSession {
     pub(super) fn spawn(
         command: Command,
         address: IpAddr,
         role: SshRole,
         expected_hostnames: Vec<String>,
-    ) -> Result<ScriptSession, ProbeError> {
+    ) -> Result<NodeScriptSession, ProbeError> {
         let mut command = tokio::process::Command::from(command);
         // In its own process group, ssh does not receive the Ctrl-C that is meant for defib.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
@@ -95,7 +95,7 @@ impl ScriptSession {
         let mut child = command.spawn().map_err(|error| local_error(format!("cannot run ssh: {error}")))?;
         let pipes = child.stdin.take().zip(child.stdout.take());
         let (stdin, stdout) = pipes.ok_or_else(|| local_error("ssh has no pipes".to_owned()))?;
-        Ok(ScriptSession {
+        Ok(NodeScriptSession {
             child,
             stdin,
             stdout: BufReader::new(stdout),

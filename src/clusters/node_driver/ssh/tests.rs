@@ -17,10 +17,10 @@ respond() { printf '\n%s begin\n%b\n%s end %s\n' "$tag" "$2" "$tag" "$1"; }
 log_in() { receive; respond 0 "protocol=${3:-3}\nrole=$1\nhostname=${2:-cp1}"; }
 "#;
 
-fn fake_node(script: &str, role: SshRole) -> Result<ScriptSession, ProbeError> {
+fn fake_node(script: &str, role: SshRole) -> Result<NodeScriptSession, ProbeError> {
     let mut command = std::process::Command::new("sh");
     command.arg("-c").arg(format!("{FAKE_NODE_FUNCTIONS}{script}"));
-    ScriptSession::spawn(command, ADDRESS, role, vec!["cp1".to_owned()])
+    NodeScriptSession::spawn(command, ADDRESS, role, vec!["cp1".to_owned()])
 }
 
 fn driver_with_settings(cluster_settings: &str) -> SshDriver {
@@ -33,12 +33,12 @@ fn driver_with_settings(cluster_settings: &str) -> SshDriver {
 }
 
 async fn read(
-    channel: &PersistentSshSession,
+    session: &PersistentSshSession,
     script: &str,
     request: &str,
     timeout: Duration,
 ) -> Result<String, ProbeError> {
-    channel.request(request, StallAwareInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
+    session.request(request, StallAwareInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
 }
 
 #[tokio::test]
@@ -68,19 +68,19 @@ async fn each_broken_node_has_its_own_error() {
 
 #[tokio::test]
 async fn rejected_key_is_not_retried_at_once() {
-    let channel = PersistentSshSession::default();
-    let rejection = read(&channel, "echo 'Permission denied (publickey).' >&2", "services", TIMEOUT).await;
+    let session = PersistentSshSession::default();
+    let rejection = read(&session, "echo 'Permission denied (publickey).' >&2", "services", TIMEOUT).await;
     assert!(rejection.is_err());
-    for channel in [channel.new_with_same_key(), channel] {
-        assert_eq!(read(&channel, "log_in reader; receive; respond 0", "services", TIMEOUT).await, rejection);
+    for session in [session.new_session_to_same_node(), session] {
+        assert_eq!(read(&session, "log_in reader; receive; respond 0", "services", TIMEOUT).await, rejection);
     }
 }
 
 #[tokio::test]
-async fn only_one_channel_retries_a_rejected_key() {
+async fn only_one_session_retries_a_rejected_key() {
     let accepting = "log_in reader; receive; respond 0";
     let first = PersistentSshSession::default();
-    let [retrying, waiting] = [(); 2].map(|()| first.new_with_same_key());
+    let [retrying, waiting] = [(); 2].map(|()| first.new_session_to_same_node());
     let rejection = read(&first, "echo 'Permission denied (publickey).' >&2", "services", TIMEOUT).await;
     first.expire_key_rejection().await;
     // The retry is still logging in when its caller stops waiting.
@@ -90,8 +90,8 @@ async fn only_one_channel_retries_a_rejected_key() {
     read(&retrying, &slow_login, "services", Duration::from_millis(100)).await.unwrap_err();
     assert_eq!(read(&waiting, accepting, "services", TIMEOUT).await, rejection);
     std::fs::write(release_file, "").unwrap();
-    for channel in [retrying, waiting] {
-        read(&channel, accepting, "services", TIMEOUT).await.unwrap();
+    for session in [retrying, waiting] {
+        read(&session, accepting, "services", TIMEOUT).await.unwrap();
     }
 }
 
@@ -217,14 +217,14 @@ async fn no_request_is_sent_while_another_hangs() {
          receive; respond 0 $request",
         release_file.display()
     );
-    let channel = PersistentSshSession::default();
-    read(&channel, &script, "first", TIMEOUT).await.unwrap();
+    let session = PersistentSshSession::default();
+    read(&session, &script, "first", TIMEOUT).await.unwrap();
     for request in ["hangs", "never-sent"] {
-        let error = read(&channel, "exit", request, Duration::from_millis(100)).await.unwrap_err();
+        let error = read(&session, "exit", request, Duration::from_millis(100)).await.unwrap_err();
         assert_eq!(error, ProbeFailure::Timeout(TimeoutStage::Connect).into());
     }
     std::fs::write(release_file, "").unwrap();
-    assert_eq!(read(&channel, "exit", "last", TIMEOUT).await.unwrap(), "last\n");
+    assert_eq!(read(&session, "exit", "last", TIMEOUT).await.unwrap(), "last\n");
 }
 
 #[tokio::test]

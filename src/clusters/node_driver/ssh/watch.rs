@@ -30,12 +30,12 @@ pub enum SshWatchEvent {
 impl SshDriver {
     /// Reports events until the future is dropped.
     pub(crate) async fn watch(&self, on_event: impl Fn(SshWatchEvent)) {
-        let channel = self.fast_query_channel.new_with_same_key();
+        let session = self.fast_query_session.new_session_to_same_node();
         loop {
             let next_request = tokio::time::sleep(MIN_REQUEST_INTERVAL);
             let deadline = StallAwareInstant::now() + STUCK_REQUEST_AGE;
             let on_line = |line: &str| parse_watch_line(line).into_iter().for_each(&on_event);
-            if let Err(error) = channel.stream("watch", deadline, || self.start_session(SshRole::Reader), on_line).await
+            if let Err(error) = session.stream("watch", deadline, || self.start_session(SshRole::Reader), on_line).await
             {
                 tracing::debug!(node = self.node.name, %error, "watch closed; falling back to polling");
                 on_event(SshWatchEvent::Interrupted);

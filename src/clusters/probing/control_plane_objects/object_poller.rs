@@ -75,7 +75,7 @@ impl ObjectPoller {
     }
 
     /// Whether the first request was denied recently. No other request is sent then.
-    pub(super) fn is_in_denial_backoff(&self, now: Instant) -> bool {
+    pub(super) fn is_in_rbac_denial_backoff(&self, now: Instant) -> bool {
         self.denied_until.get(KUBE_SYSTEM_LEASES_PATH).is_some_and(|until| now < *until)
     }
 

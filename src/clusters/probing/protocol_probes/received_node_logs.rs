@@ -14,7 +14,7 @@ use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeOutcome, Re
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
+use defib_node_logs::parsers::kernel_stalls::KernelLogFaultCollector;
 use defib_node_logs::parsers::{reports_kernel_fault, to_dmesg_line};
 use defib_node_logs::{LogLine, LogReader, LogStream, NodeLogDirectory, ReceivedLogsRoot};
 use defib_system::clock::Clock;
@@ -96,7 +96,7 @@ struct KernelLogFollower {
     lines: Option<LogReader>,
     oom_kills: OomKillCollector,
     disk_errors: DiskErrorCollector,
-    kernel_faults: KernelStallCollector,
+    kernel_faults: KernelLogFaultCollector,
     /// For each second in which relevant lines arrived, their earliest sender timestamp.
     earliest_event_ms_by_arrival: BTreeMap<i64, i64>,
     /// Relevant lines are deduplicated separately, so that other lines do not evict them.

@@ -23,7 +23,7 @@ pub async fn probe_control_plane_endpoint(
     match probe_vip(client, kind, timeouts).await {
         Ok(status) => ProbeOutcome::Succeeded(ProbeData::Vip(status)),
         Err(error @ ProbeError::ServerFailed(ProbeFailure::Tls { .. })) => {
-            client.recheck_backend_certificates();
+            client.close_old_backend_connections();
             error.into()
         }
         Err(error) => error.into(),

@@ -52,7 +52,7 @@ impl PlanExecution<'_> {
 
     fn check_other_members(&self) -> Result<()> {
         for node in &self.plan.unchanged_nodes {
-            let report = self.access.on_node(node, |node| node.describe_member())?;
+            let report = self.access.on_node(node, |node| node.query_member_report())?;
             if !report.has_quorum {
                 return Err(Refusal::OtherMemberUnhealthy(node.name.clone()).into());
             }
@@ -97,7 +97,7 @@ impl PlanExecution<'_> {
 
     /// Returns a complete report of a member that has quorum.
     fn describe_serving_member(&self, node: &PlannedNode) -> Result<MemberReport> {
-        let report = self.access.on_node(node, |node| node.describe_member())?;
+        let report = self.access.on_node(node, |node| node.query_member_report())?;
         if !report.has_quorum || report.status.is_none() || report.members.is_empty() {
             return Err(VerificationFailure::NotServing(node.name.clone()).into());
         }
@@ -188,7 +188,7 @@ impl PlanExecution<'_> {
                 member.peer_urls.iter().map(move |url| format!("{name}={url}"))
             });
             self.apply(node, EtcdNodeChange::StartJoiningEtcd { initial_cluster: &Vec::from_iter(entries).join(",") })?;
-            if self.access.on_node(node, |node| node.describe_member())?.cluster_id() != report.cluster_id() {
+            if self.access.on_node(node, |node| node.query_member_report())?.cluster_id() != report.cluster_id() {
                 return Err(VerificationFailure::NotServing(node.name.clone()).into());
             }
             self.apply(source, EtcdNodeChange::PromoteMember(joining.id))?;

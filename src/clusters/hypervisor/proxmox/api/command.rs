@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::response::{ProxmoxResponse, send_request};
 use super::wire::{ProxmoxTask, ProxmoxTaskId, ProxmoxTaskList, ProxmoxVmConfig};
 use super::{
-    BestErrorAcrossEndpoints, ProxmoxClient, VmRef, deadline_with_retry_reserve, failover_attempt_deadline,
+    BestErrorAcrossEndpoints, ProxmoxClient, VmRef, deadline_leaving_spare_time, failover_attempt_deadline,
     percent_encode, tasks_api_path,
 };
 
@@ -185,7 +185,7 @@ impl ProxmoxClient {
                 return Err(VmCommandError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
             }
             // Reserve the remaining time for finding out what happened if no response arrives.
-            match send_request(stream, request, deadline_with_retry_reserve(deadline)).await {
+            match send_request(stream, request, deadline_leaving_spare_time(deadline)).await {
                 Ok(response) if response.was_not_forwarded_to_host() => {
                     failover_error.record_failure(response.to_probe_error())
                 }

@@ -36,7 +36,7 @@ fn print_plan(plan: &ReissuePlan<'_>) {
             print_line("  restart the controller manager, the scheduler and, if it is failing, the API server");
         }
         for state in &entry.certificates {
-            let problem = match &state.missing_names[..] {
+            let problem = match &state.missing_sans[..] {
                 [] => "has expired".to_owned(),
                 names => format!("lacks {}", join_with_and(names)),
             };
