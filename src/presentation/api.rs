@@ -34,7 +34,7 @@ mod workers;
 
 pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
 pub use blockers::{
-    count_blockers_by_category, distinct_blockers, is_playbook_inapplicable, main_blocker_per_playbook,
+    count_blockers_by_category, distinct_blockers, is_disallowed_or_inapplicable, main_blocker_per_playbook,
 };
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
 pub(crate) use cluster_info::ClusterWithOperatingMode;
@@ -46,9 +46,9 @@ pub use headline::{
     build_headline, next_steps_for_finding,
 };
 pub(crate) use headline::{
-    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_symptom_without_cause, is_within_debounce_delay,
+    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_within_debounce_delay, rule_only_restates_outage,
 };
-pub(crate) use headline::{describe_approved_follow_ups, working_api_evidence};
+pub(crate) use headline::{describe_approved_follow_ups, evidence_against_api_outage};
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};
 pub use node_metrics::NodeMetricsJson;

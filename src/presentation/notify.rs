@@ -94,14 +94,14 @@ pub async fn run_notifier(
 ) {
     let heartbeats = heartbeat::run_heartbeats(receivers.clone(), &hub, &journal);
     let messages = async {
-        while receivers.wait_for(|configured| configured.iter().any(accepts_notifications)).await.is_ok() {
+        while receivers.wait_for(|configured| configured.iter().any(is_non_heartbeat_receiver)).await.is_ok() {
             send_notifications(&mut receivers, &hub, &journal, &journal_dir).await;
         }
     };
     tokio::join!(heartbeats, messages);
 }
 
-fn accepts_notifications(receiver: &NotificationReceiverConfig) -> bool {
+fn is_non_heartbeat_receiver(receiver: &NotificationReceiverConfig) -> bool {
     receiver.kind != NotificationReceiverKind::Heartbeat
 }
 
@@ -137,7 +137,7 @@ async fn send_notifications(
             let configured: Vec<NotificationReceiverConfig> = receivers
                 .borrow_and_update()
                 .iter()
-                .filter(|receiver| accepts_notifications(receiver))
+                .filter(|receiver| is_non_heartbeat_receiver(receiver))
                 .cloned()
                 .collect();
             if configured.is_empty() {

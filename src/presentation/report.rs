@@ -27,7 +27,7 @@ use crate::api::{self, HealthLevel};
 
 /// Formats the root finding's `title` as a cause. If it is only a symptom, the cause is "not identified".
 fn cause_text(finding: &str, title: String) -> String {
-    if api::is_symptom_without_cause(finding) { format!("not identified (symptom: {title})") } else { title }
+    if api::rule_only_restates_outage(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
 /// Returns the user impact that lasted longest at the worst health level, and the sequence number of its first record.

@@ -64,7 +64,7 @@ async fn send_test_messages(config: &Config) -> CliExit {
         }
         let result = send_notification(receiver, &notification, now).await;
         if let Ok(response) = &result
-            && let Some(warning) = DeliveryConfirmationError::find_non_fatal_error(receiver.kind, response)
+            && let Some(warning) = DeliveryConfirmationError::find_warning_if_delivered(receiver.kind, response)
         {
             print_error(&format!("defib: warning: {name}: {warning}"));
         }

@@ -24,7 +24,7 @@ pub(super) fn playbooks_closest_to_running_first(
         let converted = decision_to_json(decision, now);
         PlaybookDecisionJson {
             is_inapplicable_or_read_only: decision.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly
-                || is_playbook_inapplicable(&converted.blockers),
+                || is_disallowed_or_inapplicable(&converted.blockers),
             ..converted
         }
     };
@@ -50,7 +50,7 @@ pub(super) fn playbooks_closest_to_running_first(
 }
 
 /// Returns whether the playbook is not expected to run here: it is not allowed, or has nothing to do on this node.
-pub fn is_playbook_inapplicable(blockers: &[BlockerJson]) -> bool {
+pub fn is_disallowed_or_inapplicable(blockers: &[BlockerJson]) -> bool {
     blockers.iter().any(|blocker| {
         matches!(
             blocker.unblock_condition,
@@ -180,13 +180,13 @@ mod tests {
     #[test]
     fn disallowed_or_other_node_playbook_is_inapplicable() {
         assert!(
-            is_playbook_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
-                && is_playbook_inapplicable(&make_blockers(&[(
+            is_disallowed_or_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
+                && is_disallowed_or_inapplicable(&make_blockers(&[(
                     "another-voter-fit",
                     UnblockCondition::NotApplicableToNode
                 )]))
         );
-        assert!(!is_playbook_inapplicable(&make_blockers(&[
+        assert!(!is_disallowed_or_inapplicable(&make_blockers(&[
             ("authority", UnblockCondition::OperatorIntervention),
             ("quorum", UnblockCondition::ClusterStateChange)
         ])));

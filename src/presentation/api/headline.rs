@@ -14,7 +14,7 @@ pub(crate) use activity::describe_approved_follow_ups;
 use activity::describe_defib_activity;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
-pub(crate) use cause::{cause_heading_and_detail, is_symptom_without_cause, is_within_debounce_delay};
+pub(crate) use cause::{cause_heading_and_detail, is_within_debounce_delay, rule_only_restates_outage};
 use cause::{cause_text, describe_cause, describe_risk};
 use component_evidence::{describe_differences, describe_log_quotes};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedNodeCondition, WorkingApiEvidence};
@@ -291,7 +291,7 @@ fn component_of(key: &FindingKey) -> Option<Component> {
 
 /// Returns what contradicts the apparent failure of all API servers, if that failure is the root cause and there is
 /// no other outage except at the VIP.
-pub(crate) fn working_api_evidence(status: &ClusterStatus) -> Option<WorkingApiEvidence> {
+pub(crate) fn evidence_against_api_outage(status: &ClusterStatus) -> Option<WorkingApiEvidence> {
     let is_other_outage = |finding: &Finding| finding.severity == Severity::Outage && finding.layer != StackLayer::Vip;
     if component_of(status.root_cause()?) != Some(Component::Apiserver)
         || !health_level::all_apiservers_down(status)

@@ -150,7 +150,7 @@ pub enum ClusterStateSource {
 
 impl ClusterStateJson {
     /// Returns the daemon's last published state, if this state comes from the journal.
-    pub(crate) fn state_from_journal(&self) -> Option<&record_body::ClusterStateBody> {
+    pub(crate) fn recorded_state_if_from_journal(&self) -> Option<&record_body::ClusterStateBody> {
         if let ClusterStateSource::Journal(recorded) = &self.source { recorded.as_deref() } else { None }
     }
 

@@ -108,11 +108,12 @@ impl ClusterStateJson {
     /// Returns the per-node layers, lowest first. Includes the host layer if a hypervisor is probed.
     pub fn per_node_stack_layers(&self) -> Vec<StackLayer> {
         let host = StackLayer::Host.name();
-        let has_hypervisor =
-            self.state_from_journal().is_some_and(|recorded| recorded.health_by_layer_and_scope.contains_key(host))
-                || self.node_metrics.values().any(|metrics| metrics.vm_id.is_some())
-                || self.open_findings.iter().any(|finding| finding.layer == host)
-                || self.unevaluated_findings.iter().any(|unknown| unknown.layer == host);
+        let has_hypervisor = self
+            .recorded_state_if_from_journal()
+            .is_some_and(|recorded| recorded.health_by_layer_and_scope.contains_key(host))
+            || self.node_metrics.values().any(|metrics| metrics.vm_id.is_some())
+            || self.open_findings.iter().any(|finding| finding.layer == host)
+            || self.unevaluated_findings.iter().any(|unknown| unknown.layer == host);
         let mut layers = vec![StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver];
         layers.retain(|layer| self.topology.has_layer(*layer, CLUSTER_SCOPE));
         if has_hypervisor {
@@ -127,7 +128,7 @@ impl ClusterStateJson {
             return StatusCell::new(HealthLevel::Healthy, NOT_APPLICABLE, "does not run on this node");
         }
         if let Some((level, label)) = self
-            .state_from_journal()
+            .recorded_state_if_from_journal()
             .and_then(|recorded| recorded.health_by_layer_and_scope.get(layer.name())?.get(scope))
         {
             let label = if label == LEGACY_NOT_MONITORED { NOT_MONITORED } else { label.as_str() };

@@ -35,7 +35,7 @@ pub enum DeliveryConfirmationError {
 impl DeliveryConfirmationError {
     /// Returns the error for a response that still counts as delivered and only logs a warning. Servers that emulate
     /// Alertmanager or ntfy may return a plain `ok`.
-    pub fn find_non_fatal_error(kind: NotificationReceiverKind, body: &str) -> Option<DeliveryConfirmationError> {
+    pub fn find_warning_if_delivered(kind: NotificationReceiverKind, body: &str) -> Option<DeliveryConfirmationError> {
         let is_emulated = matches!(kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Ntfy);
         if is_emulated && body.trim().eq_ignore_ascii_case("ok") {
             Some(DeliveryConfirmationError::UnexpectedBody(kind))

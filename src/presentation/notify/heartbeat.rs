@@ -37,7 +37,7 @@ pub(super) async fn run_heartbeats(mut receivers: ReceiverConfigWatch, hub: &Arc
     loop {
         let configured = receivers.borrow_and_update().clone();
         tasks.retain(|(receiver, _)| configured.contains(receiver));
-        for receiver in configured.into_iter().filter(|receiver| !super::accepts_notifications(receiver)) {
+        for receiver in configured.into_iter().filter(|receiver| !super::is_non_heartbeat_receiver(receiver)) {
             if !tasks.iter().any(|(known, _)| *known == receiver) {
                 let mut task = JoinSet::new();
                 task.spawn(ping_loop(receiver.clone(), Arc::clone(hub), journal.clone()));

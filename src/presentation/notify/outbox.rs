@@ -259,7 +259,7 @@ async fn send_with_retry(
         }
         let error = match send_once(receiver, notification, health, now).await {
             Ok(body) => {
-                if let Some(warning) = DeliveryConfirmationError::find_non_fatal_error(receiver.kind, &body) {
+                if let Some(warning) = DeliveryConfirmationError::find_warning_if_delivered(receiver.kind, &body) {
                     tracing::warn!(
                         to = receiver.name, key = notification.idempotency_key, doubt = %warning,
                         "unexpected response; assuming that the notification was delivered"

@@ -296,7 +296,7 @@ impl ReceiverSecrets {
             })?;
             last_body = self.redact(&response);
             if let Some(cause) = find_delivery_confirmation_error(receiver.kind, &response)
-                && DeliveryConfirmationError::find_non_fatal_error(receiver.kind, &response).is_none()
+                && DeliveryConfirmationError::find_warning_if_delivered(receiver.kind, &response).is_none()
             {
                 return Err(NotificationSendError::DeliveryUnconfirmed { cause, body: last_body });
             }

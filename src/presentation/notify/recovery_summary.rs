@@ -5,7 +5,7 @@ use defib_engine::interface::record::RunOutcome;
 use defib_journal::RecordBody;
 
 use super::notification_thread::MonotonicMs;
-use crate::api::{group_by_key, is_symptom_without_cause};
+use crate::api::{group_by_key, rule_only_restates_outage};
 
 /// Only the newest runs are remembered.
 const MAX_RUNS: usize = 32;
@@ -41,7 +41,7 @@ impl RecoverySummary {
     /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
     /// symptom. Among equals, the newest wins.
     pub(super) fn note_cause(&mut self, incident_id: &str, finding: &str, title: String, during_outage: bool) {
-        let is_more_than_symptom = !is_symptom_without_cause(finding);
+        let is_more_than_symptom = !rule_only_restates_outage(finding);
         if self.cause.as_ref().is_none_or(|known| {
             (during_outage, is_more_than_symptom) >= (known.during_outage, known.is_more_than_symptom)
         }) {

@@ -20,7 +20,7 @@ use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
 use crate::api::{
     CauseConfidence, ClusterStateJson, HealthLevel, ProposedRunJson, RECOVER_SUGGESTION_PREFIX,
-    is_symptom_without_cause,
+    rule_only_restates_outage,
 };
 use crate::report::journal_record_line::describe_action;
 use crate::report::{finding_title_for_scopes, journal_record_line};
@@ -44,7 +44,7 @@ pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
     // The evidence can contradict the rule's title. The headline then has its own.
     let symptom = state.headline.cause_text_parts.as_ref().filter(|cause| cause.is_only_symptom);
     if let Some(title) = symptom.and_then(|cause| cause.title.as_ref())
-        && !is_symptom_without_cause(&root.finding)
+        && !rule_only_restates_outage(&root.finding)
     {
         return Some(title.clone());
     }
@@ -69,7 +69,7 @@ pub(super) fn title_status(level: HealthLevel) -> &'static str {
 pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     let has_confidence =
         |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
-    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_symptom_without_cause(&root.finding));
+    let only_symptom = state.root_cause.as_ref().is_some_and(|root| rule_only_restates_outage(&root.finding));
     Some(match (state.headline.health_level, root_cause_title(state)) {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk | HealthLevel::Unknown, None) => return None,
         (_, None) => "root cause unknown".to_owned(),

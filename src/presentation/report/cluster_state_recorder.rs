@@ -120,7 +120,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
             &status.currently_clear_flapping_findings,
             &status.findings_from_unauthenticated_logs,
             status.is_own_network_down,
-            api::working_api_evidence(status),
+            api::evidence_against_api_outage(status),
             status.recent_outage_count,
             status.latest_outage,
             &status.vip_holder,

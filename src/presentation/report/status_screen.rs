@@ -18,7 +18,7 @@ use std::time::Duration;
 
 pub(crate) use cause_tree::CauseTree;
 use check_footer::{
-    NextCommand, lacks_credential, next_command, probe_summary, push_missing_access, push_unchecked_risks,
+    NextCommand, lacks_credential, next_command, probe_summary, push_missing_credentials, push_unchecked_risks,
 };
 use defib_engine::diagnosis;
 use defib_engine::reason::join_with_and;
@@ -78,7 +78,7 @@ impl ClusterStateJson {
             labels.zip(paragraphs).map(|(label, text)| with_label(label, text, invocation)).collect()
         };
         page.push_longest_fitting_variant(self.cause_texts_longest_first().iter().map(labeled).collect(), TEXT_COLUMN);
-        self.push_component_evidence(page);
+        self.push_differences_and_log_quotes(page);
         for problem in &self.headline.other_problems {
             page.push_with_hanging_indent(&with_label("also", problem, invocation), TEXT_COLUMN);
         }
@@ -102,7 +102,7 @@ impl ClusterStateJson {
 
     /// Returns a one-line summary of the workers, if any is lost or recently was.
     pub(crate) fn lost_workers_summary(&self) -> Option<String> {
-        if let Some(recorded) = self.state_from_journal() {
+        if let Some(recorded) = self.recorded_state_if_from_journal() {
             return recorded.workers_summary.clone();
         }
         let workers = self.workers.as_ref()?;
@@ -148,7 +148,7 @@ impl ClusterStateJson {
 
     /// The findings from the root to the outage. The first line already names the outages.
     pub fn findings_between_root_and_outage(&self) -> Vec<FindingKeyJson> {
-        if let Some(recorded) = self.state_from_journal() {
+        if let Some(recorded) = self.recorded_state_if_from_journal() {
             return recorded.findings_between_root_and_outage.iter().map(FindingKeyJson::from).collect();
         }
         let is_intermediate = |key: &&FindingKeyJson| {
@@ -281,7 +281,7 @@ impl ClusterStateJson {
 
     /// Returns the outages that cannot be ruled out, one text per reason.
     pub(crate) fn outages_not_ruled_out(&self) -> Vec<String> {
-        if let Some(recorded) = self.state_from_journal() {
+        if let Some(recorded) = self.recorded_state_if_from_journal() {
             return recorded.outages_not_ruled_out.clone();
         }
         if self.is_own_network_down {
@@ -301,7 +301,7 @@ impl ClusterStateJson {
             }
         };
         let groups = group_by_key(unknowns.map(|unknown| (probe_independent_reason(unknown), unknown)));
-        groups.into_iter().map(text).chain(self.missing_access_hint()).collect()
+        groups.into_iter().map(text).chain(self.missing_credentials_hint()).collect()
     }
 
     fn playbook_list(&self) -> TitledList {
@@ -312,7 +312,7 @@ impl ClusterStateJson {
 
     /// Playbooks that would run, and what blocks the others. Those closest to running come first.
     pub(crate) fn playbook_decision_lines(&self) -> Vec<String> {
-        if let Some(recorded) = self.state_from_journal() {
+        if let Some(recorded) = self.recorded_state_if_from_journal() {
             return recorded.playbook_decision_lines.clone();
         }
         let mut lines = Vec::new();
@@ -369,7 +369,7 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     if !unhealthy {
         push_unchecked_risks(report, &mut page);
     }
-    push_missing_access(report, &mut page);
+    push_missing_credentials(report, &mut page);
     page.push_line(&probe_summary(report));
     let NextCommand { command, takes_cluster_flag, description } = match report.next_command_override {
         Some((command, description)) => NextCommand::global(command, description),

@@ -17,7 +17,7 @@ use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunStartingBody};
 use defib_journal::{NewRecord, RecordBody, RecordRow};
 
-use crate::api::{CLUSTER_SCOPE, is_symptom_without_cause};
+use crate::api::{CLUSTER_SCOPE, rule_only_restates_outage};
 use crate::journal_replay::{JournalHistory, RecordSeqAndTime, RecordSignificance};
 use crate::report::{finding_title, journal_record_line};
 
@@ -216,7 +216,7 @@ impl TimelineBuilder {
                 // A root cause that is only a symptom, or explains no other finding, is shown as a plain finding.
                 if let (Some(root), Some(node_or_cluster)) = (&incident.root_finding, &incident.root_scope)
                     && incident.open_findings.iter().any(|named| named.finding != *root)
-                    && !is_symptom_without_cause(root)
+                    && !rule_only_restates_outage(root)
                 {
                     self.on_root_cause(at, root, node_or_cluster);
                 }

@@ -409,7 +409,7 @@ impl DashboardSite {
                 ))
             } else {
                 site.with_page_context(&subscription, |ctx| {
-                    page::render_cluster_page_update(&ClusterPageContext { is_updated_by_script: true, ..ctx })
+                    page::render_cluster_page_update(&ClusterPageContext { is_live_update: true, ..ctx })
                 })
             }
         };
@@ -455,7 +455,7 @@ impl DashboardSite {
             node_log_links: &logs,
             cluster_summaries: &self.cluster_summaries(),
             can_submit_commands: subscription.can_submit_commands,
-            is_updated_by_script: false,
+            is_live_update: false,
             form_token: None,
             form_result_message: None,
         }))

@@ -113,7 +113,7 @@ pub(super) struct ClusterPageContext<'a> {
     /// Whether this browser may submit commands.
     pub(super) can_submit_commands: bool,
     /// Whether this is rendered for a live update, in which the page's script fills in the elapsed times.
-    pub(super) is_updated_by_script: bool,
+    pub(super) is_live_update: bool,
     /// For the page's forms. `None` in sections that the script replaces, and for a read-only browser.
     pub(super) form_token: Option<&'a FormToken>,
     /// The result of a form that was sent from this page.
@@ -149,7 +149,7 @@ pub fn render_page_without_history_or_forms(cluster: &MonitoredClusterInfo, stat
         node_log_links: &[],
         cluster_summaries: &[],
         can_submit_commands: false,
-        is_updated_by_script: false,
+        is_live_update: false,
         form_token: None,
         form_result_message: None,
     })

@@ -11,7 +11,7 @@ use defib_engine::safety::blocker::{
 };
 use defib_presentation::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, RecoverPlanJson, UnblockCategory, count_blockers_by_category,
-    distinct_blockers, is_playbook_inapplicable,
+    distinct_blockers, is_disallowed_or_inapplicable,
 };
 use defib_presentation::plural::pluralize;
 use defib_presentation::report::blocked_playbooks::render_lines_by_blocker;
@@ -213,7 +213,7 @@ pub(crate) fn render_blocked_plans(plans: &[RecoverPlanJson]) -> Vec<String> {
 
 /// Returns whether the plan would change something here if it were not blocked.
 pub(crate) fn would_help_if_unblocked(plan: &RecoverPlanJson) -> bool {
-    !is_playbook_inapplicable(&plan.blockers) && plan.risk_level != ActionRiskLevel::ReadOnly.name()
+    !is_disallowed_or_inapplicable(&plan.blockers) && plan.risk_level != ActionRiskLevel::ReadOnly.name()
 }
 
 /// Returns whether the check of two sources is the plan's only blocker that does not clear with time.

@@ -15,7 +15,7 @@ use defib_system::wall_clock;
 
 use crate::api::{
     BlockerJson, ClusterWithOperatingMode, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, blockers,
-    group_by_key, is_playbook_inapplicable, main_blocker_per_playbook,
+    group_by_key, is_disallowed_or_inapplicable, main_blocker_per_playbook,
 };
 use crate::notify::sentences::capitalize;
 
@@ -277,7 +277,7 @@ fn first_applicable_plan(plans: &[PlaybookDecisionJson]) -> Option<(&PlaybookDec
 
 /// Returns whether the playbook only saves logs and changes nothing.
 fn is_read_only(plan: &PlaybookDecisionJson) -> bool {
-    plan.is_inapplicable_or_read_only && !is_playbook_inapplicable(&plan.blockers)
+    plan.is_inapplicable_or_read_only && !is_disallowed_or_inapplicable(&plan.blockers)
 }
 
 fn format_plan(plan: &PlaybookDecisionJson) -> String {

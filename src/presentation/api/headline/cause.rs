@@ -63,7 +63,7 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
         let description = CauseTextParts { title: Some(finding_title(&[boot])), evidence, ..CauseTextParts::default() };
         return Some((description, CauseConfidence::Likely));
     }
-    if let Some(evidence) = super::working_api_evidence(status) {
+    if let Some(evidence) = super::evidence_against_api_outage(status) {
         return Some(describe_unreachable_apiservers(status, root, evidence));
     }
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
@@ -73,7 +73,7 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
         && rule.severity.is_outage_or_degraded()
         && rule.failure_mode != FailureMode::Exited
         && health_level::all_apiservers_down(status);
-    if is_symptom_without_cause(rule.name) || all_apiservers_down {
+    if rule_only_restates_outage(rule.name) || all_apiservers_down {
         if status.component_evidence.log_quotes.iter().any(|quote| !quote.class.is_dependency_unavailable()) {
             return Some((describe_root_cause(status, root), CauseConfidence::Unsure));
         }
@@ -204,7 +204,7 @@ fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
 
 /// Returns whether the finding only says that the cluster or defib's network is down, without saying why. As a root
 /// cause it would repeat the headline. `vip-lost` is such a symptom; `etcd-no-space` states its own reason.
-pub(crate) fn is_symptom_without_cause(finding: &str) -> bool {
+pub(crate) fn rule_only_restates_outage(finding: &str) -> bool {
     let restates_state =
         |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::DefibNetwork;
     diagnosis::find_rule(finding)

@@ -25,29 +25,29 @@ pub(super) fn has_command(step: &str, program: &str, arguments: &str) -> bool {
 
 /// The ports of a cluster, for the steps of one finding.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PortAvailability<'a> {
+pub(super) struct NodeReachability<'a> {
     pub(super) status: &'a ClusterStatus,
     /// The finding's node.
     pub(super) node: Option<&'a NodeName>,
 }
 
-impl PortAvailability<'_> {
+impl NodeReachability<'_> {
     /// Whether the node's Talos API or SSH port is down.
-    pub(super) fn is_node_access_down(self, node: &NodeName) -> bool {
-        self.has(Some(node), ObservedNodeCondition::NodeAccessDown)
+    pub(super) fn is_talos_or_ssh_down(self, node: &NodeName) -> bool {
+        self.has_condition(Some(node), ObservedNodeCondition::NodeAccessDown)
     }
 
     /// Counts the node's ports for node access, etcd and the API server that are down.
-    pub(super) fn down_port_count(self, node: &NodeName) -> usize {
+    pub(super) fn unreachable_service_count(self, node: &NodeName) -> usize {
         let conditions = [
             ObservedNodeCondition::NodeAccessDown,
             ObservedNodeCondition::EtcdPortDown,
             ObservedNodeCondition::ApiserverPortDown,
         ];
-        conditions.into_iter().filter(|condition| self.has(Some(node), *condition)).count()
+        conditions.into_iter().filter(|condition| self.has_condition(Some(node), *condition)).count()
     }
 
-    fn has(self, node: Option<&NodeName>, condition: ObservedNodeCondition) -> bool {
+    fn has_condition(self, node: Option<&NodeName>, condition: ObservedNodeCondition) -> bool {
         let metrics = node.and_then(|node| self.status.node_metrics.get(node));
         metrics.is_some_and(|metrics| metrics.observed_node_conditions.contains(&condition))
     }
@@ -59,11 +59,11 @@ impl PortAvailability<'_> {
             ObservedNodeCondition::EtcdPortDown => self.status.topology.runs_etcd(node),
             _ => true,
         });
-        nodes.map(|node| self.has(Some(node), condition)).min() == Some(true)
+        nodes.map(|node| self.has_condition(Some(node), condition)).min() == Some(true)
     }
 
     /// Returns the step templates with every command rerouted, replaced or postponed if its port is down.
-    pub(super) fn adapt_steps(self, templates: &[&str]) -> Vec<String> {
+    pub(super) fn avoid_unreachable_services(self, templates: &[&str]) -> Vec<String> {
         let mut steps: Vec<String> = Vec::new();
         for template in templates {
             let mut step = self.replace_unusable_commands(&self.reroute(template));
@@ -89,12 +89,12 @@ impl PortAvailability<'_> {
 
     fn reroute(self, template: &str) -> String {
         let mut step = template.to_owned();
-        if self.has(self.node, ObservedNodeCondition::NodeAccessDown) {
+        if self.has_condition(self.node, ObservedNodeCondition::NodeAccessDown) {
             step = step.replace(TALOS_REBOOT_COMMAND, REBOOT_WITHOUT_TALOS);
         }
         // The operator's kubeconfig may point to the VIP or to the failed node.
         let may_miss_apiserver = self.is_down_everywhere(ObservedNodeCondition::VipPortDown)
-            || self.has(self.node, ObservedNodeCondition::ApiserverPortDown);
+            || self.has_condition(self.node, ObservedNodeCondition::ApiserverPortDown);
         if may_miss_apiserver
             && !self.status.api_route.ready_apiserver_nodes.is_empty()
             && !has_command(&step, "kubectl", "-s")
@@ -123,16 +123,17 @@ impl PortAvailability<'_> {
     fn alternative_to(self, sentence: &str) -> Option<&'static str> {
         let uses = |program, arguments| has_command(sentence, program, arguments);
         let holder = self.status.vip_holder.as_ref();
-        if uses("talosctl", "-n {address} ") && self.has(self.node, ObservedNodeCondition::NodeAccessDown) {
+        if uses("talosctl", "-n {address} ") && self.has_condition(self.node, ObservedNodeCondition::NodeAccessDown) {
             Some("The Talos API on {node} is not responding, so check the node's console for errors")
-        } else if uses("talosctl", "-n {holder} ") && self.has(holder, ObservedNodeCondition::NodeAccessDown) {
+        } else if uses("talosctl", "-n {holder} ") && self.has_condition(holder, ObservedNodeCondition::NodeAccessDown)
+        {
             Some("The Talos API on {holder} is not responding, so check that node's console for errors")
         } else if (uses("talosctl", "-n ") || uses("talosctl", "-e "))
             && self.is_down_everywhere(ObservedNodeCondition::NodeAccessDown)
         {
             Some("No Talos API is responding, so check the node consoles, and the firewall between defib and the nodes")
         } else if uses("kubectl", "-s https://{address}:")
-            && self.has(self.node, ObservedNodeCondition::ApiserverPortDown)
+            && self.has_condition(self.node, ObservedNodeCondition::ApiserverPortDown)
         {
             Some("The API server on {node} is not responding, so check its logs on the node")
         } else if uses("kubectl", "")
@@ -156,10 +157,10 @@ impl PortAvailability<'_> {
         } else if needs_etcd
             && !has_command(step, "defib", "")
             && !step.contains("{other}")
-            && self.has(self.node, ObservedNodeCondition::EtcdPortDown)
+            && self.has_condition(self.node, ObservedNodeCondition::EtcdPortDown)
         {
             Some("etcd on {node} is not responding, so use another member or get this one running first.")
-        } else if needs_shell && self.has(self.node, ObservedNodeCondition::NodeAccessDown) {
+        } else if needs_shell && self.has_condition(self.node, ObservedNodeCondition::NodeAccessDown) {
             Some("defib cannot reach {node} over SSH, so use the node's console.")
         } else {
             None
@@ -186,7 +187,7 @@ mod tests {
             }
             status.node_metrics.insert(node.to_owned(), metrics);
         }
-        let ports = PortAvailability { status: &status, node: status.node_metrics.keys().next() };
+        let ports = NodeReachability { status: &status, node: status.node_metrics.keys().next() };
         let mut templates = std::collections::BTreeSet::new();
         for environment in ClusterEnvironment::all() {
             for rule in ALL_RULES {
@@ -197,7 +198,10 @@ mod tests {
                 }
             }
         }
-        templates.into_iter().map(|template| (template, ports.adapt_steps(&[template]).concat())).collect()
+        templates
+            .into_iter()
+            .map(|template| (template, ports.avoid_unreachable_services(&[template]).concat()))
+            .collect()
     }
 
     #[test]

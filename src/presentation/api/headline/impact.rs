@@ -116,7 +116,7 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
     let has_slow_apiserver = active_rules
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
-    Some(if super::working_api_evidence(status).is_some() {
+    Some(if super::evidence_against_api_outage(status).is_some() {
         "API requests from some clients may fail"
     } else if no_api || no_quorum || no_vip && writes_or_controllers_down {
         "API requests and pod scheduling fail"

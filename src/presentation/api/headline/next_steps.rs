@@ -8,7 +8,7 @@ use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
 
 use super::activity::playbook_awaiting_recover_command;
-use super::down_ports::{PortAvailability, commands_in, has_command};
+use super::down_ports::{NodeReachability, commands_in, has_command};
 use super::log_quote_step::{step_for_damaged_data, steps_for_quotes, top_log_quote_names_cause};
 use crate::api::{ClusterWithOperatingMode, HealthLevel, blockers};
 
@@ -153,7 +153,7 @@ fn confirmation_and_repair_steps(
     if health_level == HealthLevel::Unknown {
         let from_where = if status.is_own_network_down { " from another host" } else { " manually" };
         steps.push(format!("Check{from_where} whether the API responds: {READYZ_COMMAND}."));
-    } else if super::working_api_evidence(status).is_some() {
+    } else if super::evidence_against_api_outage(status).is_some() {
         steps.push(CHECK_NETWORK_PATH_STEP.to_owned());
     }
     if let Some(run) = status.active_run.as_ref().filter(|run| run.modifies_node)
@@ -292,21 +292,21 @@ pub(in crate::api) fn next_steps_with_templates(
     let address = |node: &str| cluster_and_mode.cluster.node_address(node);
     let node = key.subject.node().map(String::as_str);
     let metrics = key.subject.node().and_then(|node| status.node_metrics.get(node));
-    let ports = PortAvailability { status, node: key.subject.node() };
-    let down_nodes = status.node_metrics.keys().filter(|node| ports.is_node_access_down(node));
+    let reachability = NodeReachability { status, node: key.subject.node() };
+    let down_nodes = status.node_metrics.keys().filter(|node| reachability.is_talos_or_ssh_down(node));
     let down_addresses: Vec<&str> = down_nodes.filter_map(|node| address(node)).collect();
     let mut addresses = cluster_and_mode.cluster.node_addresses.clone();
     addresses.retain(|address| !down_addresses.contains(&address.as_str()));
     let addresses = addresses.join(",");
     let is_healthy_peer = |peer: &&String| {
         node.is_some_and(|node| node != *peer)
-            && ports.down_port_count(peer) == 0
+            && reachability.unreachable_service_count(peer) == 0
             && status
                 .findings
                 .iter()
                 .all(|finding| finding.key.subject.node() != Some(*peer) || !finding.severity.is_outage_or_degraded())
     };
-    let responding_nodes = status.node_metrics.keys().filter(|node| !ports.is_node_access_down(node));
+    let responding_nodes = status.node_metrics.keys().filter(|node| !reachability.is_talos_or_ssh_down(node));
     let worker_values =
         status.workers.as_ref().and_then(|workers| diagnosis::worker_placeholder_values(workers, key.rule_name));
     // The values of a finding about the whole cluster are the same on every node.
@@ -318,7 +318,7 @@ pub(in crate::api) fn next_steps_with_templates(
             .as_ref()
             .or(value_source.map(|metrics| &metrics.next_step_placeholder_values)),
         responding_node_address: responding_nodes
-            .min_by_key(|node| ports.down_port_count(node))
+            .min_by_key(|node| reachability.unreachable_service_count(node))
             .and_then(|node| address(node)),
         healthy_peer_address: status.node_metrics.keys().find(is_healthy_peer).and_then(|node| address(node)),
         ready_node_address: status.api_route.ready_apiserver_nodes.first().and_then(|node| address(node)),
@@ -336,5 +336,5 @@ pub(in crate::api) fn next_steps_with_templates(
         cluster_and_mode.cluster.detected_environment(status),
         &vars,
     );
-    ports.adapt_steps(&templates).iter().map(|step| (step.clone(), vars.render(step))).collect()
+    reachability.avoid_unreachable_services(&templates).iter().map(|step| (step.clone(), vars.render(step))).collect()
 }

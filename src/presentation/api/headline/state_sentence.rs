@@ -66,7 +66,7 @@ pub(super) fn describe_state(
         HealthLevel::Degraded => {
             api_up_text_parts(describe_degradation(status), [describe_redundancy(status), instability_note])
         }
-        HealthLevel::Outage if super::working_api_evidence(status).is_some() => {
+        HealthLevel::Outage if super::evidence_against_api_outage(status).is_some() => {
             HeadlineTextParts::from_statement("defib cannot reach any API server directly")
         }
         HealthLevel::Outage => describe_outage(context, status),

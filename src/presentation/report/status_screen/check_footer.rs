@@ -83,7 +83,7 @@ pub(super) fn lacks_credential(unknown: &UnevaluatedFindingJson) -> bool {
 impl ClusterStateJson {
     /// Returns one line for all faults that cannot be evaluated without another credential. A one-shot check has that
     /// line in its footer instead.
-    pub(super) fn missing_access_hint(&self) -> Option<String> {
+    pub(super) fn missing_credentials_hint(&self) -> Option<String> {
         if self.source == ClusterStateSource::OneShotCheck {
             return None;
         }
@@ -103,7 +103,7 @@ impl ClusterStateJson {
 }
 
 /// Adds one line that says what the missing credentials would add.
-pub(super) fn push_missing_access(report: &CheckReport, page: &mut TerminalPage) {
+pub(super) fn push_missing_credentials(report: &CheckReport, page: &mut TerminalPage) {
     let is_missing = |key: &str| report.missing_credentials.iter().any(|missing| missing.config_key == key);
     if let Some(text) = describe_missing_access(is_missing) {
         page.push_line(&format!("? {text}"));
@@ -124,7 +124,7 @@ pub(super) fn probe_summary(report: &CheckReport) -> String {
 }
 
 /// Adds a line for the risks that a one-shot check could not evaluate, so that they are not mistaken for healthy.
-/// Those that need another credential are covered by [`push_missing_access`].
+/// Those that need another credential are covered by [`push_missing_credentials`].
 pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
     let unchecked: BTreeSet<_> = report
         .state

@@ -78,7 +78,7 @@ impl ClusterStateJson {
     }
 
     /// Adds the differences and the log quotes. The first difference and two quotes outrank the later steps.
-    pub(super) fn push_component_evidence(&self, page: &mut TerminalPage) {
+    pub(super) fn push_differences_and_log_quotes(&self, page: &mut TerminalPage) {
         let rows = [("differs", &self.headline.differences, 1), ("log", &self.headline.log_quotes, 2)];
         for (label, texts, priority_count) in rows {
             let [mut first, mut further] = [(); 2].map(|()| TitledList::without_entry_count("", "further evidence"));

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
 use crate::api::{
-    ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson, is_symptom_without_cause,
+    ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson, rule_only_restates_outage,
 };
 use crate::report::status_screen::CauseTree;
 
@@ -27,7 +27,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     @if let Some(recurrence) = &incident.recurrence_text { ", " (recurrence) }
                 }
             }
-            @let root = Some(&incident.root_cause).filter(|root| !is_symptom_without_cause(&root.finding));
+            @let root = Some(&incident.root_cause).filter(|root| !rule_only_restates_outage(&root.finding));
             (render_trees(state, &incident.findings, root))
         }
         @if !risks.is_empty() {

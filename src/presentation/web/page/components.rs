@@ -29,8 +29,8 @@ pub(super) fn format_date(unix_ms: i64) -> String {
 }
 
 /// Renders how long ago `unix_ms` was. The text is left empty if the page's script keeps it up to date.
-pub(super) fn render_time_ago(unix_ms: i64, timestamps: PageTimestamps, is_updated_by_script: bool) -> Markup {
-    let text = if is_updated_by_script {
+pub(super) fn render_time_ago(unix_ms: i64, timestamps: PageTimestamps, is_live_update: bool) -> Markup {
+    let text = if is_live_update {
         String::new()
     } else {
         format_whole_seconds(saturating_duration_between(unix_ms, timestamps.evaluated_at_ms))

@@ -24,7 +24,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             @if let Some(since) = unhealthy_since_ms {
                 p.since {
                     span.screen-reader-only { "For " }
-                    (components::render_time_ago(since, ctx.timestamps, ctx.is_updated_by_script))
+                    (components::render_time_ago(since, ctx.timestamps, ctx.is_live_update))
                     span.screen-reader-only { ", " }
                     span.from { "since " (components::render_time(since)) }
                 }

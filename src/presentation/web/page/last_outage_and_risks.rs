@@ -33,7 +33,7 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) ->
         return fact_card(HEADING, &html! { "None" }, &html! { "No outages recorded." });
     };
     let value = html! {
-        "Started " (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.is_updated_by_script)) " ago"
+        "Started " (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.is_live_update)) " ago"
         @if report.outage_duration_ms > 0 {
             ", lasted " (components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms)))
         }

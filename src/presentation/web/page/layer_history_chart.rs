@@ -87,7 +87,7 @@ fn span_ms(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> i64 {
 fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> Markup {
     let span_ms = span_ms(ctx, rows);
     let as_of_ms = ctx.timestamps.evaluated_at_ms;
-    let lag_ms = if ctx.is_updated_by_script {
+    let lag_ms = if ctx.is_live_update {
         as_of_ms.rem_euclid(ADVANCE_INTERVAL_MS.min(span_ms / MIN_ADVANCES_PER_WINDOW))
     } else {
         0

@@ -50,7 +50,7 @@ fn section(
     cluster_summaries: &[ClusterSummary],
     daily_uptime: &DailyUptimeByCluster,
     timestamps: PageTimestamps,
-    is_updated_by_script: bool,
+    is_live_update: bool,
 ) -> Markup {
     let mut sorted: Vec<&ClusterSummary> = cluster_summaries.iter().collect();
     sorted
@@ -61,7 +61,7 @@ fn section(
             ul.overview {
                 @for summary in sorted {
                     li class=(summary.level) {
-                        (cluster_row(summary, daily_uptime.get(&summary.name), timestamps, is_updated_by_script))
+                        (cluster_row(summary, daily_uptime.get(&summary.name), timestamps, is_live_update))
                     }
                 }
             }
@@ -73,7 +73,7 @@ fn cluster_row(
     cluster_summary: &ClusterSummary,
     recent_days: Option<&Vec<DailyUptime>>,
     timestamps: PageTimestamps,
-    is_updated_by_script: bool,
+    is_live_update: bool,
 ) -> Markup {
     let unhealthy_since = if cluster_summary.level == HealthLevel::Healthy { None } else { cluster_summary.since_ms };
     html! {
@@ -93,7 +93,7 @@ fn cluster_row(
             @if let Some(since) = unhealthy_since {
                 span.since {
                     span.screen-reader-only { "for " }
-                    (components::render_time_ago(since, timestamps, is_updated_by_script))
+                    (components::render_time_ago(since, timestamps, is_live_update))
                 }
             }
             @if let Some(recent_days) = recent_days {

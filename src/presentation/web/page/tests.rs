@@ -236,7 +236,7 @@ fn with_page_context<T>(
         node_log_links: &[],
         cluster_summaries: &cluster_summaries,
         can_submit_commands: true,
-        is_updated_by_script: false,
+        is_live_update: false,
         form_token: None,
         form_result_message: None,
     })
@@ -757,7 +757,7 @@ fn live_sections_are_stable_and_contain_no_token() {
         with_page_context(&prod_cluster(), Some(&status), &sample_journal_rows(), Duration::ZERO, |ctx| {
             let timestamps = PageTimestamps { evaluated_at_ms: NOW_MS + seconds * 1_000, ..ctx.timestamps };
             render_cluster_page_update(&ClusterPageContext {
-                is_updated_by_script: true,
+                is_live_update: true,
                 timestamps,
                 form_token: Some(&token),
                 ..ctx

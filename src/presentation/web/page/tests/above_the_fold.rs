@@ -106,12 +106,8 @@ fn new_or_short_outage_has_a_visible_bar() {
         |ago_s: i64, etcd| RecordRow::from_columns(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
     let width = |status: &ClusterStatus, rows: &[RecordRow], history_window| {
         let render = |ctx: ClusterPageContext<'_>| {
-            layer_history_chart::render_section(&ClusterPageContext {
-                history_window,
-                is_updated_by_script: true,
-                ..ctx
-            })
-            .into_string()
+            layer_history_chart::render_section(&ClusterPageContext { history_window, is_live_update: true, ..ctx })
+                .into_string()
         };
         let chart_html = with_page_context(&prod_cluster(), Some(status), rows, Duration::ZERO, render);
         let bar = chart_html.split_once("<rect class=\"outage\"").expect(&chart_html).1;
