@@ -223,7 +223,7 @@ async fn run_loop(
         engine_driver: mut driver,
         _servers,
     } = AssembledDaemon::new(daemon_inputs, make_backend)?;
-    driver.io.append_to_journal(startup.configured_machines_batch);
+    driver.io.append_to_journal(startup.configured_nodes_journal_batch);
     log_receiver::move_renamed_log_dirs(&ReceivedLogsRoot::in_journal_dir(&config.journal_dir), &startup.renames);
     spawn_heartbeat_task(&config, missing_journal_reason.is_none());
     driver.io.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
@@ -378,7 +378,7 @@ async fn run_until_exit(
         }
         for event in &mut pending {
             metrics::record_engine_event(event);
-            driver.handle_machine_identity(event, || config_manager.engine_settings(), clock.now());
+            driver.record_node_identity_from_event(event, || config_manager.engine_settings(), clock.now());
         }
     }
 }

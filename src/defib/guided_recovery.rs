@@ -35,14 +35,14 @@ pub(crate) enum RecoveryError {
     #[error("cannot use {}", .0.display())]
     LocalFile(PathBuf, #[source] io::Error),
     #[error(transparent)]
-    Local(NodeScriptError),
+    LocalSpawnOrIo(NodeScriptError),
 }
 
 impl RecoveryError {
     /// Returns a conversion that names the node, unless the failure was on this host.
     fn for_node(node: &str) -> impl Fn(NodeScriptError) -> RecoveryError + Copy {
         move |source| match source {
-            NodeScriptError::Spawn(_) | NodeScriptError::LocalIo(_) => RecoveryError::Local(source),
+            NodeScriptError::Spawn(_) | NodeScriptError::LocalIo(_) => RecoveryError::LocalSpawnOrIo(source),
             _ => RecoveryError::Node { node: node.to_owned(), source },
         }
     }
@@ -83,21 +83,25 @@ pub(crate) struct AdminSshAccess<'a> {
 }
 
 impl AdminSshAccess<'_> {
-    fn wait_for<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
+    fn retry_until_timeout<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
         retry(self.timeout, attempt)
     }
 
     /// Checks that each named lease is renewed, and that the API server at its address is ready.
-    fn verify_leases<'n>(&self, namespace: &str, leases: impl Iterator<Item = (&'n str, IpAddr)>) -> Result<()> {
+    fn verify_leases_are_renewed<'n>(
+        &self,
+        namespace: &str,
+        leases: impl Iterator<Item = (&'n str, IpAddr)>,
+    ) -> Result<()> {
         let read = |(name, address): (&str, IpAddr)| {
             let node = self.cluster.nodes.iter().find(|node| node.address == address);
             let node_name = node.map_or_else(|| address.to_string(), |node| node.name.clone());
             lease_renewal_time(&self.login, address, namespace, name).map_err(RecoveryError::for_node(&node_name))
         };
-        let first_times = leases.map(|lease| Ok((lease, self.wait_for(|| read(lease))?)));
+        let first_times = leases.map(|lease| Ok((lease, self.retry_until_timeout(|| read(lease))?)));
         for (lease, first_time) in first_times.collect::<Result<Vec<_>>>()? {
             let not_renewed = || VerificationFailure::LeaseNotRenewed(format!("{namespace}/{}", lease.0)).into();
-            self.wait_for(|| if read(lease)? == first_time { Err(not_renewed()) } else { Ok(()) })?;
+            self.retry_until_timeout(|| if read(lease)? == first_time { Err(not_renewed()) } else { Ok(()) })?;
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ pub(super) struct PauseAndLimitStore {
     ages_computed_at: ClockReading,
     known_nodes: Vec<KnownNode>,
     /// Whether `known_nodes` has a host name or UUID that the journal lacks.
-    has_unsaved_machine_identities: bool,
+    has_unsaved_node_identities: bool,
     /// When the current iteration of the engine's main loop began.
     pub(super) iteration_started_at: ClockReading,
 }
@@ -47,7 +47,7 @@ impl PauseAndLimitStore {
             saved,
             ages_computed_at: now,
             known_nodes,
-            has_unsaved_machine_identities: false,
+            has_unsaved_node_identities: false,
             iteration_started_at: now,
         }
     }
@@ -110,10 +110,10 @@ impl PauseAndLimitStore {
     /// Returns the Unix time in milliseconds and the configured machines, if any has reported a host name or UUID that
     /// is not yet journaled.
     pub(super) fn take_unsaved_node_identities(&mut self) -> Option<(i64, Vec<KnownNode>)> {
-        if !self.has_unsaved_machine_identities {
+        if !self.has_unsaved_node_identities {
             return None;
         }
-        self.has_unsaved_machine_identities = false;
+        self.has_unsaved_node_identities = false;
         Some(self.timestamp_and_configured_machines(self.iteration_started_at))
     }
 

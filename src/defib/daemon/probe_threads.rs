@@ -51,7 +51,7 @@ impl ProbeThreads {
     }
 
     /// Starts the threads that this many clusters need. If that fails, the clusters share fewer threads.
-    pub(super) fn grow_for(&mut self, cluster_count: usize) {
+    pub(super) fn spawn_enough_for_clusters(&mut self, cluster_count: usize) {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         for _ in self.others.len() + 1..cluster_count.div_ceil(CLUSTERS_PER_THREAD).min(cores) {
             match ProbeThread::start() {
@@ -76,9 +76,9 @@ mod tests {
     fn spreads_many_clusters_evenly_over_all_cores() {
         let cores = std::thread::available_parallelism().unwrap().get();
         let mut threads = ProbeThreads::start().unwrap();
-        threads.grow_for(CLUSTERS_PER_THREAD);
+        threads.spawn_enough_for_clusters(CLUSTERS_PER_THREAD);
         assert_eq!(threads.others.len(), 0);
-        threads.grow_for(usize::MAX);
+        threads.spawn_enough_for_clusters(usize::MAX);
         assert_eq!(threads.others.len() + 1, cores);
         let _clusters: Vec<_> = (0..3 * cores).map(|_| threads.least_used()).collect();
         assert!(threads.others.iter().chain([&threads.first]).all(|thread| Arc::strong_count(thread) == 4));

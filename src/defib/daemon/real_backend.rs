@@ -101,7 +101,7 @@ impl RealClusterBackend {
 
     /// Applies a new configuration. Unchanged probes keep running.
     pub(super) fn reconfigure(&mut self, config: &Config) {
-        self.probes.threads.grow_for(config.clusters.len());
+        self.probes.threads.spawn_enough_for_clusters(config.clusters.len());
         {
             // Dropping a client may need a runtime.
             let first_thread = Arc::clone(self.probes.threads.first());

@@ -16,7 +16,7 @@ pub(super) struct DaemonStartupState {
     pub(super) journal: Result<Journal, JournalError>,
     pub(super) pauses_and_limits: PauseAndLimitStore,
     /// Writes the configured machines to the journal. `pauses_and_limits` already has them.
-    pub(super) configured_machines_batch: WriteBatch,
+    pub(super) configured_nodes_journal_batch: WriteBatch,
     /// The renames since the previous process's configuration.
     pub(super) renames: RenamesRecordBody,
     /// The steps that were in progress when an earlier process exited.
@@ -53,12 +53,12 @@ impl DaemonStartupState {
         clock: Clock,
     ) -> DaemonStartupState {
         let mut pauses_and_limits = PauseAndLimitStore::new(saved, previously_monitored_nodes, clock.now());
-        let (renames, configured_machines_batch) = pauses_and_limits.apply_config(config, clock.now());
+        let (renames, configured_nodes_journal_batch) = pauses_and_limits.apply_config(config, clock.now());
         DaemonStartupState {
             clock,
             journal,
             pauses_and_limits,
-            configured_machines_batch,
+            configured_nodes_journal_batch,
             renames,
             interrupted_steps: Vec::new(),
             unfinished_runs: Vec::new(),

@@ -93,7 +93,7 @@ impl<'a> ReissuePlan<'a> {
         for NodeReissue { node, certificates, .. } in &self.nodes {
             let script = NodeCertificateScript::new(&access.login, node.address);
             for state in certificates.iter().filter(|state| state.kind != NodeCertificateKind::KubeletClient) {
-                access.wait_for(|| {
+                access.retry_until_timeout(|| {
                     if script.serves_on_disk_certificate(state.kind).map_err(RecoveryError::for_node(&node.name))? {
                         return Ok(());
                     }
@@ -103,9 +103,12 @@ impl<'a> ReissuePlan<'a> {
             }
         }
         let node_leases = self.nodes.iter().map(|entry| (entry.kubernetes_name.as_str(), entry.node.address));
-        access.verify_leases(NODE_LEASE_NAMESPACE, node_leases)?;
+        access.verify_leases_are_renewed(NODE_LEASE_NAMESPACE, node_leases)?;
         let addresses = self.nodes.iter().map(|entry| entry.node.address).cycle();
-        access.verify_leases("kube-system", ["kube-controller-manager", "kube-scheduler"].into_iter().zip(addresses))
+        access.verify_leases_are_renewed(
+            "kube-system",
+            ["kube-controller-manager", "kube-scheduler"].into_iter().zip(addresses),
+        )
     }
 }
 

@@ -82,7 +82,7 @@ impl<'a> ConfigRevert<'a> {
         }
     }
 
-    pub(crate) fn check(&self) -> std::result::Result<(), Refusal> {
+    pub(crate) fn check_preconditions(&self) -> std::result::Result<(), Refusal> {
         let component = &self.component;
         let name = component.name.clone();
         if let Some(setting) =
@@ -112,13 +112,13 @@ impl<'a> ConfigRevert<'a> {
         if current.component.diff_lines != self.component.diff_lines {
             return Err(Refusal::PlanOutdated.into());
         }
-        current.check()?;
+        current.check_preconditions()?;
         self.script().revert(&self.component).map_err(RecoveryError::for_node(&self.node.name))
     }
 
     /// Calls `on_ready` when the component first becomes ready.
     pub(crate) fn verify(&self, on_ready: impl FnOnce()) -> Result<()> {
-        let first_start_time = self.access.wait_for(|| self.start_time_if_ready())?;
+        let first_start_time = self.access.retry_until_timeout(|| self.start_time_if_ready())?;
         on_ready();
         let ready_at = Instant::now();
         while ready_at.elapsed() < VERIFICATION_TIME {

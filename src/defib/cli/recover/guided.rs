@@ -69,6 +69,8 @@ fn report_error(error: &RecoveryError) -> CliExit {
         | RecoveryError::RevertRefused(_)
         | RecoveryError::NotConfirmed => CliExit::Blocked,
         RecoveryError::NotVerified(_) => CliExit::Failure,
-        RecoveryError::Node { .. } | RecoveryError::LocalFile(..) | RecoveryError::Local(_) => CliExit::StateUnknown,
+        RecoveryError::Node { .. } | RecoveryError::LocalFile(..) | RecoveryError::LocalSpawnOrIo(_) => {
+            CliExit::StateUnknown
+        }
     }
 }

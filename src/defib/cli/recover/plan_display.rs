@@ -19,7 +19,7 @@ use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
 use super::RecoverOutcome;
-use super::repair_offers;
+use super::applicable_manual_repairs;
 use crate::cli::CliExit;
 
 /// Returns the lines that say why the daemon does not act, which run awaits approval, and whether the VIP is bypassed.
@@ -217,7 +217,7 @@ pub(crate) fn would_help_if_unblocked(plan: &RecoverPlanJson) -> bool {
 }
 
 /// Returns whether the check of two sources is the plan's only blocker that does not clear with time.
-pub(super) fn needs_only_failure_confirmation(plan: &RecoverPlanJson) -> bool {
+pub(super) fn needs_only_node_declared_failed(plan: &RecoverPlanJson) -> bool {
     let lasting = plan.blockers.iter().filter(|blocker| blocker.unblock_category != UnblockCategory::TimePasses);
     let checks = Vec::from_iter(lasting.map(|blocker| blocker.safety_check_name.as_str()));
     // A leadership transfer is blocked while the reboot that it prepares lacks a source.
@@ -261,7 +261,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[Recove
             );
             RecoverOutcome::unknown(text)
         }
-        ([], _) if !repair_offers(state).is_empty() => RecoverOutcome::blocked(
+        ([], _) if !applicable_manual_repairs(state).is_empty() => RecoverOutcome::blocked(
             "a repair that changes data, certificates or configuration runs only if you request it explicitly; no \
              changes were made",
         ),

@@ -76,7 +76,7 @@ impl RecoverSession<'_> {
             Ok(diagnosis) => diagnosis,
             Err(error) => return self.report_daemon_unreachable(&error),
         };
-        if self.args.is_admin_login_repair() {
+        if self.args.is_repair_via_operator_ssh() {
             return super::talos_steps::run(self.args, self.cluster, &initial.cluster_state).await;
         }
         let mut progress = RecoverProgress::default();
@@ -177,7 +177,7 @@ impl RecoverSession<'_> {
     /// Suggests `--declare-failed` for the plans that it would unblock, according to a preview with that flag.
     async fn suggest_failure_declarations(&self, plans: &[RecoverPlanJson]) {
         let blocked_plans: Vec<_> =
-            plans.iter().filter(|plan| plan_display::needs_only_failure_confirmation(plan)).collect();
+            plans.iter().filter(|plan| plan_display::needs_only_node_declared_failed(plan)).collect();
         if blocked_plans.is_empty() || self.args.output != OutputFormat::Text {
             return;
         }

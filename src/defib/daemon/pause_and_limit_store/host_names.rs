@@ -19,7 +19,7 @@ impl PauseAndLimitStore {
     pub(in crate::daemon) fn replace_hostname_with_node_name(&mut self, event: &mut EngineEvent) {
         let EngineEvent::ProbeCompleted(observation) = event else { return };
         let Some(index) = apply_node_name(&mut self.known_nodes, observation) else { return };
-        self.has_unsaved_machine_identities = true;
+        self.has_unsaved_node_identities = true;
         if let Some(KnownNode { cluster, node_name: node, host_name: Some(host_name), .. }) =
             self.known_nodes.get(index)
             && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() })

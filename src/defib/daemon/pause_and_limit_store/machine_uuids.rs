@@ -19,7 +19,7 @@ use crate::engine_driver::EngineDriver;
 
 impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
     /// Processes an observation that identifies a node's machine. `settings` returns the current settings.
-    pub(in crate::daemon) fn handle_machine_identity(
+    pub(in crate::daemon) fn record_node_identity_from_event(
         &mut self,
         event: &mut EngineEvent,
         settings: impl FnOnce() -> FleetSettings,
@@ -57,7 +57,7 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
             last_run,
         );
         if renames.is_empty() {
-            pauses_and_limits.has_unsaved_machine_identities = true;
+            pauses_and_limits.has_unsaved_node_identities = true;
             return;
         }
         let batch = pauses_and_limits.transfer_pauses_and_limits(&renames, now);
@@ -124,7 +124,7 @@ mod tests {
                 format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{extra_cluster}");
             let config = UnvalidatedConfig::new(&dir.join("defib.yaml"), &text).into_validated().unwrap();
             let clock = Clock::start();
-            let DaemonStartupState { journal, mut pauses_and_limits, configured_machines_batch, .. } =
+            let DaemonStartupState { journal, mut pauses_and_limits, configured_nodes_journal_batch, .. } =
                 DaemonStartupState::load_from_journal(&config, clock).unwrap();
             let settings = engine_settings_from_config::engine_settings(&config, Vec::new());
             let saved = pauses_and_limits.saved_state_at(clock.now()).clone();
@@ -133,7 +133,7 @@ mod tests {
             let (ack_tx, _) = mpsc::channel(1);
             let (written_record_tx, _) = std::sync::mpsc::sync_channel(0);
             let io = DaemonEngineIo::new(journal, ack_tx, NoopBackend, hub, written_record_tx, None, pauses_and_limits);
-            io.append_to_journal(configured_machines_batch);
+            io.append_to_journal(configured_nodes_journal_batch);
             TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), io), config, clock }
         }
 
@@ -149,7 +149,7 @@ mod tests {
                 finished_at: now.monotonic,
                 outcome,
             });
-            self.driver.handle_machine_identity(
+            self.driver.record_node_identity_from_event(
                 &mut event,
                 || engine_settings_from_config::engine_settings(&self.config, Vec::new()),
                 now,

@@ -71,18 +71,22 @@ impl PlanExecution<'_> {
                 self.apply(source, EtcdNodeChange::PrepareRestore { copy, cluster_token, revision_bump })
             }
             RecoveryStep::StopControlPlane => self.stop_or_cancel(),
-            RecoveryStep::RemoveMember { member_id } => self.access.wait_for(|| self.remove_member(*member_id)),
+            RecoveryStep::RemoveMember { member_id } => {
+                self.access.retry_until_timeout(|| self.remove_member(*member_id))
+            }
             RecoveryStep::MoveDataAside => self.apply_to_changed_nodes(EtcdNodeChange::MoveDataAside {
                 directory_name: &self.plan.old_data_dir_name(),
             }),
             RecoveryStep::StartRestoredEtcd { revision, key_count } => self.start_restored_etcd(*revision, *key_count),
-            RecoveryStep::JoinMember(node) => self.access.wait_for(|| self.join_member(node)),
+            RecoveryStep::JoinMember(node) => self.access.retry_until_timeout(|| self.join_member(node)),
             RecoveryStep::StartControlPlane(node) => self.apply(node, EtcdNodeChange::StartControlPlane),
             RecoveryStep::Verify => {
                 let nodes = self.plan.changed_nodes.iter();
-                self.access
-                    .verify_leases(NODE_LEASE_NAMESPACE, nodes.map(|node| (node.member_name.as_str(), node.address)))?;
-                self.access.wait_for(|| self.verify_members(&Vec::from_iter(self.plan.all_nodes().cloned())))
+                self.access.verify_leases_are_renewed(
+                    NODE_LEASE_NAMESPACE,
+                    nodes.map(|node| (node.member_name.as_str(), node.address)),
+                )?;
+                self.access.retry_until_timeout(|| self.verify_members(&Vec::from_iter(self.plan.all_nodes().cloned())))
             }
         }
     }
@@ -96,7 +100,7 @@ impl PlanExecution<'_> {
     }
 
     /// Returns a complete report of a member that has quorum.
-    fn describe_serving_member(&self, node: &PlannedNode) -> Result<MemberReport> {
+    fn query_serving_member(&self, node: &PlannedNode) -> Result<MemberReport> {
         let report = self.access.on_node(node, |node| node.query_member_report())?;
         if !report.has_quorum || report.status.is_none() || report.members.is_empty() {
             return Err(VerificationFailure::NotServing(node.name.clone()).into());
@@ -150,7 +154,7 @@ impl PlanExecution<'_> {
 
     fn remove_member(&self, member_id: u64) -> Result<()> {
         let source = &self.plan.source;
-        if self.describe_serving_member(source)?.members.iter().any(|member| member.id == member_id) {
+        if self.query_serving_member(source)?.members.iter().any(|member| member.id == member_id) {
             self.apply(source, EtcdNodeChange::RemoveMember(member_id))?;
         }
         // A CORRUPT alarm persists after its member is removed.
@@ -161,8 +165,9 @@ impl PlanExecution<'_> {
         let source = &self.plan.source;
         self.apply(source, EtcdNodeChange::StartRestoredEtcd)?;
         // The database contains the alarms of the old cluster.
-        self.access.wait_for(|| self.apply(source, EtcdNodeChange::DisarmAlarms))?;
-        let actual = self.access.wait_for(|| self.access.on_node(source, |node| node.count_keys_at(revision)))?;
+        self.access.retry_until_timeout(|| self.apply(source, EtcdNodeChange::DisarmAlarms))?;
+        let actual =
+            self.access.retry_until_timeout(|| self.access.on_node(source, |node| node.count_keys_at(revision)))?;
         match key_count {
             // An earlier revision bump leaves a record with an empty key, which only etcdutl counts.
             Some(expected) if !matches!(expected.checked_sub(actual), Some(0 | 1)) => {
@@ -175,10 +180,10 @@ impl PlanExecution<'_> {
     /// Continues from whatever the member list shows. A learner has no vote, so a failed join cannot cost quorum.
     fn join_member(&self, node: &PlannedNode) -> Result<()> {
         let source = &self.plan.source;
-        let mut report = self.describe_serving_member(source)?;
+        let mut report = self.query_serving_member(source)?;
         if report.find_member(&node.peer_url).is_none() {
             self.apply(source, EtcdNodeChange::AddLearner { name: &node.member_name, peer_url: &node.peer_url })?;
-            report = self.describe_serving_member(source)?;
+            report = self.query_serving_member(source)?;
         }
         let joining =
             report.find_member(&node.peer_url).ok_or_else(|| VerificationFailure::NotListed(node.name.clone()))?;
@@ -193,13 +198,13 @@ impl PlanExecution<'_> {
             }
             self.apply(source, EtcdNodeChange::PromoteMember(joining.id))?;
         }
-        self.describe_serving_member(node).map(drop)
+        self.query_serving_member(node).map(drop)
     }
 
     fn verify_members(&self, nodes: &[PlannedNode]) -> Result<()> {
-        let expected = self.describe_serving_member(&self.plan.source)?;
+        let expected = self.query_serving_member(&self.plan.source)?;
         for node in nodes {
-            let report = self.describe_serving_member(node)?;
+            let report = self.query_serving_member(node)?;
             if report.cluster_id() != expected.cluster_id() || report.members != expected.members {
                 return Err(VerificationFailure::MembershipDiffers.into());
             }

@@ -52,7 +52,7 @@ impl AdminSshAccess<'_> {
         for node in &nodes {
             match test_login(&self.login, node.address) {
                 Err(NodeScriptError::Unreachable(_)) if !self.responds_over_tcp(node) => {}
-                Err(error @ NodeScriptError::Spawn(_)) => return Err(RecoveryError::Local(error)),
+                Err(error @ NodeScriptError::Spawn(_)) => return Err(RecoveryError::LocalSpawnOrIo(error)),
                 _ => return Err(Refusal::NotPoweredOff(node.name.clone()).into()),
             }
         }
@@ -119,7 +119,7 @@ impl AdminSshAccess<'_> {
         let proof = healthy.prove_damage(&target, &hashes)?;
         let member_id = healthy.member_id_of(&target);
         let unchanged_nodes = healthy.nodes.iter().map(|node| node.identity.clone()).collect();
-        let source = healthy.source.identity.clone();
+        let source = healthy.reference_member.identity.clone();
         Ok((RecoveryPlan::for_replacement(target.identity, member_id, source, unchanged_nodes), proof))
     }
 

@@ -163,7 +163,7 @@ pub(crate) fn newest_revision(nodes: &[InspectedNode]) -> u64 {
 /// The members that keep running while another one is replaced.
 pub(crate) struct HealthyMembers<'a> {
     /// The first of `nodes`.
-    pub(crate) source: &'a InspectedNode,
+    pub(crate) reference_member: &'a InspectedNode,
     pub(crate) nodes: Vec<&'a InspectedNode>,
 }
 
@@ -171,8 +171,8 @@ impl<'a> HealthyMembers<'a> {
     /// Checks that every member except the target serves, and that they keep quorum without it.
     pub(crate) fn find(target: &InspectedNode, others: &'a [InspectedNode]) -> Result<HealthyMembers<'a>, Refusal> {
         let nodes = Vec::from_iter(others.iter().filter(|node| node.state.report.has_quorum));
-        let source = *nodes.first().ok_or_else(|| Refusal::NoQuorumWithout(target.name()))?;
-        let report = &source.state.report;
+        let reference_member = *nodes.first().ok_or_else(|| Refusal::NoQuorumWithout(target.name()))?;
+        let report = &reference_member.state.report;
         for node in &nodes {
             if node.state.report.status.is_none() || node.state.report.find_member(&node.identity.peer_url).is_none() {
                 return Err(Refusal::OtherMemberUnhealthy(node.name()));
@@ -189,26 +189,27 @@ impl<'a> HealthyMembers<'a> {
         if nodes.len() * 2 <= report.members.iter().filter(|member| !member.is_learner).count() {
             return Err(Refusal::NoQuorumWithout(target.name()));
         }
-        let healthy = HealthyMembers { source, nodes };
+        let healthy = HealthyMembers { reference_member, nodes };
         let mut outsiders = others.iter().chain([target]).filter(|node| !healthy.is_in_cluster(node));
-        match outsiders.find(|node| node.state.revision() > source.state.revision()) {
+        match outsiders.find(|node| node.state.revision() > reference_member.state.revision()) {
             Some(node) => Err(Refusal::NewerDataOutside(node.name())),
             None => Ok(healthy),
         }
     }
 
     pub(crate) fn member_id_of(&self, node: &InspectedNode) -> Option<u64> {
-        self.source.state.report.find_member(&node.identity.peer_url).map(|member| member.id)
+        self.reference_member.state.report.find_member(&node.identity.peer_url).map(|member| member.id)
     }
 
     pub(crate) fn is_in_cluster(&self, node: &InspectedNode) -> bool {
         let report = &node.state.report;
         let cluster_id = report.cluster_id();
         // Without data, kubeadm's first node starts a cluster of its own, with the original cluster ID.
-        let serves_alone = report.has_quorum && report.members.len() == 1 && node.identity != self.source.identity;
+        let serves_alone =
+            report.has_quorum && report.members.len() == 1 && node.identity != self.reference_member.identity;
         !serves_alone
             && self.member_id_of(node).is_some()
-            && (cluster_id.is_none() || cluster_id == self.source.state.report.cluster_id())
+            && (cluster_id.is_none() || cluster_id == self.reference_member.state.report.cluster_id())
     }
 
     /// `hashes` are those of `self.nodes`, followed by the target's if it serves. All are for the same revisions.

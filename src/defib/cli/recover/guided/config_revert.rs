@@ -32,7 +32,7 @@ pub(super) fn run(
     if !revert.other_failing_components.is_empty() {
         print_wrapped_text(&format!("Also failing: {}.", join_with_and(&revert.other_failing_components)));
     }
-    revert.check()?;
+    revert.check_preconditions()?;
     print_plan(&revert.component, node);
     if args.dry_run {
         return Ok(CliExit::Success);

@@ -80,7 +80,7 @@ fn make_plan(args: &RecoverArgs, access: &AdminSshAccess<'_>) -> Result<Recovery
     print_error("… inspecting etcd on each node");
     if let Some(node) = &args.replace_etcd_member {
         let (plan, proof) = access.plan_replacement(node)?;
-        print_wrapped_lines([etcd_plan_text::describe_proof(node, proof)].into_iter());
+        print_wrapped_lines([etcd_plan_text::describe_proof_of_damage(node, proof)].into_iter());
         return Ok(plan);
     }
     let nodes = access.inspect_for_restore(&args.declared_failed_nodes)?;

@@ -47,7 +47,7 @@ pub(super) fn node_lines(nodes: &[InspectedNode]) -> Vec<String> {
     lines
 }
 
-pub(super) fn describe_proof(node: &str, proof: ProofOfDamage) -> String {
+pub(super) fn describe_proof_of_damage(node: &str, proof: ProofOfDamage) -> String {
     let evidence = match proof {
         ProofOfDamage::NotAMember => format!("etcd on {node} is not a member of the running cluster"),
         ProofOfDamage::HashDiffers => format!("The data hash of etcd on {node} differs from that of all other members"),
