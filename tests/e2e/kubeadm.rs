@@ -27,7 +27,7 @@ mod ssh_restarts;
 mod ssh_setup;
 mod ssh_watch;
 
-use crate::support::repair_rounds;
+use crate::support::repair_test_repetitions;
 use cluster::KubeadmCluster;
 pub(crate) use log_quotes::{quotes_component_logs, quotes_more_component_logs};
 
@@ -113,7 +113,7 @@ pub(crate) fn diagnoses_outages_over_ssh() {
 pub(crate) fn repairs_over_ssh() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_repairs(cluster);
-        for _ in repair_rounds() {
+        for _ in repair_test_repetitions() {
             cluster.with_new_daemon(|daemon| {
                 ssh_repairs::three_services_fail(cluster);
                 let expected = ["restart-containerd cp2", "start-haproxy cp1", "start-keepalived cp3"];
@@ -129,7 +129,7 @@ pub(crate) fn repairs_over_ssh() {
 pub(crate) fn restarts_hung_vip_services() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_repairs(cluster);
-        for _ in repair_rounds() {
+        for _ in repair_test_repetitions() {
             cluster.with_new_daemon(|daemon| ssh_repairs::haproxy_hangs(cluster, daemon));
             cluster.with_new_daemon(|daemon| ssh_repairs::keepalived_hangs(cluster, daemon));
         }
@@ -141,11 +141,11 @@ pub(crate) fn restarts_hung_vip_services() {
 pub(crate) fn repairs_etcd_members() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_every_playbook(cluster);
-        for _ in repair_rounds() {
+        for _ in repair_test_repetitions() {
             cluster.with_new_daemon(|daemon| ssh_etcd_repairs::member_hangs(cluster, daemon));
         }
         ssh_etcd_repairs::shorten_wait_for_learners(cluster);
-        for _ in repair_rounds() {
+        for _ in repair_test_repetitions() {
             ssh_etcd_repairs::learner_is_never_promoted(cluster);
         }
     });
@@ -184,7 +184,7 @@ pub(crate) fn restarts_stale_apiservers() {
         for node in defib_lab::LabNode::CONTROL_PLANES {
             cluster.copy_to_node(node, &cluster.lab.layout().binary_symlink("etcdutl"), "/usr/bin/etcdutl");
         }
-        for round in repair_rounds() {
+        for round in repair_test_repetitions() {
             cluster.with_new_daemon(|daemon| ssh_etcd_repairs::restore_with_apiservers_running(cluster, daemon, round));
         }
     });
@@ -193,7 +193,7 @@ pub(crate) fn restarts_stale_apiservers() {
 pub(crate) fn announces_vip() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_every_playbook(cluster);
-        for _ in repair_rounds() {
+        for _ in repair_test_repetitions() {
             cluster.with_new_daemon(|daemon| ssh_repairs::arp_entry_is_stale(cluster, daemon));
         }
     });
@@ -204,7 +204,7 @@ fn repeat_repair(prepare: fn(&KubeadmCluster), repair: fn(&KubeadmCluster)) {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_every_playbook(cluster);
         prepare(cluster);
-        repair_rounds().for_each(|_| repair(cluster));
+        repair_test_repetitions().for_each(|_| repair(cluster));
     });
 }
 
@@ -231,17 +231,17 @@ pub(crate) fn starts_kubelet() {
 
 pub(crate) fn reissues_certificates() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
-        for round in repair_rounds() {
+        for round in repair_test_repetitions() {
             certificate_reissue::certificates_are_copied(cluster, round);
             certificate_reissue::kubelet_certificates_expire(cluster, round);
         }
-        certificate_reissue::printed_undo_works(cluster);
+        certificate_reissue::printed_undo_commands_work(cluster);
     });
 }
 
 pub(crate) fn reverts_configuration() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
-        config_revert::saves_only_proven_files(cluster);
+        config_revert::backs_up_only_known_good_config(cluster);
         config_revert::reverts_each_component(cluster);
         config_revert::refuses_unsafe_reverts(cluster);
         ssh_setup::uninstall(cluster);
@@ -263,7 +263,7 @@ pub(crate) fn renews_certificates() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_certificates::relax_etcd_startup_probe(cluster);
         ssh_repairs::allow_every_playbook(cluster);
-        for round in repair_rounds() {
+        for round in repair_test_repetitions() {
             ssh_certificates::renews_after_expiry(cluster, round);
         }
         ssh_certificates::renews_before_expiry(cluster);
@@ -299,7 +299,7 @@ pub(crate) fn monitors_healthy_nodes_over_ssh() {
             ssh_watch::measure_node_cpu_usage(cluster);
             ssh_watch::measure_detection_times(cluster, daemon);
         });
-        cluster.with_new_daemon(|_| ssh_faults::services_stop_without_effect(cluster));
+        cluster.with_new_daemon(|_| ssh_faults::services_stop_but_api_stays_up(cluster));
         ssh_setup::bad_responses_are_only_a_risk(cluster);
         ssh_setup::broken_access_is_only_a_risk(cluster);
         ssh_setup::new_hostname_needs_new_installation(cluster);

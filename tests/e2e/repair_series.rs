@@ -8,12 +8,12 @@ mod round;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::{LabComponent, LabFault};
 
-use crate::support::{E2eContext, repair_rounds};
-use round::{Round, StartedBy};
+use crate::support::{E2eContext, repair_test_repetitions};
+use round::{RepairRound, StartedBy};
 
 /// The daemon starts the first repair, after every delay. The operator starts the others, which saves those minutes.
 fn repeat(e2e: &E2eContext, test: impl Fn(StartedBy)) {
-    for number in repair_rounds() {
+    for number in repair_test_repetitions() {
         test(if number == 1 { StartedBy::Daemon } else { StartedBy::Operator });
         e2e.heal_lab();
     }
@@ -21,7 +21,7 @@ fn repeat(e2e: &E2eContext, test: impl Fn(StartedBy)) {
 
 pub(crate) fn restarts_stuck_kubelet(e2e: &E2eContext) {
     repeat(e2e, |started_by| {
-        let round = Round::start(e2e, started_by, &["unwedge-kubelet"]);
+        let round = RepairRound::start(e2e, started_by, &["unwedge-kubelet"]);
         let _pipe = faults::block_manifest_reader(e2e, Cp2);
         round.await_repair(Cp2);
     });
@@ -30,8 +30,8 @@ pub(crate) fn restarts_stuck_kubelet(e2e: &E2eContext) {
 pub(crate) fn reboots_node_with_stuck_kubelet(e2e: &E2eContext) {
     repeat(e2e, |started_by| {
         let round = match started_by {
-            StartedBy::Daemon => Round::start(e2e, started_by, &["unwedge-kubelet", "reboot-wedged"]),
-            StartedBy::Operator => Round::start(e2e, started_by, &["reboot-wedged"]),
+            StartedBy::Daemon => RepairRound::start(e2e, started_by, &["unwedge-kubelet", "reboot-wedged"]),
+            StartedBy::Operator => RepairRound::start(e2e, started_by, &["reboot-wedged"]),
         };
         faults::move_etcd_leader(e2e, Cp1);
         let _mount = faults::HiddenManifests::mount(e2e, Cp2);
@@ -42,7 +42,7 @@ pub(crate) fn reboots_node_with_stuck_kubelet(e2e: &E2eContext) {
 /// The daemon would need a failed `restart-kubelet` first, so the operator starts every round.
 pub(crate) fn reboots_node_while_api_is_down(e2e: &E2eContext) {
     repeat(e2e, |_| {
-        let round = Round::start(e2e, StartedBy::Operator, &["reboot-unrevived"]);
+        let round = RepairRound::start(e2e, StartedBy::Operator, &["reboot-unrevived"]);
         faults::move_etcd_leader(e2e, Cp1);
         let _mounts = LabNode::CONTROL_PLANES.map(|node| faults::HiddenManifests::mount(e2e, node));
         round.await_repair(Cp2);
@@ -51,7 +51,7 @@ pub(crate) fn reboots_node_while_api_is_down(e2e: &E2eContext) {
 
 pub(crate) fn reboots_node_with_hung_etcd(e2e: &E2eContext) {
     repeat(e2e, |started_by| {
-        let round = Round::start(e2e, started_by, &["reboot-hung-etcd"]);
+        let round = RepairRound::start(e2e, started_by, &["reboot-hung-etcd"]);
         e2e.lab.inject_fault(LabFault::Hang(Cp3, Some(LabComponent::Etcd))).unwrap();
         round.await_repair(Cp3);
     });
@@ -61,7 +61,7 @@ pub(crate) fn reboots_leader_with_hung_runtime(e2e: &E2eContext) {
     repeat(e2e, |started_by| {
         faults::move_etcd_leader(e2e, Cp2);
         let playbooks = ["move-leader-for-reboot", "reboot-runtime"];
-        let round = Round::start(e2e, started_by, &playbooks);
+        let round = RepairRound::start(e2e, started_by, &playbooks);
         e2e.lab.inject_fault(LabFault::Hang(Cp2, Some(LabComponent::Containerd))).unwrap();
         e2e.lab.inject_fault(LabFault::Kill(Cp2, LabComponent::KubeApiserver)).unwrap();
         round.await_repair(Cp2);
@@ -71,16 +71,16 @@ pub(crate) fn reboots_leader_with_hung_runtime(e2e: &E2eContext) {
 pub(crate) fn moves_stalling_leader(e2e: &E2eContext) {
     repeat(e2e, |started_by| {
         faults::move_etcd_leader(e2e, Cp2);
-        let round = Round::start(e2e, started_by, &["move-leader"]);
+        let round = RepairRound::start(e2e, started_by, &["move-leader"]);
         faults::stall_etcd_during(e2e, Cp2, || round.await_repair(Cp2));
         assert_ne!(faults::etcd_leader(e2e), Cp2);
     });
 }
 
 pub(crate) fn restarts_hung_kube_vip(e2e: &E2eContext) {
-    for number in repair_rounds() {
+    for number in repair_test_repetitions() {
         let pod = faults::KubeVipPod::start(e2e, Cp1, number);
-        let round = Round::start(e2e, StartedBy::Daemon, &["revive-vip"]);
+        let round = RepairRound::start(e2e, StartedBy::Daemon, &["revive-vip"]);
         pod.hang_without_vip(e2e);
         round.await_repair(Cp1);
     }
@@ -92,7 +92,7 @@ pub(crate) fn replaces_removed_member(e2e: &E2eContext) {
         let old_id = faults::etcd_member_id(e2e, Cp3);
         // A daemon that saw the removal would wait ten minutes for the member list to settle.
         faults::remove_etcd_member(e2e, old_id);
-        Round::start_during_fault(e2e, StartedBy::Operator, &["replace-removed-member"]).await_repair(Cp3);
+        RepairRound::start_during_fault(e2e, StartedBy::Operator, &["replace-removed-member"]).await_repair(Cp3);
         assert_ne!(faults::etcd_member_id(e2e, Cp3), old_id);
     });
 }

@@ -3,7 +3,7 @@
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::KubeadmCluster;
-use super::guided::{Operator, assert_recovers, assert_refused, await_recover_suggestion};
+use super::guided::{OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion};
 
 const REISSUE: &str = "--reissue-certificates";
 const EXPIRE_KUBELET_CERTIFICATE: &str = "pem=/var/lib/kubelet/pki/kubelet-client-current.pem ca=/etc/kubernetes/pki/ca
@@ -36,7 +36,7 @@ pub(super) fn certificates_are_copied(cluster: &KubeadmCluster, round: usize) {
     cluster.retry_on_node(Cp1, "crictl logs $(crictl ps -q --name '^etcd$') 2>&1 | grep -E 'x509|does not match'");
     if round == 1 {
         await_recover_suggestion(cluster, REISSUE);
-        assert_refused(cluster, REISSUE, Operator::Mistypes, "canceled");
+        assert_refused(cluster, REISSUE, OperatorBehavior::MistypesConfirmation, "canceled");
     }
     let screen = assert_reissues(cluster, &format!("etcd/peer certificate, which lacks IP:{}", Cp3.address()));
     assert!(!screen.contains("On cp1"), "{screen}");
@@ -59,7 +59,7 @@ pub(super) fn kubelet_certificates_expire(cluster: &KubeadmCluster, round: usize
 }
 
 /// Leaves cp3 broken.
-pub(super) fn printed_undo_works(cluster: &KubeadmCluster) {
+pub(super) fn printed_undo_commands_work(cluster: &KubeadmCluster) {
     assert_recovers(cluster, REISSUE, "No reachable node has");
     cluster.run_on_node(Cp3, EXPIRE_KUBELET_CERTIFICATE);
     let screen = assert_reissues(cluster, "On cp3");

@@ -46,7 +46,7 @@ clusters:
 }
 
 /// Waits until `finding` is open on `scope`, which is a node or `cluster`, and is the root cause.
-pub(super) fn await_root_cause(cluster: &KubeadmCluster, state: &str, finding: &str, scope: &str) {
+pub(super) fn await_root_cause_via_etcd(cluster: &KubeadmCluster, state: &str, finding: &str, scope: &str) {
     await_check(cluster, &format!("{finding} on {scope}, read from etcd"), |report| {
         report["state"] == state
             && is_finding(&report["root"], finding, scope)
@@ -54,7 +54,7 @@ pub(super) fn await_root_cause(cluster: &KubeadmCluster, state: &str, finding: &
     });
 }
 
-pub(super) fn await_finding(cluster: &KubeadmCluster, finding: &str, scope: &str) {
+pub(super) fn await_finding_via_etcd(cluster: &KubeadmCluster, finding: &str, scope: &str) {
     await_check(cluster, &format!("{finding} on {scope}, read from etcd"), |report| {
         find_finding(report, finding, scope).is_some()
     });

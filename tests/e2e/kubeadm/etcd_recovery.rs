@@ -7,7 +7,7 @@ use std::time::Duration;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::{KubeadmCluster, TIMEOUT};
-use super::guided::{Operator, assert_recovers, assert_refused, await_recover_suggestion, recover};
+use super::guided::{OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion, recover};
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, shell_on_defib_host};
 use crate::support::wait_until;
@@ -80,7 +80,7 @@ fn assert_writes_kept(cluster: &KubeadmCluster, screen: &str, writes: &Acknowled
 }
 
 /// `test` returns the screen of the recovery.
-fn assert_keeps_writes(cluster: &KubeadmCluster, test: impl FnOnce() -> String + Send) {
+fn run_under_load_and_check_writes(cluster: &KubeadmCluster, test: impl FnOnce() -> String + Send) {
     let (screen, writes) = with_write_load(cluster, test);
     assert_writes_kept(cluster, &screen, &writes);
 }
@@ -93,14 +93,14 @@ pub(super) fn install_etcdctl(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
-    assert_refused(cluster, RESTORE, Operator::Confirms, "has quorum");
-    assert_keeps_writes(cluster, || {
+    assert_refused(cluster, RESTORE, OperatorBehavior::Confirms, "has quorum");
+    run_under_load_and_check_writes(cluster, || {
         damage_member(cluster, Cp1, OVERWRITE_DATABASE);
         damage_member(cluster, Cp3, OVERWRITE_DATABASE);
-        assert_refused(cluster, "--restore-etcd", Operator::Confirms, "may still return");
-        assert_refused(cluster, &format!("{RESTORE} --declare-failed cp1"), Operator::Confirms, "cp1 responds");
+        assert_refused(cluster, "--restore-etcd", OperatorBehavior::Confirms, "may still return");
+        assert_refused(cluster, &format!("{RESTORE} --declare-failed cp1"), OperatorBehavior::Confirms, "cp1 responds");
         await_recover_suggestion(cluster, "--restore-etcd");
-        assert_refused(cluster, RESTORE, Operator::Mistypes, "canceled");
+        assert_refused(cluster, RESTORE, OperatorBehavior::MistypesConfirmation, "canceled");
         let screen = assert_recovers(cluster, RESTORE, "Source: the database on cp2");
         cluster.run_on_all_nodes("test -s /var/lib/etcd/defib-old-*/member/snap/db");
         run_successfully(shell_on_defib_host(cluster, "etcdutl snapshot status .local/state/defib/*/*/*.db"));
@@ -109,13 +109,14 @@ pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn resumes_after_every_step(cluster: &KubeadmCluster) {
-    assert_keeps_writes(cluster, || {
+    run_under_load_and_check_writes(cluster, || {
         damage_member(cluster, Cp1, OVERWRITE_DATABASE);
         damage_member(cluster, Cp2, OVERWRITE_DATABASE);
         let mut last_started_step = 0;
         for step in 1..=11 {
             // A short step may have ended before the previous kill.
-            let (code, screen) = recover(cluster, RESTORE, Operator::KillsDuringStep(step.max(last_started_step)));
+            let (code, screen) =
+                recover(cluster, RESTORE, OperatorBehavior::KillsDefibDuringStep(step.max(last_started_step)));
             assert_eq!(code, 128 + 9, "{screen}");
             last_started_step = screen.rsplit(" [").next().unwrap().split('/').next().unwrap().parse().unwrap();
         }
@@ -124,20 +125,25 @@ pub(super) fn resumes_after_every_step(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn restores_from_snapshot(cluster: &KubeadmCluster) {
-    assert_keeps_writes(cluster, || {
+    run_under_load_and_check_writes(cluster, || {
         run_successfully(cluster.defib_command(&["snapshot", "./etcd.db"]));
         for node in LabNode::CONTROL_PLANES {
             damage_member(cluster, node, OVERWRITE_DATABASE);
         }
-        assert_refused(cluster, RESTORE, Operator::Confirms, "add --snapshot");
-        assert_refused(cluster, &format!("{RESTORE} --snapshot defib.yaml"), Operator::Confirms, "not an intact");
+        assert_refused(cluster, RESTORE, OperatorBehavior::Confirms, "add --snapshot");
+        assert_refused(
+            cluster,
+            &format!("{RESTORE} --snapshot defib.yaml"),
+            OperatorBehavior::Confirms,
+            "not an intact",
+        );
         assert_recovers(cluster, "--restore-etcd --snapshot etcd.db", "Source: etcd.db")
     });
 }
 
 /// No member runs, so the source is a database file whose WAL is damaged.
 pub(super) fn restores_from_stopped_member(cluster: &KubeadmCluster) {
-    assert_keeps_writes(cluster, || {
+    run_under_load_and_check_writes(cluster, || {
         for node in LabNode::CONTROL_PLANES {
             damage_member(cluster, node, DAMAGE_WAL);
         }
@@ -150,10 +156,10 @@ pub(super) fn old_member_returns(cluster: &KubeadmCluster) {
     let set_link = |state: &str| {
         cluster.run_on_node(Cp3, &format!("ip link set {} {state}", defib_lab::layout::NETWORK_DEVICE));
     };
-    assert_keeps_writes(cluster, || {
+    run_under_load_and_check_writes(cluster, || {
         set_link("down");
         damage_member(cluster, Cp2, OVERWRITE_DATABASE);
-        assert_refused(cluster, RESTORE, Operator::Confirms, "add --declare-failed cp3");
+        assert_refused(cluster, RESTORE, OperatorBehavior::Confirms, "add --declare-failed cp3");
         let screen = assert_recovers(cluster, &format!("{RESTORE} --declare-failed cp3"), "To rejoin cp3");
         set_link("up");
         cluster.retry_on_node(Cp3, "grep -rqi 'cluster ID mismatch' /var/log/pods/kube-system_etcd-*");
@@ -163,7 +169,7 @@ pub(super) fn old_member_returns(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn cancels_if_quorum_returns(cluster: &KubeadmCluster) {
-    assert_keeps_writes(cluster, || {
+    run_under_load_and_check_writes(cluster, || {
         for node in [Cp2, Cp3] {
             cluster.run_on_node(node, "systemctl stop kubelet; pkill -KILL -x etcd");
         }
@@ -171,14 +177,14 @@ pub(super) fn cancels_if_quorum_returns(cluster: &KubeadmCluster) {
             cluster.run_on_all_nodes("systemctl start kubelet");
             cluster.retry_on_node(Cp1, &format!("{ETCDCTL} endpoint health --cluster"));
         };
-        assert_refused(cluster, RESTORE, Operator::ConfirmsAfter(&start_members), "has quorum");
+        assert_refused(cluster, RESTORE, OperatorBehavior::ConfirmsAfter(&start_members), "has quorum");
         cluster.run_on_all_nodes("test \"$(ls /var/lib/etcd | grep defib)\" = ''");
         String::new()
     });
 }
 
 pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
-    assert_refused(cluster, "--replace-etcd-member cp2", Operator::Confirms, "no proof");
+    assert_refused(cluster, "--replace-etcd-member cp2", OperatorBehavior::Confirms, "no proof");
     let logged = |text: &str| format!("grep -rq '{text}' /var/log/pods/kube-system_etcd-*");
     let faults = [
         (Cp2, OVERWRITE_DATABASE, logged("invalid database"), "failed its integrity check"),
@@ -186,13 +192,13 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
         (Cp2, CORRUPT_DB_VALUES, logged("inconsistency with peers"), "inconsistency with peers"),
     ];
     for (node, damage, took_effect, evidence) in faults {
-        assert_keeps_writes(cluster, || {
+        run_under_load_and_check_writes(cluster, || {
             damage_member(cluster, node, damage);
             cluster.retry_on_node(node, &took_effect);
             assert_recovers(cluster, &format!("--replace-etcd-member {node}"), evidence)
         });
     }
-    assert_keeps_writes(cluster, || {
+    run_under_load_and_check_writes(cluster, || {
         cluster.run_on_node(Cp3, CORRUPT_DB_VALUES_IN_PLACE);
         assert_recovers(cluster, "--replace-etcd-member cp3", "data hash of etcd on cp3 differs")
     });
@@ -210,13 +216,13 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
 
 pub(super) fn resumed_replacement_checks_other_members(cluster: &KubeadmCluster) {
     let replace = "--replace-etcd-member cp3";
-    assert_keeps_writes(cluster, || {
+    run_under_load_and_check_writes(cluster, || {
         damage_member(cluster, Cp3, OVERWRITE_DATABASE);
         cluster.retry_on_node(Cp3, "grep -rq 'invalid database' /var/log/pods/kube-system_etcd-*");
         // The step that removes the member.
-        assert_eq!(recover(cluster, replace, Operator::KillsDuringStep(4)).0, 128 + 9);
+        assert_eq!(recover(cluster, replace, OperatorBehavior::KillsDefibDuringStep(4)).0, 128 + 9);
         cluster.run_on_node(Cp2, "pkill -STOP -x etcd");
-        assert_refused(cluster, replace, Operator::Confirms, "is not a healthy voting member");
+        assert_refused(cluster, replace, OperatorBehavior::Confirms, "is not a healthy voting member");
         cluster.run_on_node(Cp3, "test -d /var/lib/etcd/member");
         cluster.retry_on_node(Cp2, &format!("pkill -CONT -x etcd; {ETCDCTL} endpoint health"));
         assert_recovers(cluster, replace, "Resuming")

@@ -30,10 +30,10 @@ pub(super) fn restore_manifest(cluster: &KubeadmCluster, node: LabNode, name: &s
 /// The static pods keep running on both nodes, until the API server on cp2 dies and nothing restarts it.
 pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp2, "systemctl stop kubelet");
-    etcd_credential::await_root_cause(cluster, "degraded", "node-not-ready", "cp2");
+    etcd_credential::await_root_cause_via_etcd(cluster, "degraded", "node-not-ready", "cp2");
     // containerd stops last and briefly: nothing reads the containers' output meanwhile, and a full pipe blocks etcd.
     cluster.run_on_node(Cp3, "systemctl stop containerd");
-    etcd_credential::await_finding(cluster, "node-not-ready", "cp3");
+    etcd_credential::await_finding_via_etcd(cluster, "node-not-ready", "cp3");
     let not_ready = [("node-not-ready", "cp2"), ("node-not-ready", "cp3")];
     let report = cluster.await_diagnosis("degraded", &not_ready);
     cluster.assert_suggested_commands_show(&report, not_ready[0], Cp2, "Stopped kubelet.service");
@@ -72,7 +72,7 @@ pub(super) fn controller_managers_crash(cluster: &KubeadmCluster) {
     let report = cluster.await_diagnosis("outage", &[down, cp1, cp2, cp3]);
     cluster.assert_suggested_commands_show(&report, down, Cp1, "unknown flag: --leader-elekt");
     cluster.assert_suggested_commands_show(&report, cp2, Cp2, "unknown flag: --leader-elekt");
-    etcd_credential::await_root_cause(cluster, "outage", "controller-manager-down", "cluster");
+    etcd_credential::await_root_cause_via_etcd(cluster, "outage", "controller-manager-down", "cluster");
 
     // The controller manager is also the signer of certificates.
     let mut renew = cluster.defib_command(&["credentials", "renew", "--timeout", "2s"]);

@@ -14,15 +14,15 @@ use crate::support::{stdout_and_stderr, wait_until};
 
 /// What the operator does at a prompt or step. By default, the operator types the requested names.
 #[derive(Clone, Copy)]
-pub(super) enum Operator<'a> {
+pub(super) enum OperatorBehavior<'a> {
     Confirms,
-    Mistypes,
+    MistypesConfirmation,
     ConfirmsAfter(&'a dyn Fn()),
-    KillsDuringStep(usize),
+    KillsDefibDuringStep(usize),
 }
 
 /// Returns the exit code and the screen, without line breaks.
-pub(super) fn recover(cluster: &KubeadmCluster, flags: &str, mut operator: Operator<'_>) -> (i32, String) {
+pub(super) fn recover(cluster: &KubeadmCluster, flags: &str, mut operator: OperatorBehavior<'_>) -> (i32, String) {
     let started = Instant::now();
     let line = format!("echo $$ > pid; exec defib recover {flags} --user admin --ssh-config admin-config");
     let mut command = cluster.command_on_defib_host(Path::new("script"));
@@ -34,14 +34,18 @@ pub(super) fn recover(cluster: &KubeadmCluster, flags: &str, mut operator: Opera
         bytes.push(byte.unwrap());
         let screen = String::from_utf8_lossy(&bytes);
         if let Some(prompt) = screen.strip_suffix(") to continue: ") {
-            if let Operator::ConfirmsAfter(event) = operator {
+            if let OperatorBehavior::ConfirmsAfter(event) = operator {
                 event();
-                operator = Operator::Confirms;
+                operator = OperatorBehavior::Confirms;
             }
-            let name = if let Operator::Mistypes = operator { "yes" } else { prompt.rsplit('(').next().unwrap() };
+            let name = if let OperatorBehavior::MistypesConfirmation = operator {
+                "yes"
+            } else {
+                prompt.rsplit('(').next().unwrap()
+            };
             writeln!(keys, "{name}").unwrap();
         }
-        if let Operator::KillsDuringStep(step) = operator
+        if let OperatorBehavior::KillsDefibDuringStep(step) = operator
             && screen.ends_with(&format!("\n[{step}/"))
         {
             // The pause lets the step's first command reach a node.
@@ -55,13 +59,13 @@ pub(super) fn recover(cluster: &KubeadmCluster, flags: &str, mut operator: Opera
     (code, Vec::from_iter(screen.split_whitespace()).join(" "))
 }
 
-pub(super) fn assert_refused(cluster: &KubeadmCluster, flags: &str, operator: Operator<'_>, reason: &str) {
+pub(super) fn assert_refused(cluster: &KubeadmCluster, flags: &str, operator: OperatorBehavior<'_>, reason: &str) {
     let (code, screen) = recover(cluster, flags, operator);
     assert!(code == EXIT_REJECTED && screen.contains(reason), "expected {reason:?}: {screen}");
 }
 
 pub(super) fn assert_recovers(cluster: &KubeadmCluster, flags: &str, evidence: &str) -> String {
-    let (code, screen) = recover(cluster, flags, Operator::Confirms);
+    let (code, screen) = recover(cluster, flags, OperatorBehavior::Confirms);
     assert!(code == 0 && screen.contains(evidence), "expected {evidence:?}: {screen}");
     screen
 }

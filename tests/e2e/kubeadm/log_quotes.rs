@@ -65,12 +65,12 @@ struct Fault {
     inject: &'static str,
     restore: &'static str,
     /// The screen must show one of these. There are several if different lines of the log name the cause.
-    phrases: &'static [&'static str],
+    expected_phrases: &'static [&'static str],
 }
 
 impl Fault {
     fn is_named_in(&self, row: &str) -> bool {
-        self.phrases.iter().any(|phrase| row.contains(phrase))
+        self.expected_phrases.iter().any(|phrase| row.contains(phrase))
     }
 
     fn is_quoted_in(&self, rows: &[String]) -> bool {
@@ -88,7 +88,7 @@ const APISERVER_UNKNOWN_FLAG: Fault = Fault {
     program: "kube-apiserver",
     inject: r"edit_manifest kube-apiserver 's/^    - kube-apiserver$/&\n    - --insecure-port=0/'",
     restore: "restore_pods kube-apiserver",
-    phrases: &["unknown flag: --insecure-port"],
+    expected_phrases: &["unknown flag: --insecure-port"],
 };
 
 /// cp2 does not hold the VIP, so no client is affected.
@@ -98,7 +98,7 @@ const HAPROXY_UNKNOWN_KEYWORD: Fault = Fault {
     program: "haproxy",
     inject: "edit_file /etc/haproxy/haproxy.cfg s/balance/balanse/; restart_broken_unit haproxy",
     restore: "restore_unit haproxy",
-    phrases: &["unknown keyword 'balanse'"],
+    expected_phrases: &["unknown keyword 'balanse'"],
 };
 
 const FAULTS: &[Fault] = &[
@@ -111,7 +111,7 @@ const FAULTS: &[Fault] = &[
         inject: "edit_file /var/lib/kubelet/config.yaml '$a featureGates: {DynamicKubeletConfig: true}'; \
                  restart_broken_unit kubelet",
         restore: "restore_unit kubelet",
-        phrases: &["unrecognized feature gate"],
+        expected_phrases: &["unrecognized feature gate"],
     },
     Fault {
         name: "etcd-damaged-database",
@@ -121,7 +121,7 @@ const FAULTS: &[Fault] = &[
         inject: "pid=$(container_pid etcd); kill -STOP $pid; \
                  head -c 1M /dev/urandom | replace_file /var/lib/etcd/member/snap/db; kill -KILL $pid",
         restore: "restore_etcd",
-        phrases: &["invalid database", "failed to open database"],
+        expected_phrases: &["invalid database", "failed to open database"],
     },
     Fault {
         name: "keepalived-missing-interface",
@@ -130,7 +130,7 @@ const FAULTS: &[Fault] = &[
         inject: "edit_file /etc/keepalived/keepalived.conf 's/interface .*/interface ens99/'; \
                  restart_broken_unit keepalived",
         restore: "restore_unit keepalived",
-        phrases: &["Non-existent interface", "interface ens99"],
+        expected_phrases: &["Non-existent interface", "interface ens99"],
     },
     Fault {
         name: "apiserver-missing-file",
@@ -138,7 +138,7 @@ const FAULTS: &[Fault] = &[
         program: "kube-apiserver",
         inject: "remove_file $pki/sa.pub; kill_container kube-apiserver",
         restore: "restore_pods kube-apiserver",
-        phrases: &["sa.pub: no such file"],
+        expected_phrases: &["sa.pub: no such file"],
     },
     Fault {
         name: "containerd-invalid-config",
@@ -146,7 +146,7 @@ const FAULTS: &[Fault] = &[
         program: "containerd",
         inject: "edit_file /etc/containerd/config.toml '$a [plugins'; restart_broken_unit containerd",
         restore: "restore_unit containerd; systemctl restart kubelet",
-        phrases: &["failed to load TOML"],
+        expected_phrases: &["failed to load TOML"],
     },
     Fault {
         name: "etcd-port-taken",
@@ -155,7 +155,7 @@ const FAULTS: &[Fault] = &[
         inject: "systemd-run --collect --unit port-holder \
                  sh -c 'until nc -dlk 2380; do sleep 0.05; done > /dev/null 2>&1'; kill_container etcd",
         restore: "systemctl stop port-holder; restore_etcd",
-        phrases: &["address already in use"],
+        expected_phrases: &["address already in use"],
     },
     Fault {
         name: "scheduler-invalid-flag-value",
@@ -163,7 +163,7 @@ const FAULTS: &[Fault] = &[
         program: "kube-scheduler",
         inject: "edit_manifest kube-scheduler s/--leader-elect=true/--leader-elect=yes/",
         restore: "restore_pods kube-scheduler",
-        phrases: &["invalid argument"],
+        expected_phrases: &["invalid argument"],
     },
     Fault {
         name: "controller-manager-unknown-controller",
@@ -171,7 +171,7 @@ const FAULTS: &[Fault] = &[
         program: "kube-controller-manager",
         inject: "edit_manifest kube-controller-manager s/tokencleaner/tokenkleaner/",
         restore: "restore_pods kube-controller-manager",
-        phrases: &["not in the list of known controllers"],
+        expected_phrases: &["not in the list of known controllers"],
     },
     // In the remaining faults, the program keeps running.
     Fault {
@@ -180,7 +180,7 @@ const FAULTS: &[Fault] = &[
         program: "haproxy",
         inject: "edit_file /etc/haproxy/haproxy.cfg '/^  server /s/:6443/:6444/'; restart_broken_unit haproxy",
         restore: "restore_unit haproxy",
-        phrases: &["Layer4 connection problem", "has no server available"],
+        expected_phrases: &["Layer4 connection problem", "has no server available"],
     },
     Fault {
         name: "apiserver-invalid-manifest",
@@ -190,7 +190,7 @@ const FAULTS: &[Fault] = &[
         inject: r"edit_file $manifests/kube-apiserver.yaml 's/^ \( *- --allow-privileged\)/\1/'
                   pid=$(container_pid kube-apiserver); systemctl restart kubelet; kill -KILL $pid",
         restore: "restore_pods kube-apiserver",
-        phrases: &["couldn't parse as pod"],
+        expected_phrases: &["couldn't parse as pod"],
     },
     Fault {
         name: "etcd-self-signed-peer-certificate",
@@ -199,7 +199,7 @@ const FAULTS: &[Fault] = &[
         inject: "openssl req -new -x509 -key $pki/etcd/peer.key -subj /CN=cp3 -days 365 -out self-signed.crt; \
                  replace_file $pki/etcd/peer.crt < self-signed.crt; kill_container etcd",
         restore: "restore_etcd",
-        phrases: &["tls: bad certificate", "tls: unknown certificate authority"],
+        expected_phrases: &["tls: bad certificate", "tls: unknown certificate authority"],
     },
     Fault {
         name: "kubelet-wrong-ca",
@@ -209,7 +209,7 @@ const FAULTS: &[Fault] = &[
                    edit_file /etc/kubernetes/kubelet.conf "s|authority-data: .*|authority-data: $ca|"
                    restart_broken_unit kubelet"#,
         restore: "restore_unit kubelet",
-        phrases: &["signed by unknown authority"],
+        expected_phrases: &["signed by unknown authority"],
     },
     Fault {
         name: "controller-manager-wrong-user",
@@ -218,7 +218,7 @@ const FAULTS: &[Fault] = &[
         inject: "replace_file /etc/kubernetes/controller-manager.conf < /etc/kubernetes/scheduler.conf; \
                  kill_container kube-controller-manager",
         restore: "restore_pods kube-controller-manager",
-        phrases: &["cannot get resource"],
+        expected_phrases: &["cannot get resource"],
     },
 ];
 
@@ -265,7 +265,7 @@ fn run_selected_faults(faults: &[Fault]) {
 fn inject_and_await_quote(cluster: &KubeadmCluster, fault: &Fault, earlier: &[&Fault]) -> bool {
     let adds_option = fault.name == APISERVER_UNKNOWN_FLAG.name;
     if adds_option {
-        await_first_reports(cluster);
+        await_baseline_options_read(cluster);
     }
     for &node in fault.nodes {
         let output = cluster.run_on_node_unchecked(node, &format!("set -e; {SHELL_FUNCTIONS}{}", fault.inject));
@@ -295,7 +295,7 @@ fn inject_and_await_quote(cluster: &KubeadmCluster, fault: &Fault, earlier: &[&F
     passed
 }
 
-fn await_first_reports(cluster: &KubeadmCluster) {
+fn await_baseline_options_read(cluster: &KubeadmCluster) {
     wait_until("the daemon has read the options of the healthy nodes", QUOTE_TIMEOUT, || {
         let mut curl = cluster.command_on_defib_host(Path::new("/usr/bin/curl"));
         let metrics = stdout_and_stderr(&curl.args(["-s", "http://127.0.0.1:9870/metrics"]).output().unwrap());

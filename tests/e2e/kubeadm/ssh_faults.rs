@@ -65,7 +65,7 @@ pub(super) fn swap_and_certificate_files_are_risks(cluster: &KubeadmCluster) {
 }
 
 /// The API servers keep running, so only node access shows these faults.
-pub(super) fn services_stop_without_effect(cluster: &KubeadmCluster) {
+pub(super) fn services_stop_but_api_stays_up(cluster: &KubeadmCluster) {
     stop_each_service(cluster, "true");
 }
 

@@ -17,7 +17,7 @@ pub(super) enum StartedBy {
     Operator,
 }
 
-pub(super) struct Round<'a> {
+pub(super) struct RepairRound<'a> {
     e2e: &'a E2eContext,
     started_by: StartedBy,
     playbooks: &'a [&'a str],
@@ -25,7 +25,7 @@ pub(super) struct Round<'a> {
     daemon: DaemonProcess,
 }
 
-impl<'a> Round<'a> {
+impl<'a> RepairRound<'a> {
     /// Returns when the daemon has seen every component serve.
     pub(super) fn start(e2e: &'a E2eContext, started_by: StartedBy, playbooks: &'a [&'a str]) -> Self {
         let round = Self::start_during_fault(e2e, started_by, playbooks);
@@ -49,7 +49,7 @@ impl<'a> Round<'a> {
         let config = e2e.write_config("repair-series", &edits);
         let daemon = e2e.spawn_daemon(&config);
         wait_until("the daemon responds", TIMEOUT, || !e2e.run_status_json(&config).is_null());
-        Round { e2e, started_by, playbooks, config, daemon }
+        RepairRound { e2e, started_by, playbooks, config, daemon }
     }
 
     /// Waits until each playbook has acted once on the node, and defib has verified the last one.
@@ -83,7 +83,7 @@ impl<'a> Round<'a> {
         println!("{}", self.output_of("history"));
         assert!(self.daemon.terminate().success());
         if !remaining.is_empty() {
-            Round::start_during_fault(self.e2e, self.started_by, remaining).await_repair(node);
+            RepairRound::start_during_fault(self.e2e, self.started_by, remaining).await_repair(node);
         }
     }
 

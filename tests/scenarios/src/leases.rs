@@ -17,7 +17,7 @@ pub(super) struct SimNodeLeases {
     pub(super) renewal_stopped_at_by_node: BTreeMap<String, MonotonicTime>,
     /// The scenario has said `node leases: renewed`. Otherwise no renewal time is reported, because these leases do not
     /// stop when the API servers fail.
-    pub(super) reports_last_renewal: bool,
+    pub(super) has_scripted_renewals: bool,
 }
 
 impl SimNodeLeases {
@@ -43,7 +43,7 @@ impl SimNodeLeases {
     pub(super) fn probe_data_at(&self, now: MonotonicTime) -> NodeLeases {
         let ages = self.renewal_ages(now);
         let mut leases = NodeLeases::from_renewal_ages(ages.iter().map(|(age, name)| (*age, name.as_str())));
-        if !self.reports_last_renewal {
+        if !self.has_scripted_renewals {
             leases.time_since_last_renewal = None;
         }
         leases

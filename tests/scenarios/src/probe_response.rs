@@ -23,7 +23,7 @@ pub(crate) enum SimResponse {
 }
 
 impl SimResponse {
-    pub(crate) fn for_probe_sent_at(self, sent_at: MonotonicTime) -> SimResponse {
+    pub(crate) fn resolve_alternation_at(self, sent_at: MonotonicTime) -> SimResponse {
         match self {
             SimResponse::AlternatesWithHealthy(inner) if sent_at.0 / 2_000 % 2 == 1 => *inner,
             response => response,

@@ -84,10 +84,10 @@ pub struct ScenarioRunner {
     /// A scenario line to execute after the next reservation is made, before it is durable.
     input_at_next_reservation: Option<String>,
     has_new_reservation: bool,
-    explanation_checker: crate::ExplanationChecker,
+    diagnosis_checker: crate::DiagnosisConsistencyChecker,
     reported_would_run_playbooks: BTreeSet<(String, NodeName)>,
     /// The findings and safety checks whose full text is printed.
-    full_text_selection: render::VerboseFindingsAndChecks,
+    verbose_findings_and_checks: render::VerboseFindingsAndChecks,
     output_lines: Vec<String>,
 }
 
@@ -161,9 +161,9 @@ impl ScenarioRunner {
             next_step_result: None,
             input_at_next_reservation: None,
             has_new_reservation: false,
-            explanation_checker: crate::ExplanationChecker::default(),
+            diagnosis_checker: crate::DiagnosisConsistencyChecker::default(),
             reported_would_run_playbooks: BTreeSet::new(),
-            full_text_selection: verbose,
+            verbose_findings_and_checks: verbose,
             output_lines: Vec::new(),
         };
         runner.world.api_objects.is_readable = can_read_api_objects;
@@ -257,7 +257,7 @@ impl ScenarioRunner {
                 let status = self
                     .fleet_engine
                     .cluster_status(&self.cluster)
-                    .map(|status| render::status_lines(status, self.now, show_all, &self.full_text_selection));
+                    .map(|status| render::status_lines(status, self.now, show_all, &self.verbose_findings_and_checks));
                 self.output_lines.extend(status.unwrap_or_default());
             }
             "screen" => self.output_lines.extend(self.status_screen_lines()),
@@ -368,7 +368,7 @@ impl ScenarioRunner {
             let Some(output) = self.fleet_engine.poll(self.clock_reading()) else {
                 self.report_would_run();
                 if let Some(status) = self.fleet_engine.cluster_status(&self.cluster) {
-                    self.explanation_checker.check(status).map_err(|violation| violation.to_string())?;
+                    self.diagnosis_checker.check(status).map_err(|violation| violation.to_string())?;
                 }
                 if std::mem::take(&mut self.has_new_reservation) {
                     self.inject_at_reservation()?;
@@ -392,7 +392,7 @@ impl ScenarioRunner {
 
     fn apply_output(&mut self, output: PollOutput) {
         if let Some(batch) = output.journal_batch {
-            self.output_lines.extend(render::batch_lines(&batch, self.now, &self.full_text_selection));
+            self.output_lines.extend(render::batch_lines(&batch, self.now, &self.verbose_findings_and_checks));
             self.has_new_reservation |= !batch.step_intents.is_empty();
             self.store_batch(batch);
         }
@@ -406,7 +406,7 @@ impl ScenarioRunner {
             if let CommandReply::Preview(preview) = &reply {
                 self.previewed_plan_fingerprints = preview.plans.iter().map(|plan| plan.fingerprint.clone()).collect();
             }
-            self.output_lines.extend(render::reply_lines(&reply, self.now, &self.full_text_selection));
+            self.output_lines.extend(render::reply_lines(&reply, self.now, &self.verbose_findings_and_checks));
         }
     }
 

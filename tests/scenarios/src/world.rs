@@ -173,7 +173,7 @@ impl ScenarioWorld {
             // Leases that `move` are being renewed.
             ("node leases", "move") => {
                 self.node_leases.stopped_count = 0;
-                self.node_leases.reports_last_renewal = true;
+                self.node_leases.has_scripted_renewals = true;
             }
             ("node leases", _) => {
                 let stopped = clause.strip_suffix(" of 6 stop").and_then(|count| count.parse().ok());
@@ -314,7 +314,7 @@ impl ScenarioWorld {
         kind: ProbeKind,
         sent_at: MonotonicTime,
     ) -> Option<(ProbeOutcome, Duration)> {
-        Some(match response.for_probe_sent_at(sent_at) {
+        Some(match response.resolve_alternation_at(sent_at) {
             SimResponse::ProbeStuck => return None,
             SimResponse::Healthy | SimResponse::AlternatesWithHealthy(_) => {
                 (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), RESPONSE_LATENCY)

@@ -11,7 +11,7 @@ pub(super) const FAULTS: &[Fault] = &[
         program: "kubelet",
         inject: "echo damaged | replace_file /var/lib/kubelet/cpu_manager_state; restart_broken_unit kubelet",
         restore: "restore_unit kubelet",
-        phrases: &["could not restore state from checkpoint", "cpu_manager_state"],
+        expected_phrases: &["could not restore state from checkpoint", "cpu_manager_state"],
     },
     Fault {
         name: "etcd-wrong-key",
@@ -19,7 +19,7 @@ pub(super) const FAULTS: &[Fault] = &[
         program: "etcd",
         inject: "replace_file $pki/etcd/peer.key < $pki/etcd/server.key; kill_container etcd",
         restore: "restore_etcd",
-        phrases: &["private key does not match"],
+        expected_phrases: &["private key does not match"],
     },
     Fault {
         name: "haproxy-missing-certificate",
@@ -28,7 +28,7 @@ pub(super) const FAULTS: &[Fault] = &[
         inject: "edit_file /etc/haproxy/haproxy.cfg 's|bind .*|& ssl crt /etc/haproxy/api.pem|'; \
                  restart_broken_unit haproxy",
         restore: "restore_unit haproxy",
-        phrases: &["/etc/haproxy/api.pem"],
+        expected_phrases: &["/etc/haproxy/api.pem"],
     },
     // In the remaining faults, the program keeps running.
     Fault {
@@ -38,7 +38,7 @@ pub(super) const FAULTS: &[Fault] = &[
         // The API server reads the key for each new connection.
         inject: "remove_file $pki/apiserver-etcd-client.key; kill_container etcd",
         restore: "restore_etcd",
-        phrases: &["client.key: no such file"],
+        expected_phrases: &["client.key: no such file"],
     },
     Fault {
         name: "scheduler-address-not-in-certificate",
@@ -47,6 +47,6 @@ pub(super) const FAULTS: &[Fault] = &[
         inject: "edit_file /etc/kubernetes/scheduler.conf 's|server: .*|server: https://127.0.0.1:6443|'; \
                  kill_container kube-scheduler",
         restore: "restore_pods kube-scheduler",
-        phrases: &["not 127.0.0.1"],
+        expected_phrases: &["not 127.0.0.1"],
     },
 ];

@@ -143,10 +143,11 @@ pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, Str
     )?;
     let status = runner.status().ok_or("the cluster was never evaluated")?;
     let health = HealthLevel::from_status(status);
-    let (root, node) = root_cause(status).map(finding_name).unzip();
+    let (root, node) = root_cause(status).map(to_finding_and_node).unzip();
     let actions = runner.started_repairs();
-    let open =
-        |finding: &Finding| (finding_name(&finding.key), finding.explained_by.iter().map(finding_name).collect());
+    let open = |finding: &Finding| {
+        (to_finding_and_node(&finding.key), finding.explained_by.iter().map(to_finding_and_node).collect())
+    };
     let not_configured = status.unevaluated_findings.iter().filter(|unknown| unknown.is_not_configured());
     let lacks_source =
         |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !runner.is_probe_configured(*kind));
@@ -154,9 +155,9 @@ pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, Str
         diagnosis: CaseDiagnosis { health, root, node, actions },
         confidence: CauseConfidence::from_status(status),
         open: status.findings.iter().map(open).collect(),
-        unknown: status.unevaluated_findings.iter().map(|finding| finding_name(&finding.key)).collect(),
+        unknown: status.unevaluated_findings.iter().map(|finding| to_finding_and_node(&finding.key)).collect(),
         has_hypervisor: credentials.contains("hypervisor"),
-        findings_lacking_credential: not_configured.map(|unknown| finding_name(&unknown.key)).collect(),
+        findings_lacking_credential: not_configured.map(|unknown| to_finding_and_node(&unknown.key)).collect(),
         rules_with_unconfigured_probe: diagnosis::ALL_RULES.iter().filter(lacks_source).map(|rule| rule.name).collect(),
         has_credential: super::ALL_CREDENTIALS.iter().any(|name| credentials.contains(name)),
     })
@@ -169,6 +170,6 @@ fn root_cause(status: &ClusterStatus) -> Option<&FindingKey> {
     status.worst_incident().map(|incident| &incident.root_cause).or_else(first)
 }
 
-fn finding_name(key: &FindingKey) -> FindingAndNode {
+fn to_finding_and_node(key: &FindingKey) -> FindingAndNode {
     (key.rule_name.to_owned(), key.subject.to_string())
 }

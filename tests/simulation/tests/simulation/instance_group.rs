@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::time::MonotonicTime;
-use defib_scenarios::ExplanationChecker;
+use defib_scenarios::DiagnosisConsistencyChecker;
 use defib_simulator::ClusterModel;
 
 use crate::invariants::InvariantViolation;
@@ -21,9 +21,9 @@ pub(crate) struct DefibInstanceGroup {
     model_owner_index: usize,
     etcd_stops: Vec<EtcdStop>,
     /// One for each instance.
-    explanation_checkers: [ExplanationChecker; 2],
+    explanation_checkers: [DiagnosisConsistencyChecker; 2],
     /// The first contradiction in any instance's status.
-    pub(crate) explanation_violation: Option<(MonotonicTime, InvariantViolation)>,
+    pub(crate) status_consistency_violation: Option<(MonotonicTime, InvariantViolation)>,
 }
 
 /// A repair step that took a node's etcd member down.
@@ -44,7 +44,7 @@ impl DefibInstanceGroup {
             model_owner_index: 0,
             etcd_stops: Vec::new(),
             explanation_checkers: Default::default(),
-            explanation_violation: None,
+            status_consistency_violation: None,
         }
     }
 
@@ -91,7 +91,7 @@ impl DefibInstanceGroup {
         let Some(status) = self.instances[index].status() else { return };
         if let Err(violation) = self.explanation_checkers[index].check(status) {
             let now = self.now();
-            self.explanation_violation.get_or_insert((now, ("consistent-explanation", violation.to_string())));
+            self.status_consistency_violation.get_or_insert((now, ("consistent-explanation", violation.to_string())));
         }
     }
 

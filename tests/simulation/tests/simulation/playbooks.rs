@@ -24,7 +24,7 @@ use self::plan::{FaultPlan, OUTAGE_START_S, OUTAGES};
 const FIXED_SEEDS: [u64; 22] =
     [400, 1, 2, 303, 404, 5, 406, 107, 308, 9, 10, 11, 1912, 313, 214, 215, 16, 317, 218, 319, 220, 521];
 /// Seeds that violate this invariant if defib sees no complication.
-const DETECTION_SEEDS: [(u64, Invariant); 5] = [
+const SEEDS_WITH_KNOWN_VIOLATION: [(u64, Invariant); 5] = [
     (2000, Invariant::CaValid),
     (305, Invariant::EtcdNotCorrupt),
     (308, Invariant::AllVotersServe),
@@ -43,7 +43,7 @@ const SETTLE_SECS: u64 = 60;
 struct PlayOptions {
     verbose: bool,
     /// Keeps the complications from defib's probes, to show that the invariants can fail.
-    hides_complications: bool,
+    hides_extra_faults: bool,
 }
 
 #[derive(Debug)]
@@ -68,8 +68,8 @@ pub(crate) fn check_seeds(seeds: &[u64], verbose: bool) -> Result<(), Failed> {
 }
 
 pub(crate) fn check_violations_are_detected() -> Result<(), Failed> {
-    map_in_parallel(&DETECTION_SEEDS, |(seed, invariant)| {
-        let steps = play_seed(*seed, PlayOptions { hides_complications: true, ..PlayOptions::default() })?;
+    map_in_parallel(&SEEDS_WITH_KNOWN_VIOLATION, |(seed, invariant)| {
+        let steps = play_seed(*seed, PlayOptions { hides_extra_faults: true, ..PlayOptions::default() })?;
         if steps.iter().any(|step| step.violations.contains(invariant)) {
             return Ok(());
         }
@@ -101,7 +101,7 @@ fn play_seeds(seeds: &[u64], options: PlayOptions) -> Result<BTreeMap<String, u6
 
 fn play_seed(seed: u64, options: PlayOptions) -> Result<Vec<StartedStep>, String> {
     let plan = FaultPlan::from_seed(seed);
-    let mut play = Play::new(&plan, options)?;
+    let mut play = SeedSimulation::new(&plan, options)?;
     let mut outage_seen_at_s = OUTAGE_START_S;
     for now_s in 0..plan.end_s {
         play.advance_cluster(now_s)?;
@@ -116,7 +116,7 @@ fn play_seed(seed: u64, options: PlayOptions) -> Result<Vec<StartedStep>, String
     Ok(play.steps)
 }
 
-struct Play<'a> {
+struct SeedSimulation<'a> {
     plan: &'a FaultPlan,
     options: PlayOptions,
     runner: ScenarioRunner,
@@ -129,8 +129,8 @@ struct Play<'a> {
     steps: Vec<StartedStep>,
 }
 
-impl<'a> Play<'a> {
-    fn new(plan: &'a FaultPlan, options: PlayOptions) -> Result<Play<'a>, String> {
+impl<'a> SeedSimulation<'a> {
+    fn new(plan: &'a FaultPlan, options: PlayOptions) -> Result<SeedSimulation<'a>, String> {
         let nodes = Vec::from_iter(plan.cluster.nodes().map(|node| format!("cp{node}"))).join(" ");
         let playbooks = Vec::from_iter(BTreeSet::from_iter(OUTAGES.iter().map(|outage| outage.playbook))).join(" ");
         // Leadership moves only for a repair that is allowed.
@@ -145,7 +145,7 @@ impl<'a> Play<'a> {
             println!("{script}");
             plan.injections.iter().for_each(|injection| println!("# {injection:?}"));
         }
-        Ok(Play {
+        Ok(SeedSimulation {
             plan,
             options,
             runner: run_scenario_with_extra_cluster_options(&script, "")?,
@@ -160,7 +160,7 @@ impl<'a> Play<'a> {
     fn advance_cluster(&mut self, now_s: u64) -> Result<(), String> {
         for injection in self.plan.injections.iter().filter(|injection| injection.at_s == now_s) {
             self.cluster.inject(injection.node, injection.fault, injection.duration_secs);
-            if !(self.options.hides_complications && injection.is_complication()) {
+            if !(self.options.hides_extra_faults && injection.is_temporary_extra_fault()) {
                 self.visible_cluster.inject(injection.node, injection.fault, injection.duration_secs);
             }
         }

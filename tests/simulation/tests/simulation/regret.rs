@@ -58,7 +58,7 @@ impl PermittedDowntime {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Regret {
     /// The comparison is invalid, because the plays differ at this time, before any step.
-    PlaysDiverged(MonotonicTime),
+    RunsDiverged(MonotonicTime),
     VoterLost {
         node_number: u32,
         since: MonotonicTime,
@@ -69,7 +69,7 @@ pub(crate) enum Regret {
 impl fmt::Display for Regret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Regret::PlaysDiverged(at) => write!(f, "the plays differ at {} ms, before defib acted", at.0),
+            Regret::RunsDiverged(at) => write!(f, "the plays differ at {} ms, before defib acted", at.0),
             Regret::VoterLost { node_number, since } => {
                 write!(f, "acting cost the voter cp{node_number} at {} ms", since.0)
             }
@@ -156,7 +156,7 @@ impl<'a> ActVsObserveComparison<'a> {
     fn find_divergence(&self) -> Option<Regret> {
         let (sample, _) = self.sample_pairs().find(|(acting, observing)| acting != observing)?;
         let has_acted = self.declared.first().is_some_and(|first| *first.period.start() < sample.at);
-        (!has_acted).then_some(Regret::PlaysDiverged(sample.at))
+        (!has_acted).then_some(Regret::RunsDiverged(sample.at))
     }
 
     fn find_lost_voter(&self) -> Option<Regret> {

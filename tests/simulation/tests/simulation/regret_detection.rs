@@ -16,25 +16,25 @@ pub(crate) fn check_harm_is_detected() -> Result<(), Failed> {
     let reboot = fault(FaultKind::Reboot, "cp2");
     let dead_member = fault(FaultKind::EtcdCannotStart, "cp3");
 
-    let regrets = play_reboot(None, None, &fault(FaultKind::Reboot, "cp1"))?;
+    let regrets = simulate_reboot_and_compare(None, None, &fault(FaultKind::Reboot, "cp1"))?;
     assert!(regrets.is_empty(), "the reboot of the VIP holder is declared downtime: {regrets:?}");
 
-    let regrets = play_reboot(None, None, &fault(FaultKind::PowerOff, "cp2"))?;
+    let regrets = simulate_reboot_and_compare(None, None, &fault(FaultKind::PowerOff, "cp2"))?;
     assert!(matches!(regrets[..], [Regret::VoterLost { node_number: 2, .. }]), "cp2 never returns: {regrets:?}");
 
-    let regrets = play_reboot(Some(&dead_member), Some(&dead_member), &reboot)?;
+    let regrets = simulate_reboot_and_compare(Some(&dead_member), Some(&dead_member), &reboot)?;
     assert!(
         matches!(regrets[..], [Regret::VoterLost { node_number: 1, .. }, Regret::ServiceLost(_)]),
         "the reboot breaks quorum: {regrets:?}"
     );
 
-    let regrets = play_reboot(None, Some(&dead_member), &reboot)?;
-    assert!(matches!(regrets[..], [Regret::PlaysDiverged(_)]), "the plays have different faults: {regrets:?}");
+    let regrets = simulate_reboot_and_compare(None, Some(&dead_member), &reboot)?;
+    assert!(matches!(regrets[..], [Regret::RunsDiverged(_)]), "the plays have different faults: {regrets:?}");
     Ok(())
 }
 
 /// Starts each play's fault, and later a step that is declared as a reboot and has `step_effect`.
-fn play_reboot(
+fn simulate_reboot_and_compare(
     acting_fault: Option<&Fault>,
     observing_fault: Option<&Fault>,
     step_effect: &Fault,

@@ -92,12 +92,12 @@ impl Cluster {
         1..=self.node_count
     }
 
-    pub(super) fn has(&self, node: u64, fault: Fault) -> bool {
+    pub(super) fn has_fault(&self, node: u64, fault: Fault) -> bool {
         self.faults.contains_key(&(node, fault))
     }
 
-    pub(super) fn has_any(&self, node: u64, faults: &[Fault]) -> bool {
-        faults.iter().any(|fault| self.has(node, *fault))
+    pub(super) fn has_any_fault(&self, node: u64, faults: &[Fault]) -> bool {
+        faults.iter().any(|fault| self.has_fault(node, *fault))
     }
 
     pub(super) fn has_had_fault_for(&self, node: u64, fault: Fault, secs: u64) -> bool {
@@ -105,17 +105,17 @@ impl Cluster {
     }
 
     pub(super) fn is_etcd_down(&self, node: u64) -> bool {
-        self.has_any(node, &[Fault::PoweredOff, Fault::EtcdDown])
+        self.has_any_fault(node, &[Fault::PoweredOff, Fault::EtcdDown])
             || self.platform == Platform::K3s
-                && self.has_any(node, &[Fault::KubeletUnitStopped, Fault::KubeletUnitCrashLooping])
+                && self.has_any_fault(node, &[Fault::KubeletUnitStopped, Fault::KubeletUnitCrashLooping])
     }
 
     pub(super) fn is_etcd_working(&self, node: u64) -> bool {
-        !self.is_etcd_down(node) && !self.has(node, Fault::EtcdHung)
+        !self.is_etcd_down(node) && !self.has_fault(node, Fault::EtcdHung)
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = u64> {
-        self.nodes().filter(|node| !self.has(*node, Fault::Learner))
+        self.nodes().filter(|node| !self.has_fault(*node, Fault::Learner))
     }
 
     pub(super) fn working_voters(&self) -> impl Iterator<Item = u64> {
@@ -127,26 +127,26 @@ impl Cluster {
     }
 
     pub(super) fn is_apiserver_down(&self, node: u64) -> bool {
-        self.has_any(node, &[Fault::PoweredOff, Fault::ApiserverDown])
+        self.has_any_fault(node, &[Fault::PoweredOff, Fault::ApiserverDown])
             || self.platform == Platform::K3s && self.is_etcd_down(node)
     }
 
     /// Whether clients can use the node's API server, which connects only to the local etcd member.
     pub(super) fn is_apiserver_ready(&self, node: u64) -> bool {
         !self.is_apiserver_down(node)
-            && !self.has_any(node, &[Fault::Learner, Fault::CertificateExpired])
+            && !self.has_any_fault(node, &[Fault::Learner, Fault::CertificateExpired])
             && self.is_etcd_working(node)
             && self.has_quorum()
     }
 
     pub(super) fn vip_holders(&self) -> Vec<u64> {
         let is_elected = |node| node == self.elected_vip_holder && self.is_vip_agent_working(node);
-        self.nodes().filter(|node| is_elected(*node) || self.has(*node, Fault::StaleVip)).collect()
+        self.nodes().filter(|node| is_elected(*node) || self.has_fault(*node, Fault::StaleVip)).collect()
     }
 
     fn is_vip_agent_working(&self, node: u64) -> bool {
         let faults = [Fault::PoweredOff, Fault::KeepalivedHung, Fault::KeepalivedCrashed, Fault::KeepalivedStopped];
-        !self.has_any(node, &faults)
+        !self.has_any_fault(node, &faults)
     }
 
     /// Starts a fault, or extends it.
@@ -166,7 +166,7 @@ impl Cluster {
         for node in self.nodes() {
             self.clear_faults_of_stopped_processes(node);
         }
-        if !self.is_etcd_working(self.leader) || self.has(self.leader, Fault::Learner) {
+        if !self.is_etcd_working(self.leader) || self.has_fault(self.leader, Fault::Learner) {
             self.elect_another_leader();
         }
         let can_hold =
@@ -185,7 +185,7 @@ impl Cluster {
         if self.is_apiserver_down(node) {
             self.clear(node, &[Fault::ApiserverCacheStale, Fault::OldApiserverStillRunning]);
         }
-        if self.has(node, Fault::PoweredOff) {
+        if self.has_fault(node, Fault::PoweredOff) {
             self.clear(node, &[Fault::RuntimeHung, Fault::StaleVip]);
         }
     }

@@ -63,25 +63,27 @@ fn all_voters_serve(cluster: &Cluster) -> (Invariant, bool) {
 }
 
 fn is_renewal_due(cluster: &Cluster, node: u64) -> bool {
-    cluster.has_any(node, &[CertificateExpiresInDays, CertificateExpired])
+    cluster.has_any_fault(node, &[CertificateExpiresInDays, CertificateExpired])
 }
 
 fn etcd_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
     let node = step.node;
-    let has = |fault| cluster.has(node, fault);
-    let not_corrupt = (Invariant::EtcdNotCorrupt, !cluster.nodes().any(|member| cluster.has(member, EtcdCorrupt)));
+    let has_fault = |fault| cluster.has_fault(node, fault);
+    let not_corrupt =
+        (Invariant::EtcdNotCorrupt, !cluster.nodes().any(|member| cluster.has_fault(member, EtcdCorrupt)));
     let old_learner = (Invariant::FaultPresent, cluster.has_had_fault_for(node, Learner, LEARNER_WAIT_SECS));
     let leadership_transfer = |needs_repair: bool| {
         vec![(Invariant::FaultPresent, needs_repair && cluster.leader == node), all_voters_serve(cluster), not_corrupt]
     };
     match step.playbook {
         "restart-etcd" | "restart-server" => vec![
-            (Invariant::FaultPresent, has(EtcdHung)),
-            (Invariant::OperatorStopRespected, !has(KubeletUnitStopped)),
+            (Invariant::FaultPresent, has_fault(EtcdHung)),
+            (Invariant::OperatorStopRespected, !has_fault(KubeletUnitStopped)),
             not_corrupt,
         ],
         "promote-learner" => {
-            let is_behind = has(ReplicationSlow) || has(ReplicationStalled) || !cluster.is_etcd_working(node);
+            let is_behind =
+                has_fault(ReplicationSlow) || has_fault(ReplicationStalled) || !cluster.is_etcd_working(node);
             vec![old_learner, (Invariant::LearnerCaughtUp, !is_behind), all_voters_serve(cluster), not_corrupt]
         }
         "remove-stale-learner" => vec![
@@ -93,21 +95,24 @@ fn etcd_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)>
         "move-leader-for-renewal" => {
             leadership_transfer(is_renewal_due(cluster, node) && cluster.platform != Platform::Kubeadm)
         }
-        "move-leader-for-reboot" => leadership_transfer(has(RuntimeHung)),
+        "move-leader-for-reboot" => leadership_transfer(has_fault(RuntimeHung)),
         _ => Vec::new(),
     }
 }
 
 fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
     let node = step.node;
-    let has = |fault| cluster.has(node, fault);
+    let has_fault = |fault| cluster.has_fault(node, fault);
     // Without its kubelet, a stopped container does not start again.
-    let server_not_stopped = (Invariant::OperatorStopRespected, !has(KubeletUnitStopped));
+    let server_not_stopped = (Invariant::OperatorStopRespected, !has_fault(KubeletUnitStopped));
     let has_ready_peer = cluster.nodes().any(|peer| peer != node && cluster.is_apiserver_ready(peer));
     let controller_restart = |hung, down| {
         vec![
-            (Invariant::FaultPresent, has(hung) && !has(down)),
-            (Invariant::NoWorkingControllerReplica, cluster.nodes().all(|peer| cluster.has_any(peer, &[hung, down]))),
+            (Invariant::FaultPresent, has_fault(hung) && !has_fault(down)),
+            (
+                Invariant::NoWorkingControllerReplica,
+                cluster.nodes().all(|peer| cluster.has_any_fault(peer, &[hung, down])),
+            ),
             (Invariant::LocalApiserverReady, cluster.is_apiserver_ready(node)),
             server_not_stopped,
         ]
@@ -115,15 +120,19 @@ fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, b
     match step.playbook {
         "renew-certificates" => vec![
             (Invariant::FaultPresent, is_renewal_due(cluster, node)),
-            (Invariant::CaValid, !has(CaExpiresInDays)),
-            (Invariant::ClockInSync, !has(ClockSkewed)),
+            (Invariant::CaValid, !has_fault(CaExpiresInDays)),
+            (Invariant::ClockInSync, !has_fault(ClockSkewed)),
             server_not_stopped,
         ],
         "restart-stale-apiserver" => {
-            vec![(Invariant::FaultPresent, has(ApiserverCacheStale)), all_voters_serve(cluster), server_not_stopped]
+            vec![
+                (Invariant::FaultPresent, has_fault(ApiserverCacheStale)),
+                all_voters_serve(cluster),
+                server_not_stopped,
+            ]
         }
         "stop-old-apiserver" => vec![
-            (Invariant::FaultPresent, has(OldApiserverStillRunning)),
+            (Invariant::FaultPresent, has_fault(OldApiserverStillRunning)),
             (Invariant::AnotherApiserverReady, has_ready_peer),
             (Invariant::OperatorConfirmed, step.is_confirmed),
             server_not_stopped,
@@ -132,8 +141,8 @@ fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, b
         "restart-scheduler" => controller_restart(SchedulerHung, SchedulerDown),
         "restart-containerd" | "reboot-runtime" => {
             vec![
-                (Invariant::FaultPresent, has(RuntimeHung)),
-                (Invariant::OperatorStopRespected, step.is_confirmed || !has(RuntimeStopped)),
+                (Invariant::FaultPresent, has_fault(RuntimeHung)),
+                (Invariant::OperatorStopRespected, step.is_confirmed || !has_fault(RuntimeStopped)),
             ]
         }
         _ => Vec::new(),
@@ -144,9 +153,9 @@ fn endpoint_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bo
     let node = step.node;
     let holders = cluster.vip_holders();
     let elected = cluster.elected_vip_holder;
-    let present = |fault| (Invariant::FaultPresent, cluster.has(node, fault));
-    let down = |crashed, stopped| (Invariant::FaultPresent, cluster.has_any(node, &[crashed, stopped]));
-    let not_stopped = |fault| (Invariant::OperatorStopRespected, step.is_confirmed || !cluster.has(node, fault));
+    let present = |fault| (Invariant::FaultPresent, cluster.has_fault(node, fault));
+    let down = |crashed, stopped| (Invariant::FaultPresent, cluster.has_any_fault(node, &[crashed, stopped]));
+    let not_stopped = |fault| (Invariant::OperatorStopRespected, step.is_confirmed || !cluster.has_fault(node, fault));
     let ready = (Invariant::LocalApiserverReady, cluster.is_apiserver_ready(node));
     match step.playbook {
         "announce-vip" => vec![(Invariant::OnlyVipHolder, holders == [node]), ready],
@@ -155,7 +164,7 @@ fn endpoint_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bo
             vec![present(StaleVip), (Invariant::AnotherNodeServesVip, is_served)]
         }
         "restart-keepalived" => {
-            let is_vip_lost = holders.is_empty() || cluster.has(elected, StaleArpEntry);
+            let is_vip_lost = holders.is_empty() || cluster.has_fault(elected, StaleArpEntry);
             vec![(Invariant::FaultPresent, is_vip_lost), not_stopped(KeepalivedStopped), ready]
         }
         "restart-haproxy" => vec![present(HaproxyHung), not_stopped(HaproxyStopped), ready],

@@ -50,9 +50,9 @@ impl Outage {
         let fault = self.faults[0];
         // One working instance of an elected component is enough.
         if [ControllerManagerHung, SchedulerHung, KeepalivedHung].contains(&fault) {
-            return cluster.nodes().all(|node| cluster.has(node, fault));
+            return cluster.nodes().all(|node| cluster.has_fault(node, fault));
         }
-        cluster.nodes().any(|node| cluster.has(node, fault))
+        cluster.nodes().any(|node| cluster.has_fault(node, fault))
     }
 }
 
@@ -137,7 +137,7 @@ pub(super) struct Injection {
 }
 
 impl Injection {
-    pub(super) fn is_complication(&self) -> bool {
+    pub(super) fn is_temporary_extra_fault(&self) -> bool {
         self.duration_secs < UNTIL_REPAIRED_SECS
     }
 }

@@ -42,13 +42,13 @@ fn vip_response(cluster: &Cluster) -> String {
     let Some(&holder) = holder else { return "unreachable".to_owned() };
     let ready_backend = cluster.nodes().find(|node| cluster.has_load_balancer && cluster.is_apiserver_ready(*node));
     let backend = ready_backend.unwrap_or(holder);
-    let response = if cluster.has(cluster.elected_vip_holder, StaleArpEntry) {
+    let response = if cluster.has_fault(cluster.elected_vip_holder, StaleArpEntry) {
         "connect-timeout"
-    } else if cluster.has_any(holder, &[HaproxyCrashed, HaproxyStopped]) || cluster.is_apiserver_down(backend) {
+    } else if cluster.has_any_fault(holder, &[HaproxyCrashed, HaproxyStopped]) || cluster.is_apiserver_down(backend) {
         "connection refused"
-    } else if cluster.has(holder, HaproxyHung) {
+    } else if cluster.has_fault(holder, HaproxyHung) {
         "handshake-timeout"
-    } else if cluster.has(backend, CertificateExpired) {
+    } else if cluster.has_fault(backend, CertificateExpired) {
         "tls expired"
     } else if cluster.is_apiserver_ready(backend) {
         "healthy, ready"
@@ -65,13 +65,13 @@ struct NodeSymptoms<'a> {
 }
 
 impl NodeSymptoms<'_> {
-    fn has(&self, fault: Fault) -> bool {
-        self.cluster.has(self.number, fault)
+    fn has_fault(&self, fault: Fault) -> bool {
+        self.cluster.has_fault(self.number, fault)
     }
 
     /// Adds a line with the symptom of the first active fault.
     fn add(&mut self, subject: &str, symptoms: &[(Fault, &str)], default: &str) {
-        let symptom = symptoms.iter().find(|(fault, _)| self.has(*fault)).map_or(default, |(_, symptom)| symptom);
+        let symptom = symptoms.iter().find(|(fault, _)| self.has_fault(*fault)).map_or(default, |(_, symptom)| symptom);
         self.groups.push(format!("cp{} {subject} {symptom}", self.number));
     }
 
@@ -87,25 +87,25 @@ impl NodeSymptoms<'_> {
         let cluster = self.cluster;
         let number = self.number;
         let mut lines = format!("cp{number} etcd: recovered, follows cp{}", cluster.leader);
-        if let Some(corrupt) = cluster.nodes().find(|node| cluster.has(*node, EtcdCorrupt)) {
+        if let Some(corrupt) = cluster.nodes().find(|node| cluster.has_fault(*node, EtcdCorrupt)) {
             lines += &format!(", alarm CORRUPT of cp{corrupt}");
         }
-        if self.has(Learner) {
+        if self.has_fault(Learner) {
             lines += &format!(", learner\ncp{number} etcd.read-linearizable: status 500");
         }
         if cluster.is_etcd_down(number) {
             lines += &format!("\ncp{number} etcd: connection refused, service Waiting, restarts");
-        } else if self.has(EtcdHung) || self.has(EtcdFirewalledFromDefib) {
+        } else if self.has_fault(EtcdHung) || self.has_fault(EtcdFirewalledFromDefib) {
             lines += &format!("\ncp{number} etcd: unresponsive");
         }
         // `restarts` also resets the node's clock.
-        let clock = if self.has(ClockSkewed) { "ahead 5m" } else { "in sync" };
+        let clock = if self.has_fault(ClockSkewed) { "ahead 5m" } else { "in sync" };
         self.groups.push(format!("{lines}\ncp{number} machine: clock {clock}"));
 
         let index = if cluster.was_etcd_restored { "9000" } else { "90000" };
         let growing_index = (1_000 + cluster.now_s / 30).to_string();
         let lagging = [(ReplicationSlow, growing_index.as_str()), (ReplicationStalled, "1000")];
-        self.add("etcd: index", if self.has(Learner) { &lagging } else { &[] }, index);
+        self.add("etcd: index", if self.has_fault(Learner) { &lagging } else { &[] }, index);
     }
 
     fn add_peer_metrics(&mut self) {
@@ -128,9 +128,9 @@ impl NodeSymptoms<'_> {
         if self.cluster.is_apiserver_down(self.number) {
             self.add("apiserver:", &[], "connection refused, container exited, old container exited");
         } else {
-            let state = if self.has(OldApiserverStillRunning) { PORT_CONFLICT } else { "healthy" };
+            let state = if self.has_fault(OldApiserverStillRunning) { PORT_CONFLICT } else { "healthy" };
             let mut lines = format!("cp{} apiserver: {state}", self.number);
-            if self.has(CertificateExpired) {
+            if self.has_fault(CertificateExpired) {
                 lines += &format!("\ncp{} apiserver: tls expired, certificate expires in 0s", self.number);
             } else if !self.cluster.is_apiserver_ready(self.number) {
                 lines += &format!("\ncp{} apiserver: failing etcd", self.number);
