@@ -9,7 +9,7 @@ use defib_engine::observation::{
     APISERVER_POD_NAME, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer,
     ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, VipStatus,
 };
-use defib_engine::state::sample_windows::ProbeHistory;
+use defib_engine::state::probe_history::ProbeHistory;
 use defib_engine::time::MonotonicTime;
 use proptest::prelude::*;
 

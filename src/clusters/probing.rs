@@ -8,13 +8,13 @@
 //! `timeout_clock` and its `StallAwareInstant` measure time on a clock that stops while defib itself is stalled.
 
 pub mod adaptive_timeout;
-pub mod admission;
 pub mod api_permissions;
 mod apiserver_startup;
 mod control_plane_objects;
 pub mod protocol_probes;
 pub mod scheduler;
 mod ssh_watch_cache;
+pub mod start_throttle;
 mod talos_watch_cache;
 mod workers;
 
@@ -39,7 +39,7 @@ use defib_engine::observation::{
 };
 use defib_system::clock::Clock;
 use defib_system::timeout_clock::StallAwareInstant;
-use defib_system::{own_delay, subsystem_health, timeout_clock};
+use defib_system::{scheduling_delay, subsystem_health, timeout_clock};
 use defib_transport::server_route::KubeconfigRoute;
 use protocol_probes::client_credentials::ClusterCredentials;
 use protocol_probes::serving_certificates::NodeTlsEndpoints;
@@ -284,7 +284,7 @@ impl ClusterObserver {
             }
             _ => {
                 let lookback_start = started_at.checked_sub(OWN_DELAY_LOOKBACK).unwrap_or(started_at);
-                probe.lock_timeout().next_timeouts(kind, own_delay::delay_to_allow_in_timeout(lookback_start))
+                probe.lock_timeout().next_timeouts(kind, scheduling_delay::delay_to_allow_in_timeout(lookback_start))
             }
         };
         let outcome = timeout_clock::timeout(
@@ -295,7 +295,7 @@ impl ClusterObserver {
         let outcome = outcome.unwrap_or(ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
-        let own_delay = || own_delay::max_request_delay_since(started_at);
+        let own_delay = || scheduling_delay::max_request_delay_since(started_at);
         let outcome = discard_timeout_if_defib_was_late(outcome, started_at.elapsed(), own_delay);
         let access_route =
             if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.access_route() } else { probe.access_route };

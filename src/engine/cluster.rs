@@ -28,7 +28,7 @@ mod observation_significance;
 mod operator_commands;
 mod outage_period;
 mod playbook_selection;
-mod post_run;
+mod post_repair_checks;
 pub(crate) mod probe_burst;
 mod reconfigure;
 mod renewal_verification;

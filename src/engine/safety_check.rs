@@ -21,6 +21,7 @@ mod etcd_not_corrupt;
 mod fresh_observations;
 mod holds_vip;
 mod hypervisor_reachable;
+mod k3s_or_rke2_restart_needed;
 mod kube_vip;
 mod kubelet_back_off_remaining;
 pub(crate) mod leadership_blocks_repair;
@@ -41,12 +42,11 @@ mod operator_confirmed;
 mod operator_override;
 mod playbook_permitted;
 mod quorum_preserved;
-mod server_restart_needed;
 mod talos_reachable;
 mod two_sources_confirm_fault;
+mod vip_held_without_lease;
 mod vip_not_flapping;
 mod vip_service_stuck;
-mod vip_stale;
 mod vip_unannounced;
 mod vm_cpu_starved;
 mod vm_hangs;
@@ -151,8 +151,8 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &learner_stalled::CHECK,
     &vip_unannounced::CHECK,
     &certificates_renewable::CHECK,
-    &server_restart_needed::CHECK,
-    &vip_stale::CHECK,
+    &k3s_or_rke2_restart_needed::CHECK,
+    &vip_held_without_lease::CHECK,
     &controller_stuck::CHECK,
     &old_apiserver_running::CHECK,
     &etcd_connection_stale::CHECK,

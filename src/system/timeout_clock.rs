@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::own_delay;
+use crate::scheduling_delay;
 
 /// How often every wait samples the clock.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -85,8 +85,8 @@ pub async fn run_stall_detection_timer() -> Infallible {
         let gap = beat.elapsed();
         if gap > HEARTBEAT_INTERVAL + TIMER_SLACK {
             // The stall may have begun right after the previous beat.
-            own_delay::record_stall(gap);
-            own_delay::record_start_delay(gap - HEARTBEAT_INTERVAL);
+            scheduling_delay::record_stall(gap);
+            scheduling_delay::record_start_delay(gap - HEARTBEAT_INTERVAL);
         }
     }
 }

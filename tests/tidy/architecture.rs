@@ -91,7 +91,7 @@ const ENGINE_LAYERS: &[&str] = &[
     "safety::action_ledger interface::saved_state safety::maintenance_window interface::settings",
     // Observed state.
     "state::node_map state::endpoint_history",
-    "state::quantile state::sample_windows state::apiserver_etcd_access_failures",
+    "state::quantile state::probe_history state::apiserver_etcd_access_failures",
     "state::apiserver_exits state::etcd_read_stalls",
     "state::etcd_member_liveness state::apiserver_failures state::etcd_membership state::pod_start_failures",
     "state::store state::probe_lookup state::view",

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
-use defib_system::own_delay;
+use defib_system::scheduling_delay;
 use defib_system::timeout_clock::{StallAwareInstant, timeout, timeout_at};
 use defib_transport::{ProbeError, io_errors};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -41,7 +41,7 @@ pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite 
     // The semaphore is never closed.
     let permit = timeout_at(deadline, HANDSHAKE_PERMITS.acquire()).await.map_err(|_| HANDSHAKE_QUEUE_TIMEOUT_ERROR)?;
     if queued_at.elapsed() >= MIN_REPORTED_WAIT {
-        own_delay::record_stall(queued_at.elapsed());
+        scheduling_delay::record_stall(queued_at.elapsed());
     }
     on_start();
     let limited = async {

@@ -8,11 +8,11 @@
 //! `api` talks to Proxmox, and the engine interprets the results.
 
 pub mod api;
-mod background_tasks;
 mod defib_location;
 mod host_probe;
 mod inventory;
 mod privileges;
+mod replications_and_scrubs;
 mod stop_cause;
 mod vm_identity;
 mod vm_operations;
@@ -33,10 +33,10 @@ use defib_transport::ProbeError;
 use tokio::sync::Mutex as AsyncMutex;
 
 use self::api::ProxmoxClient;
-use self::background_tasks::CachedZfsScan;
 use self::defib_location::DefibMachineIdentity;
 use self::host_probe::DetailedHostStatus;
 use self::inventory::CachedProxmoxInventory;
+use self::replications_and_scrubs::CachedZfsScan;
 use self::vm_identity::VmIdentitiesById;
 use super::{DriverFuture, HypervisorDriver, NodeVmSearchCriteria, VmHandle, VmOperationRequest};
 

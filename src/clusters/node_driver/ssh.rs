@@ -4,11 +4,11 @@
 //! Probes use two persistent sessions with the reader key, and the watch uses a third. Each action uses a new session
 //! with the operator key.
 
-mod channel;
 pub mod component_report;
 pub mod installation;
 pub mod known_hosts;
 mod login;
+mod persistent_session;
 mod probes;
 pub mod responses;
 #[cfg(test)]
@@ -30,8 +30,8 @@ use defib_engine::platform::Platform;
 use defib_system::timeout_clock::{self, StallAwareInstant};
 use defib_transport::ProbeError;
 
-use self::channel::PersistentSshSession;
 pub use self::login::SshRole;
+use self::persistent_session::PersistentSshSession;
 use self::session::{NodeScriptSession, sanitized_last_line};
 use super::{NodeDriver, NodeOperation, NodeOperationRequest};
 use crate::hypervisor::DriverFuture;

@@ -37,7 +37,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::ClusterObserver;
-use super::admission::{ProbePriority, ProbeStartThrottle};
+use super::start_throttle::{ProbePriority, ProbeStartThrottle};
 use super::talos_watch_cache::{FAULT_SUSPECTED_DURATION, shows_control_plane_fault};
 
 /// A scheduled probe starts at the last multiple of this time before it is due.

@@ -12,7 +12,7 @@ mod guided;
 pub(super) mod plan_display;
 mod repair_offers;
 mod run_progress;
-mod talos_steps;
+mod talos_manual_steps;
 mod workflow;
 
 use std::cell::Cell;
@@ -104,7 +104,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
     if let Err(exit) = validate_args(&args, cluster, &playbooks) {
         return exit;
     }
-    if args.is_repair_via_operator_ssh() && !talos_steps::is_requested(&args, cluster) {
+    if args.is_repair_via_operator_ssh() && !talos_manual_steps::is_requested(&args, cluster) {
         return reject_simulation_journal(&config).err().unwrap_or_else(|| guided::run(&args, cluster));
     }
     let runtime = match build_tokio_runtime() {

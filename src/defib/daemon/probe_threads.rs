@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
-use defib_clusters::probing::admission::ProbeStartThrottle;
+use defib_clusters::probing::start_throttle::ProbeStartThrottle;
 use defib_system::timeout_clock;
 use tokio::runtime::EnterGuard;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent};
 use defib_journal::{Journal, heartbeat};
 use defib_system::clock::Clock;
-use defib_system::own_delay;
+use defib_system::scheduling_delay;
 use tokio::sync::mpsc;
 
 const PAUSE_FILE: &str = "pause";
@@ -69,7 +69,7 @@ pub(super) async fn report_own_health(journal_dir: PathBuf, clock: Clock, events
         let sleep_start = clock.monotonic_now();
         tokio::time::sleep(REPORT_INTERVAL).await;
         let own_lag = clock.monotonic_now().duration_since(sleep_start).saturating_sub(REPORT_INTERVAL);
-        timer_lag = own_lag.max(own_delay::take_max_probe_start_delay());
+        timer_lag = own_lag.max(scheduling_delay::take_max_probe_start_delay());
         if events.is_closed() {
             return;
         }

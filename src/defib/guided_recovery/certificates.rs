@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_clusters::guided_recovery::certificate_node::{
+use defib_clusters::guided_recovery::certificate_reissue_script::{
     CertificateState, NodeCertificateKind, NodeCertificateScript, NodeCertificates,
 };
 use defib_clusters::guided_recovery::script_runner::NodeScriptError;

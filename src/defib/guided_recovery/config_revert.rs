@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use defib_clusters::guided_recovery::config_node::{
+use defib_clusters::guided_recovery::config_revert_script::{
     ComponentStateAfterRevert, ConfigManagementTool, ConfigRevertScript, FailingComponent,
 };
-use defib_clusters::guided_recovery::protected_settings;
+use defib_clusters::guided_recovery::never_reverted_settings;
 use defib_config::NodeConfig;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
@@ -85,9 +85,11 @@ impl<'a> ConfigRevert<'a> {
     pub(crate) fn check_preconditions(&self) -> std::result::Result<(), Refusal> {
         let component = &self.component;
         let name = component.name.clone();
-        if let Some(setting) =
-            protected_settings::find_protected_change(&name, &component.last_known_good_lines, &component.current_lines)
-        {
+        if let Some(setting) = never_reverted_settings::find_protected_change(
+            &name,
+            &component.last_known_good_lines,
+            &component.current_lines,
+        ) {
             return Err(Refusal::ProtectedSetting(setting));
         }
         if let Some(owner) = self.owner {

@@ -13,7 +13,7 @@ use crate::interface::status::{MetricThresholds, NodeMetrics};
 use crate::observation::{
     ApiserverStatus, EtcdMetrics, EtcdStatus, HypervisorHost, MachineMetrics, NodeName, VirtualMachine,
 };
-use crate::state::sample_windows::ETCD_ELECTION_WINDOW;
+use crate::state::probe_history::ETCD_ELECTION_WINDOW;
 use crate::state::view::ClusterView;
 
 /// Returns the metrics of every configured node.

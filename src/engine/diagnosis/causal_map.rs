@@ -291,7 +291,10 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         rationale: "A Talos node without a machine configuration generates its own CA.",
     },
     LinkOverride {
-        causes: &[&machine::endpoint_service_down::HAPROXY_RULE, &machine::endpoint_service_down::KEEPALIVED_RULE],
+        causes: &[
+            &machine::haproxy_or_keepalived_down::HAPROXY_RULE,
+            &machine::haproxy_or_keepalived_down::KEEPALIVED_RULE,
+        ],
         effects: &[&vip::load_balancer_down::RULE, &vip::lost::RULE],
         replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "On a control plane node, HAProxy and keepalived provide the control plane endpoint.",

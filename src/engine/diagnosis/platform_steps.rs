@@ -4,7 +4,7 @@
 //! the distribution has a `StepTopic` (its purpose), and each other distribution has one file with its steps by topic.
 //! `tests.rs` fails if a rule shows a command, path or unit that the cluster does not have.
 
-mod by_fact;
+mod by_node_condition;
 mod generic;
 mod k0s;
 mod k3s;

@@ -26,7 +26,7 @@ use crate::state::etcd_member_liveness::MemberLivenessTracker;
 use crate::state::etcd_membership::EtcdMembership;
 use crate::state::node_map::NodeMap;
 use crate::state::pod_start_failures::PodStartFailures;
-use crate::state::sample_windows::{CLOCK_JUMP_THRESHOLD, ProbeHistory};
+use crate::state::probe_history::{CLOCK_JUMP_THRESHOLD, ProbeHistory};
 use crate::time::{ClockReading, MonotonicTime};
 
 /// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is

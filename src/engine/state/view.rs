@@ -25,8 +25,8 @@ use crate::observation::{
 use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
 use crate::safety::rate_limit::DisruptiveRepairLimits;
+use crate::state::probe_history::EtcdMetricsWindow;
 pub use crate::state::probe_lookup::ProbeLookup;
-use crate::state::sample_windows::EtcdMetricsWindow;
 use crate::state::store::{ApiserverPodState, ObservationStore};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
 

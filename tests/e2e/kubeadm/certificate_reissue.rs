@@ -3,7 +3,7 @@
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::KubeadmCluster;
-use super::guided::{OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion};
+use super::recover_on_terminal::{OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion};
 
 const REISSUE: &str = "--reissue-certificates";
 const EXPIRE_KUBELET_CERTIFICATE: &str = "pem=/var/lib/kubelet/pki/kubelet-client-current.pem ca=/etc/kubernetes/pki/ca

@@ -4,7 +4,7 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::KubeadmCluster;
 use super::faults::{edit_manifest, restore_manifest};
-use super::guided::{OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion};
+use super::recover_on_terminal::{OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion};
 use super::ssh_setup::run_defib_node_subcommand;
 
 /// Like the timer, but without waiting for a configuration to work for 30 minutes.

@@ -7,7 +7,9 @@ use std::time::Duration;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 
 use super::cluster::{KubeadmCluster, TIMEOUT};
-use super::guided::{OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion, recover};
+use super::recover_on_terminal::{
+    OperatorBehavior, assert_recovers, assert_refused, await_recover_suggestion, recover,
+};
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, shell_on_defib_host};
 use crate::support::wait_until;

@@ -13,7 +13,7 @@ use defib_node_logs::parsers::{apiserver_exit_reason, fatal_line, image_pull};
 use defib_system::timeout_clock::StallAwareInstant;
 use defib_transport::ProbeError;
 
-use super::channel::PersistentSshSession;
+use super::persistent_session::PersistentSshSession;
 use super::session::ssh_setup_error;
 use super::{SshDriver, SshRole, responses, units};
 

@@ -8,7 +8,7 @@ use defib_engine::platform::systemd;
 use defib_node_logs::parsers::{reports_container_event, reports_kernel_fault};
 use defib_system::timeout_clock::StallAwareInstant;
 
-use super::channel::STUCK_REQUEST_AGE;
+use super::persistent_session::STUCK_REQUEST_AGE;
 use super::units::{CURL_HTTP_ERROR, CURL_TIMEOUT};
 use super::{SshDriver, SshRole, responses};
 

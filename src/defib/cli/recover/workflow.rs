@@ -77,7 +77,7 @@ impl RecoverSession<'_> {
             Err(error) => return self.report_daemon_unreachable(&error),
         };
         if self.args.is_repair_via_operator_ssh() {
-            return super::talos_steps::run(self.args, self.cluster, &initial.cluster_state).await;
+            return super::talos_manual_steps::run(self.args, self.cluster, &initial.cluster_state).await;
         }
         let mut progress = RecoverProgress::default();
         let mut step = RecoverStep::Prompt { diagnosis: Box::new(initial.clone()), plan_changed: false };

@@ -1,7 +1,7 @@
 //! Runs the remaining steps of a plan.
 
-use defib_clusters::guided_recovery::etcd_node::{DatabaseCopy, EtcdNodeChange};
 use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, MemberReport};
+use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange};
 
 use super::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep};
 use super::plan_store::PlanStore;

@@ -4,8 +4,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use defib_clusters::guided_recovery::etcd_node::{DatabaseCopy, EtcdNodeChange, NodeEtcdScript};
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
+use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange, NodeEtcdScript};
 use defib_clusters::guided_recovery::script_runner::{NodeScriptError, test_login};
 use defib_config::NodeConfig;
 

@@ -8,7 +8,7 @@ use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::state::sample_windows::ETCD_ELECTION_WINDOW;
+use crate::state::probe_history::ETCD_ELECTION_WINDOW;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;

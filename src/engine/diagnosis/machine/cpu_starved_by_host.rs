@@ -21,7 +21,7 @@ use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, d
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
 use crate::reason::UnknownVerdictReason;
-use crate::state::sample_windows::CPU_STEAL_WINDOW;
+use crate::state::probe_history::CPU_STEAL_WINDOW;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 

@@ -330,7 +330,8 @@ impl InvariantChecker {
         playbook: &str,
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
-        let mut violations = Vec::from_iter(crate::reconnect_invariant::check_step(step, playbook, &self.nodes));
+        let mut violations =
+            Vec::from_iter(crate::stale_etcd_connection_invariant::check_step(step, playbook, &self.nodes));
         let trigger_finding = settings
             .playbooks
             .iter()

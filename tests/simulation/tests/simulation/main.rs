@@ -22,7 +22,6 @@ mod invariants;
 mod k3s_restart_safety;
 mod node_history;
 mod playbooks;
-mod reconnect_invariant;
 mod regret;
 mod regret_counterfactuals;
 mod regret_detection;
@@ -31,6 +30,7 @@ mod root_causes;
 mod script;
 mod simulated_daemon;
 mod single_fault;
+mod stale_etcd_connection_invariant;
 mod statistics;
 mod vm_invariants;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use defib_clusters::guided_recovery::config_node::FailingComponent;
+use defib_clusters::guided_recovery::config_revert_script::FailingComponent;
 use defib_config::NodeConfig;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;

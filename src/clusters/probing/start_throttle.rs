@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use defib_system::own_delay;
+use defib_system::scheduling_delay;
 use tokio::sync::{Notify, Semaphore};
 
 /// A probe needs up to ten turns, so a turn must be short even if the thread gets only a twentieth of a core.
@@ -68,7 +68,7 @@ impl ProbeStartThrottle {
         tokio::task::yield_now().await;
         let waited = queued_at.elapsed();
         if waited >= MIN_REPORTED_WAIT {
-            own_delay::record_start_delay(waited);
+            scheduling_delay::record_start_delay(waited);
         }
     }
 }
