@@ -96,8 +96,8 @@ impl FleetEngine {
     }
 
     /// Applies new settings. Each cluster keeps its observations, actions, operator requests and pause. Clusters in
-    /// `clusters_with_changed_nodes` (their machines or addresses changed) lose their observations. A re-added cluster keeps its past
-    /// actions. A new cluster starts from `saved`, as of `saved_at`.
+    /// `clusters_with_changed_nodes` (other machines or addresses) lose their observations. A re-added cluster keeps
+    /// its past actions. A new cluster starts from `saved`, as of `saved_at`.
     pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,

@@ -70,8 +70,8 @@ impl EscalationTracker {
         FindingsLeftOpenByPlaybook { playbook: playbook.name.clone(), node: node.clone(), findings }
     }
 
-    /// Drops the entries whose findings have closed. A restored entry is also kept while `is_open_pending_or_unknown` holds for one
-    /// of its findings, because this process may not have observed it yet.
+    /// Drops the entries whose findings have closed. A restored entry is also kept while `is_open_pending_or_unknown`
+    /// holds for one of its findings, because this process may not have observed it yet.
     pub(crate) fn retain_runs_with_open_findings(
         &mut self,
         is_open: impl Fn(&FindingKey) -> bool,

@@ -130,7 +130,6 @@ impl TrackedFinding {
         self.is_raised && self.last_unknown_reason.is_none()
     }
 
-    /// Returns this finding's node in the causal graph.
     pub(crate) fn causal_graph_node<'a>(&self, key: &'a FindingKey) -> CausalGraphNode<'a> {
         let (onset, onset_or_last_severe_at) = self.history().onset_and_last_severe_at.unwrap_or_default();
         CausalGraphNode {
@@ -206,7 +205,6 @@ impl TrackedFinding {
         self.history().open_from_unauthenticated_logs_since.is_some()
     }
 
-    /// Whether the finding is open, pending or unknown.
     pub(crate) fn is_open_pending_or_unknown(&self) -> bool {
         self.debouncer().open_or_pending_since().is_some() || self.last_unknown_reason.is_some()
     }

@@ -151,7 +151,7 @@ pub struct NodeMetrics {
     /// The other known placeholders of the operator's steps, by name: see
     /// [`crate::diagnosis::TemplateVars::extra_placeholder_values`].
     pub next_step_placeholder_values: BTreeMap<String, String>,
-    /// The facts that decide which troubleshooting steps can work.
+    /// The conditions that decide which troubleshooting steps can work.
     pub observed_node_conditions: Vec<crate::diagnosis::ObservedNodeCondition>,
 }
 

@@ -57,7 +57,8 @@ impl fmt::Display for PlaybookTestEvidence {
             PlaybookTestEvidence::LabTested { test_name, test_run_summary, .. } => {
                 write!(
                     f,
-                    "repaired an injected fault on real control plane components; tested {test_run_summary} ({test_name})"
+                    "repaired an injected fault on real control plane components; tested {test_run_summary} \
+                     ({test_name})"
                 )
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),

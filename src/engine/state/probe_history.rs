@@ -526,36 +526,36 @@ mod tests {
     use crate::observation::CpuTimes;
     use crate::testing::node_observation;
 
-    fn feed(windows: &mut ProbeHistory, at_s: u64, kind: ProbeKind, probe_data: ProbeData) {
+    fn feed(history: &mut ProbeHistory, at_s: u64, kind: ProbeKind, probe_data: ProbeData) {
         let at = MonotonicTime(at_s * 1_000);
-        windows.observe(&node_observation("cp1", kind, at, ProbeOutcome::Succeeded(probe_data)));
+        history.observe(&node_observation("cp1", kind, at, ProbeOutcome::Succeeded(probe_data)));
     }
 
-    fn scrape(windows: &mut ProbeHistory, at_s: u64, count: f64, start_s: f64) {
+    fn scrape(history: &mut ProbeHistory, at_s: u64, count: f64, start_s: f64) {
         let fsync =
             HistogramSample { buckets: vec![(0.001, 0.0), (0.002, count), (f64::INFINITY, count)], sum: 0.0, count };
         let metrics =
             EtcdMetrics { wal_fsync_duration: fsync, process_start_time_s: Some(start_s), ..EtcdMetrics::default() };
-        feed(windows, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
+        feed(history, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
     }
 
-    fn sample_cpu(windows: &mut ProbeHistory, at_s: u64, idle_s: f64, steal_s: f64) {
+    fn sample_cpu(history: &mut ProbeHistory, at_s: u64, idle_s: f64, steal_s: f64) {
         let cpu = CpuTimes { idle_s, steal_s, ..CpuTimes::default() };
         let machine = MachineMetrics { cpu_times: cpu, ..MachineMetrics::default() };
-        feed(windows, at_s, ProbeKind::MachineMetrics, ProbeData::MachineMetrics(machine.into()));
+        feed(history, at_s, ProbeKind::MachineMetrics, ProbeData::MachineMetrics(machine.into()));
     }
 
     #[test]
     fn window_needs_two_scrapes_and_spans_at_most_a_minute() {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         let node = "cp1".to_owned();
-        scrape(&mut windows, 0, 10.0, 1.0);
-        assert!(windows.etcd_metrics_window(&node).is_none());
+        scrape(&mut history, 0, 10.0, 1.0);
+        assert!(history.etcd_metrics_window(&node).is_none());
         for at_s in 1..=30 {
-            scrape(&mut windows, at_s * 10, 10.0 + f64::from(u32::try_from(at_s).unwrap()), 1.0);
-            assert!(windows.etcd_metrics_window(&node).is_some_and(|window| window.duration <= SAMPLE_WINDOW));
+            scrape(&mut history, at_s * 10, 10.0 + f64::from(u32::try_from(at_s).unwrap()), 1.0);
+            assert!(history.etcd_metrics_window(&node).is_some_and(|window| window.duration <= SAMPLE_WINDOW));
         }
-        let window = windows.etcd_metrics_window(&node).unwrap();
+        let window = history.etcd_metrics_window(&node).unwrap();
         assert_eq!(
             (window.duration, window.wal_fsync_quantile(0.5)),
             (SAMPLE_WINDOW, Some(Duration::from_micros(1_500)))
@@ -565,15 +565,15 @@ mod tests {
     #[test]
     fn received_bytes_require_leadership_for_whole_window() {
         let received = |leadership: [bool; 2], bytes: [&[(u64, f64)]; 2], from: u64| {
-            let mut windows = ProbeHistory::default();
+            let mut history = ProbeHistory::default();
             let node = "cp1".to_owned();
             for (at_s, (leads, bytes)) in [0, 10].into_iter().zip(leadership.into_iter().zip(bytes)) {
                 let is_leader = Some(leads);
                 let received_bytes_by_peer = bytes.to_vec();
                 let metrics = EtcdMetrics { is_leader, received_bytes_by_peer, ..EtcdMetrics::default() };
-                feed(&mut windows, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
+                feed(&mut history, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
             }
-            windows.etcd_metrics_window(&node).unwrap().bytes_received_as_leader(from)
+            history.etcd_metrics_window(&node).unwrap().bytes_received_as_leader(from)
         };
         let bytes: [&[(u64, f64)]; 2] = [&[(2, 500.0), (3, 400.0)], &[(2, 900.0), (3, 400.0)]];
         assert_eq!([2, 3, 4].map(|from| received([true; 2], bytes, from)), [Some(400.0), Some(0.0), Some(0.0)]);
@@ -585,28 +585,28 @@ mod tests {
     fn counter_reset_or_new_start_time_resets_window() {
         let node = "cp1".to_owned();
         for (count, start_s) in [(5.0, 1.0), (30.0, 9.0)] {
-            let mut windows = ProbeHistory::default();
-            scrape(&mut windows, 0, 10.0, 1.0);
-            scrape(&mut windows, 10, 20.0, 1.0);
-            scrape(&mut windows, 20, count, start_s);
-            assert!(windows.etcd_metrics_window(&node).is_none(), "{count} {start_s}");
-            scrape(&mut windows, 30, count + 1.0, start_s);
+            let mut history = ProbeHistory::default();
+            scrape(&mut history, 0, 10.0, 1.0);
+            scrape(&mut history, 10, 20.0, 1.0);
+            scrape(&mut history, 20, count, start_s);
+            assert!(history.etcd_metrics_window(&node).is_none(), "{count} {start_s}");
+            scrape(&mut history, 30, count + 1.0, start_s);
             assert!(
-                windows.etcd_metrics_window(&node).is_some_and(|window| window.duration == Duration::from_secs(10))
+                history.etcd_metrics_window(&node).is_some_and(|window| window.duration == Duration::from_secs(10))
             );
         }
     }
 
     #[test]
     fn counter_reset_with_same_boot_time_is_not_a_boot() {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         let node = "cp1".to_owned();
         for (at_s, steal_s, boot_time_s, boots) in [(0, 90.0, 500, 0), (10, 50.0, 500, 0), (20, 1.0, 900, 1)] {
             let cpu = CpuTimes { steal_s, ..CpuTimes::default() };
             let machine = MachineMetrics { cpu_times: cpu, boot_time_s, ..MachineMetrics::default() };
-            feed(&mut windows, at_s, ProbeKind::MachineMetrics, ProbeData::MachineMetrics(machine.into()));
+            feed(&mut history, at_s, ProbeKind::MachineMetrics, ProbeData::MachineMetrics(machine.into()));
             assert_eq!(
-                (windows.cpu_steal_percent(&node), windows.boot_count_since(&node, MonotonicTime(0))),
+                (history.cpu_steal_percent(&node), history.boot_count_since(&node, MonotonicTime(0))),
                 (None, boots)
             );
         }
@@ -614,41 +614,41 @@ mod tests {
 
     #[test]
     fn computes_steal_share_and_counts_boots() {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         let node = "cp1".to_owned();
-        sample_cpu(&mut windows, 0, 100.0, 50.0);
-        assert_eq!(windows.cpu_steal_percent(&node), None);
-        sample_cpu(&mut windows, 10, 106.0, 54.0);
-        assert_eq!(windows.cpu_steal_percent(&node), Some(40.0));
-        sample_cpu(&mut windows, 20, 1.0, 0.0);
-        assert_eq!((windows.cpu_steal_percent(&node), windows.boot_count_since(&node, MonotonicTime(0))), (None, 1));
+        sample_cpu(&mut history, 0, 100.0, 50.0);
+        assert_eq!(history.cpu_steal_percent(&node), None);
+        sample_cpu(&mut history, 10, 106.0, 54.0);
+        assert_eq!(history.cpu_steal_percent(&node), Some(40.0));
+        sample_cpu(&mut history, 20, 1.0, 0.0);
+        assert_eq!((history.cpu_steal_percent(&node), history.boot_count_since(&node, MonotonicTime(0))), (None, 1));
     }
 
     #[test]
     fn steal_is_counted_over_half_a_minute() {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         let node = "cp1".to_owned();
         for at_s in 0..=12_u32 {
             let steal_s = f64::from(at_s.saturating_sub(6)) * 5.0;
-            sample_cpu(&mut windows, u64::from(at_s) * 5, f64::from(at_s) * 5.0 - steal_s, steal_s);
+            sample_cpu(&mut history, u64::from(at_s) * 5, f64::from(at_s) * 5.0 - steal_s, steal_s);
         }
-        assert_eq!(windows.cpu_steal_percent(&node), Some(100.0), "samples older than 30 s do not count");
+        assert_eq!(history.cpu_steal_percent(&node), Some(100.0), "samples older than 30 s do not count");
     }
 
     #[test]
     fn memory_is_bounded_for_any_input() {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         let node = "cp1".to_owned();
         for at_ms in 0..1_000 {
-            scrape(&mut windows, 0, f64::from(at_ms), 1.0);
-            sample_cpu(&mut windows, 0, f64::from(1_000 - at_ms), 0.0);
+            scrape(&mut history, 0, f64::from(at_ms), 1.0);
+            sample_cpu(&mut history, 0, f64::from(1_000 - at_ms), 0.0);
             let name = APISERVER_POD_NAME.to_owned();
             let id = at_ms.to_string();
             let container = PodContainer { name, id, is_running: true, ..PodContainer::default() };
-            feed(&mut windows, 0, ProbeKind::NodeContainers, ProbeData::NodeContainers(vec![container]));
+            feed(&mut history, 0, ProbeKind::NodeContainers, ProbeData::NodeContainers(vec![container]));
         }
-        assert!(windows.etcd.values().all(|samples| samples.0.len() <= MAX_SAMPLES));
-        assert!(windows.boot_count_since(&node, MonotonicTime(0)) <= MAX_EVENTS);
-        assert_eq!(windows.static_pod_starts_since(&node, APISERVER_POD_NAME, MonotonicTime(0)).count(), MAX_EVENTS);
+        assert!(history.etcd.values().all(|samples| samples.0.len() <= MAX_SAMPLES));
+        assert!(history.boot_count_since(&node, MonotonicTime(0)) <= MAX_EVENTS);
+        assert_eq!(history.static_pod_starts_since(&node, APISERVER_POD_NAME, MonotonicTime(0)).count(), MAX_EVENTS);
     }
 }

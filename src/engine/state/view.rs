@@ -288,7 +288,7 @@ impl<'a> ClusterView<'a> {
     /// Returns the faults, such as hung tasks and CPU lockups, in a node's kernel log with their ages.
     pub fn kernel_log_faults(&self, node: &NodeName) -> Option<Vec<(&'a KernelLogFault, Duration)>> {
         let (log, elapsed) = self.fresh_kernel_log(node)?;
-        Some(log.kernel_faults.iter().map(|stall| (stall, stall.age + elapsed)).collect())
+        Some(log.kernel_faults.iter().map(|fault| (fault, fault.age + elapsed)).collect())
     }
 
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the

@@ -17,8 +17,8 @@ use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const FIND_RBAC_BLOCKING_WEBHOOK_STEP: &str = "If `poststarthook/rbac/bootstrap-roles` fails on every start, look for \
-    an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.";
+pub(crate) const FIND_RBAC_BLOCKING_WEBHOOK_STEP: &str = "If `poststarthook/rbac/bootstrap-roles` fails on every \
+    start, look for an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-crash-looping",

@@ -9,9 +9,9 @@ use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const CHECK_KUBELET_AND_RUNTIME_STEP: &str = "If there is no container or the logs show no cause, check the services \
-    and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u \
-    kubelet -u containerd -n 100 --no-pager`.";
+pub(crate) const CHECK_KUBELET_AND_RUNTIME_STEP: &str = "If there is no container or the logs show no cause, check the \
+    services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: \
+    `journalctl -u kubelet -u containerd -n 100 --no-pager`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-down",

@@ -4,7 +4,7 @@
 //! kubelet writes through the API server on its own node, so the same happens when that API server is down.
 //!
 //! `ControlPlaneObjects` are the leases, Node conditions and mirror pods that defib reads from a ready API server. A
-//! `KubeletReport` is the part of them that one kubelet wrote. `probe_history` is the history of recent probe results.
+//! `KubeletReport` is the part of them that one kubelet wrote.
 
 use std::time::Duration;
 

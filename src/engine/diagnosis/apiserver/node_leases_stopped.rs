@@ -4,8 +4,6 @@
 //! write, requests wait in a queue forever, or their endpoint is unreachable. After 40 to 50 s Kubernetes
 //! marks all of these nodes NotReady, and takes their pods out of Services. If one lease alone stops, only that kubelet
 //! has a fault, and this rule does not report it.
-//!
-//! `probe_history` is the history of recent probe results.
 
 use std::time::Duration;
 
@@ -147,12 +145,12 @@ pub(crate) fn leases_if_most_stopped<'a>(
 /// Whether most leases have stopped, and not because their kubelets use a broken API server: the one behind the VIP, or
 /// the local one on a control-plane node.
 fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
-    let windows = &view.observations.probe_history;
+    let history = &view.observations.probe_history;
     let is_recent = |at| view.now.duration_since(at) < MAX_LEASE_RENEWAL_DELAY;
     let lacks_local_apiserver =
-        |node: &&NodeName| view.nodes().contains(node) && windows.apiserver_ready_since(node).is_none_or(is_recent);
-    let is_explained_by_endpoint = windows.control_plane_endpoint.last_refused_or_unready_at.is_some_and(is_recent)
-        && !windows.control_plane_endpoint.leases_stale_despite_endpoint_up();
+        |node: &&NodeName| view.nodes().contains(node) && history.apiserver_ready_since(node).is_none_or(is_recent);
+    let is_explained_by_endpoint = history.control_plane_endpoint.last_refused_or_unready_at.is_some_and(is_recent)
+        && !history.control_plane_endpoint.leases_stale_despite_endpoint_up();
     leases.have_most_leases_stopped()
         && !is_explained_by_endpoint
         && (leases.nodes_with_stale_lease.iter().filter(lacks_local_apiserver).count() as u64)

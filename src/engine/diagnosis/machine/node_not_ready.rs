@@ -137,7 +137,7 @@ fn assess_kubelet_report(
 
 /// Whether the node's kubelet has had a working API for long enough to report.
 fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let windows = &view.observations.probe_history;
+    let history = &view.observations.probe_history;
     let leases = best_node_lease_summary(view).ok().flatten();
     let has_stale_lease = leases.is_some_and(|leases| leases.nodes_with_stale_lease.contains(node))
         || node_state_from_api(view, node).and_then(KubeletReport::stale_lease_age).is_some();
@@ -145,7 +145,7 @@ fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let is_recent = |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < grace_period);
     let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);
     (view.is_apiserver_ready(node) || apiserver.is_port_open_without_credential())
-        && !is_recent(windows.apiserver_readiness_changed_at(node))
-        && !is_recent(windows.control_plane_endpoint.failed_at)
+        && !is_recent(history.apiserver_readiness_changed_at(node))
+        && !is_recent(history.control_plane_endpoint.failed_at)
         && !leases.is_some_and(NodeLeases::have_most_leases_stopped)
 }

@@ -1,8 +1,8 @@
 //! A machine in a reboot loop.
 //!
-//! Raised at [`REBOOT_COUNT_THRESHOLD`] reboots within [`BOOT_WINDOW`]. defib detects a reboot by the CPU counters restarting from
-//! zero, because the reported boot time moves with the machine's clock. Source: incident A (see `docs/incidents`),
-//! whose operators asked for watchdogs; a watchdog reset should be visible.
+//! Raised at [`REBOOT_COUNT_THRESHOLD`] reboots within [`BOOT_WINDOW`]. defib detects a reboot by the CPU counters
+//! restarting from zero, because the reported boot time moves with the machine's clock. Source: incident A (see
+//! `docs/incidents`), whose operators asked for watchdogs; a watchdog reset should be visible.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};

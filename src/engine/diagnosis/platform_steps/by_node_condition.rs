@@ -1,4 +1,4 @@
-//! The steps that replace a rule's general steps once an observed fact has ruled those out.
+//! The steps that replace a rule's general steps once an observed condition has ruled those out.
 
 use super::ObservedNodeCondition;
 use crate::diagnosis::apiserver::oom_killed::{RAISE_MEMORY_REQUEST_STEP, RESIZE_VM_STEP};
@@ -272,7 +272,7 @@ impl DiagnosisRule {
         STEPS_BY_CONDITION.iter().filter(|entry| entry.rules.iter().any(|rule| rule.name == self.name))
     }
 
-    /// Returns one set of facts for each list of steps that the rule has, so that tests can check all steps.
+    /// Returns one set of conditions for each list of steps that the rule has, so that tests can check all steps.
     pub fn condition_sets_for_step_variants(&self) -> impl Iterator<Item = &'static [ObservedNodeCondition]> {
         self.condition_steps().map(|entry| entry.conditions).chain([&[][..]])
     }

@@ -18,7 +18,7 @@ const AMPLE_FREE_MEMORY_BYTES: u64 = 4 << 30;
 /// An API server that fails may have kept working for this long after its last response to defib.
 const MAX_SERVING_TIME_AFTER_RESPONSE: Duration = Duration::from_secs(4);
 
-/// A fact about one node. Every node also has the facts about the VIP and the whole API. A port is *down* if its
+/// A condition of one node. Every node also has the conditions of the VIP and the whole API. A port is *down* if its
 /// latest probe was refused, was reset or timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObservedNodeCondition {
@@ -90,16 +90,17 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
         (ObservedNodeCondition::RuntimeFailsToStart, services.is_some_and(is_runtime_restarting)),
         (ObservedNodeCondition::KubeVipFailing, manager::describe_kube_vip_fault(view).is_some()),
     ];
-    let mut facts: Vec<_> = conditions.into_iter().filter(|(_, holds)| *holds).map(|(fact, _)| fact).collect();
+    let mut observed: Vec<_> =
+        conditions.into_iter().filter(|(_, holds)| *holds).map(|(condition, _)| condition).collect();
     if let Some(kubelet) = services.and_then(NodeServices::kubelet) {
-        facts.push(ObservedNodeCondition::Kubelet(kubelet.state));
+        observed.push(ObservedNodeCondition::Kubelet(kubelet.state));
     }
     if let Some((failure, _)) = view.apiserver_pod_start_failure(node) {
-        facts.push(ObservedNodeCondition::ApiserverPodNotStarted(failure.kind));
+        observed.push(ObservedNodeCondition::ApiserverPodNotStarted(failure.kind));
     }
-    facts.extend(manager::classify_vip_failure(view));
-    facts.extend(find_working_api_evidence(view).map(ObservedNodeCondition::ApiWorksDespiteFailedProbes));
-    facts
+    observed.extend(manager::classify_vip_failure(view));
+    observed.extend(find_working_api_evidence(view).map(ObservedNodeCondition::ApiWorksDespiteFailedProbes));
+    observed
 }
 
 fn find_working_api_evidence(view: &ClusterView<'_>) -> Option<WorkingApiEvidence> {

@@ -54,8 +54,8 @@ const TALOS_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}: `ta
 const STUCK_START_STEP: &str = "If the logs show peer timeouts or TLS errors, fix the peer addresses, port 2380 or \
     the certificates. For a cluster ID mismatch or damaged data, replace the member. If etcd is still loading its \
     database, wait and do not restart it.";
-const STUCK_CHECK_STEP: &str = "Fix what the failing check waits for, such as a webhook, an aggregated API, a KMS \
-    plugin, or an object that cannot be decrypted or decoded. If a webhook blocks the start, disable the admission \
+const STUCK_READYZ_CHECK_STEP: &str = "Fix what the failing check waits for, such as a webhook, an aggregated API, a \
+    KMS plugin, or an object that cannot be decrypted or decoded. If a webhook blocks the start, disable the admission \
     webhook plugins on one API server and remove that webhook.";
 const SERVER_ERROR_STEP: &str = "If the logs show errors from the datastore, a webhook or an aggregated API, fix that \
     dependency. If they do not show the failed requests, the error comes from a proxy or from another process on this \
@@ -64,8 +64,8 @@ const MEMBER_EXITS_STEP: &str = "If the logs name a flag, file, address or versi
     rebuilt or its data is damaged, and the other members are healthy, remove this member and add it again with an \
     empty data directory. If they end without an error, look for an OOM kill, a failed liveness probe or a cgroup \
     driver mismatch.";
-const MEMBER_EXITS_WITHOUT_QUORUM_STEP: &str = "If the logs name a flag, file, address or version, correct it. If they show \
-    damaged data and no member has an intact copy, back up the data directory and restore a snapshot. If they end \
+const MEMBER_EXITS_WITHOUT_QUORUM_STEP: &str = "If the logs name a flag, file, address or version, correct it. If they \
+    show damaged data and no member has an intact copy, back up the data directory and restore a snapshot. If they end \
     without an error, look for an OOM kill, a failed liveness probe or a cgroup driver mismatch.";
 const APISERVER_EXITS_STEP: &str = "If the logs name a flag, file or certificate, correct it or revert the last \
     change. If they show timeouts, check the datastore or webhook that they name. If they end without an error, look \
@@ -80,7 +80,7 @@ const RAISE_QUOTA_STEP: &str = "Raise etcd's `quota-backend-bytes` on every memb
 pub fn is_redundant_if_log_shows_cause(template: &str) -> bool {
     [
         STUCK_START_STEP,
-        STUCK_CHECK_STEP,
+        STUCK_READYZ_CHECK_STEP,
         SERVER_ERROR_STEP,
         MEMBER_EXITS_STEP,
         MEMBER_EXITS_WITHOUT_QUORUM_STEP,
@@ -212,12 +212,12 @@ pub(super) static READYZ_DATASTORE_CHECK_FAILS: EvidenceSpecificSteps = Evidence
 
 pub(super) static STUCK_READYZ_CHECK: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::First,
-    steps: &[TALOS_APISERVER_LOG_STEP, STUCK_CHECK_STEP],
-    kubeadm_override: &[READ_APISERVER_LOG_STEP, STUCK_CHECK_STEP],
+    steps: &[TALOS_APISERVER_LOG_STEP, STUCK_READYZ_CHECK_STEP],
+    kubeadm_override: &[READ_APISERVER_LOG_STEP, STUCK_READYZ_CHECK_STEP],
 };
 
 pub(super) static STUCK_READYZ_CHECK_BEFORE_EXIT: EvidenceSpecificSteps =
-    EvidenceSpecificSteps { placement: StepPlacement::First, steps: &[STUCK_CHECK_STEP], kubeadm_override: &[] };
+    EvidenceSpecificSteps { placement: StepPlacement::First, steps: &[STUCK_READYZ_CHECK_STEP], kubeadm_override: &[] };
 
 pub(super) static SERVER_ERROR: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::First,

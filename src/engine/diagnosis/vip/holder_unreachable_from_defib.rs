@@ -44,7 +44,6 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
 pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
-    // `probe_history` is the recent probe history. The TLS certificate at the VIP identifies its holder.
     let holder = view.observations.probe_history.last_vip_holder_by_certificate()?;
     let since = view.observations.etcd_member_liveness.get(holder).machine_unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());

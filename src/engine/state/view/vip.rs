@@ -1,6 +1,4 @@
 //! Determines which node holds the VIP and which server responds there.
-//!
-//! `probe_history` is the recent history of the probe results.
 
 use std::time::Duration;
 
