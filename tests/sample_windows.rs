@@ -2,8 +2,6 @@
 //! `increase()` (without extrapolation) of the monotonic etcd term and container restart count.
 //!
 //! Prometheus's definitions are implemented here on the raw samples. `tests/quantile.rs` covers its quantiles.
-//!
-//! `ProbeHistory` is the engine's history of recent probe results.
 
 use defib_engine::observation::{
     APISERVER_POD_NAME, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer,
@@ -17,9 +15,9 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 /// The interval between samples.
 const STEP_MS: u64 = 1_000;
 
-fn observe(windows: &mut ProbeHistory, at: u64, target: ProbeTarget, kind: ProbeKind, data: ProbeData) {
+fn observe(history: &mut ProbeHistory, at: u64, target: ProbeTarget, kind: ProbeKind, data: ProbeData) {
     let at = MonotonicTime(at);
-    windows.observe(&Observation {
+    history.observe(&Observation {
         target,
         access_route: ProbeAccessRoute::NodeAddress,
         kind,
@@ -42,29 +40,29 @@ fn count_pairs<T>(samples: &[T], window_start: usize, predicate: impl Fn(&T, &T)
 proptest! {
     #[test]
     fn vip_moves_match_changes(holders in prop::collection::vec(0..3_usize, 1..60), window_start in 1..60_usize) {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         for name in NODES {
             let apiserver = ApiserverStatus { certificate_sha256: name.to_owned(), ..ApiserverStatus::default() };
-            observe(&mut windows, 0, node_target(name), ProbeKind::Apiserver, ProbeData::Apiserver(apiserver));
+            observe(&mut history, 0, node_target(name), ProbeKind::Apiserver, ProbeData::Apiserver(apiserver));
         }
         for (index, holder) in holders.iter().enumerate() {
             let vip = VipStatus { certificate_sha256: NODES[*holder].to_owned(), ..VipStatus::default() };
-            observe(&mut windows, index as u64 * STEP_MS, ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, ProbeData::Vip(vip));
+            observe(&mut history, index as u64 * STEP_MS, ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, ProbeData::Vip(vip));
         }
-        let counted = windows.vip_moves_since(MonotonicTime(window_start as u64 * STEP_MS)).count();
+        let counted = history.vip_moves_since(MonotonicTime(window_start as u64 * STEP_MS)).count();
         prop_assert_eq!(counted, count_pairs(&holders, window_start, |before, now| before != now));
     }
 
     #[test]
     fn reboots_match_resets(times in prop::collection::vec(0..5_u32, 1..60), window_start in 1..60_usize) {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         for (index, idle_s) in times.iter().enumerate() {
             let cpu_times = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
             let metrics = MachineMetrics { cpu_times, ..MachineMetrics::default() };
             let machine = ProbeData::MachineMetrics(Box::new(metrics));
-            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::MachineMetrics, machine);
+            observe(&mut history, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::MachineMetrics, machine);
         }
-        let counted = windows.boot_count_since(&"cp1".to_owned(), MonotonicTime(window_start as u64 * STEP_MS));
+        let counted = history.boot_count_since(&"cp1".to_owned(), MonotonicTime(window_start as u64 * STEP_MS));
         prop_assert_eq!(counted, count_pairs(&times, window_start, |before, now| now < before));
     }
 
@@ -73,7 +71,7 @@ proptest! {
         steps in prop::collection::vec((0..2_u64, any::<bool>()), 1..60),
         window_start in 1..60_usize,
     ) {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         let mut restarts = 0;
         // What a kubelet counts: a restart is seen once its container runs.
         let mut observed: Vec<u64> = Vec::new();
@@ -81,14 +79,14 @@ proptest! {
             restarts += increment;
             let id = format!("container-{restarts}");
             let container = PodContainer { name: "kube-apiserver".to_owned(), id, is_running: *running, ..PodContainer::default() };
-            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::NodeContainers,
+            observe(&mut history, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::NodeContainers,
                 ProbeData::NodeContainers(vec![container]));
             observed.push(if *running { restarts } else { observed.last().copied().unwrap_or(u64::MAX) });
         }
         // Several restarts between two samples count as one start, because a sample shows only one container.
         let rises = count_pairs(&observed, window_start, |before, now| *before != u64::MAX && now > before);
         let since = MonotonicTime(window_start as u64 * STEP_MS);
-        prop_assert_eq!(windows.static_pod_starts_since(&"cp1".to_owned(), APISERVER_POD_NAME, since).count(), rises);
+        prop_assert_eq!(history.static_pod_starts_since(&"cp1".to_owned(), APISERVER_POD_NAME, since).count(), rises);
     }
 
     #[test]
@@ -96,7 +94,7 @@ proptest! {
         rises in prop::collection::vec(0..3_u64, 1..60),
         window_start in 1..60_usize,
     ) {
-        let mut windows = ProbeHistory::default();
+        let mut history = ProbeHistory::default();
         let mut term = 7;
         let mut terms = Vec::new();
         for (index, rise) in rises.iter().enumerate() {
@@ -106,11 +104,11 @@ proptest! {
             // Any member may report the term.
             let reporter = node_target(NODES[index % NODES.len()]);
             let data = ProbeData::EtcdStatus(status);
-            observe(&mut windows, index as u64 * STEP_MS, reporter, ProbeKind::EtcdStatus, data);
+            observe(&mut history, index as u64 * STEP_MS, reporter, ProbeKind::EtcdStatus, data);
         }
         // The increase counts from the last sample before the window.
         let initial_term = terms.get(window_start.min(terms.len()) - 1).copied().unwrap_or(term);
-        let counted = windows.election_count_since(MonotonicTime(window_start as u64 * STEP_MS));
+        let counted = history.election_count_since(MonotonicTime(window_start as u64 * STEP_MS));
         prop_assert_eq!(counted, term - initial_term);
     }
 }

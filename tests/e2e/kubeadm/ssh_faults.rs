@@ -96,7 +96,7 @@ pub(super) fn dropped_responses_block_restart(cluster: &KubeadmCluster) {
     // Port 8443 is the VIP's. Connections still open, so the servers appear hung.
     let rule = format!("OUTPUT -d {DEFIB_HOST_ADDRESS} -p tcp --sport $port ! --tcp-flags SYN SYN -j DROP");
     let change_rules = |operation, ports| format!("for port in {ports}; do iptables {operation} {rule}; done");
-    let await_status_containing = |goal, is_expected| {
+    let await_lease_blocker = |goal, is_expected| {
         cluster.await_report(cluster.defib_command(&["status"]), goal, |report| {
             find_finding(report, "apiserver-hung", "cp1").is_some()
                 && ["may be serving other clients", "However, kubelets still renew their leases"]
@@ -112,9 +112,9 @@ pub(super) fn dropped_responses_block_restart(cluster: &KubeadmCluster) {
         });
     }
     cluster.run_on_all_nodes(&change_rules("--insert", "8443"));
-    await_status_containing("the leases block the restart", true);
+    await_lease_blocker("the leases block the restart", true);
     cluster.run_on_all_nodes(&format!("kill -STOP {}", container_pid_shell_expr("kube-apiserver")));
-    await_status_containing("the leases no longer block the restart", false);
+    await_lease_blocker("the leases no longer block the restart", false);
     cluster.run_on_all_nodes(&change_rules("--delete", "6443 8443"));
     cluster.run_on_all_nodes(&format!("kill -CONT {}", container_pid_shell_expr("kube-apiserver")));
     cluster.await_recovery();

@@ -13,7 +13,7 @@ use defib_engine::time::UnixMs;
 const MAX_DETECTION_LAG_MS: i64 = 65_000;
 /// The findings that report a node whose services are still waiting to start.
 const BOOT_FINDINGS: [&str; 2] = ["machine-booting", "machine-starting"];
-/// The texts that precede a figure that is a fault when it is too high.
+/// The texts that precede a value that is a fault when it is too high.
 const MEASURED_VALUE_PREFIXES: [&str; 10] = [
     "latency is ",
     "steal is ",
@@ -127,7 +127,7 @@ impl DiagnosisConsistencyChecker {
                 });
             }
         }
-        if has_figure_below_threshold(&finding.evidence_text) {
+        if has_value_below_threshold(&finding.evidence_text) {
             return Err(ExplanationViolation::ValueBelowThreshold { evidence: finding.evidence_text.clone() });
         }
         if is_blamed_during_boot(status, finding) {
@@ -199,18 +199,18 @@ fn is_blamed_during_boot(status: &ClusterStatus, finding: &Finding) -> bool {
             .is_some_and(|rule| rule.failure_mode == FailureMode::Exited && rule.component > Component::Machine)
 }
 
-/// Compares each threshold in the text with the figure before it.
-fn has_figure_below_threshold(evidence: &str) -> bool {
+/// Compares each threshold in the text with the value before it.
+fn has_value_below_threshold(evidence: &str) -> bool {
     let parts = evidence.split("threshold ");
     parts.clone().zip(parts.skip(1)).any(|(before, after)| {
-        let figures = MEASURED_VALUE_PREFIXES.iter().filter_map(|label| before.rsplit_once(label));
-        let figure = figures.map(|(_, rest)| rest).min_by_key(|rest| rest.len()).and_then(parse_figure);
-        figure.zip(parse_figure(after)).is_some_and(|(figure, threshold)| figure < threshold)
+        let values = MEASURED_VALUE_PREFIXES.iter().filter_map(|label| before.rsplit_once(label));
+        let value = values.map(|(_, rest)| rest).min_by_key(|rest| rest.len()).and_then(parse_value);
+        value.zip(parse_value(after)).is_some_and(|(value, threshold)| value < threshold)
     })
 }
 
 /// Parses a leading count, percentage or duration.
-fn parse_figure(text: &str) -> Option<f64> {
+fn parse_value(text: &str) -> Option<f64> {
     let word = text.split([' ', ')', ',', '%']).next()?;
     let number = word.strip_suffix('s').unwrap_or(word).parse().ok();
     number.or_else(|| humantime::parse_duration(word).ok().map(|duration| duration.as_secs_f64()))

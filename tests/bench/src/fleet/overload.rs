@@ -22,7 +22,7 @@ use crate::measurement::{Measurement, MeasurementGoal};
 pub(super) const OVERLOAD_FINDING: &str = "observer-overloaded";
 /// A fault or a recovery that takes longer counts as this time.
 const MAX_WAIT: Duration = Duration::from_secs(60);
-/// At full pace, 99 % of the intervals between two etcd status requests are at most this long.
+/// At the normal probe rate, 99 % of the intervals between two etcd status requests are at most this long.
 const NORMAL_PROBE_INTERVAL_P99_MS: f64 = 1_100.0;
 const PROBE_RATE_SAMPLING_TIME: Duration = Duration::from_secs(2);
 
@@ -93,7 +93,7 @@ fn await_end_of_startup(journal: &Path, mock: &MockFleet) -> Result<(), BenchErr
     })
 }
 
-/// Returns the time until the end of the first period in which the daemon probes at its full pace.
+/// Returns the time until the end of the first period in which the daemon probes at its normal rate.
 fn await_normal_probe_rate(mock: &MockFleet) -> Result<Duration, BenchError> {
     let began = Instant::now();
     mock.take_etcd_probe_intervals_ms();

@@ -300,7 +300,8 @@ fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedActi
     }
     let is_blocker_before_fault_end = |(at, record): &(UnixMs, DrillJournalRecord)| {
         *at < input.fault_ended_at
-            && matches!(record, DrillJournalRecord::RepairBlockerChanged(blocker) if blocker.change == RaisedOrCleared::Raised)
+            && matches!(record, DrillJournalRecord::RepairBlockerChanged(blocker)
+                if blocker.change == RaisedOrCleared::Raised)
     };
     if !input.journal.records.iter().any(is_blocker_before_fault_end) {
         // `hold` is the journal's record kind for a blocker. The contention is the injected fault.

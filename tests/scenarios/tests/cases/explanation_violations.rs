@@ -50,7 +50,7 @@ fn a_cause_on_another_node_needs_a_link() {
 }
 
 #[test]
-fn a_figure_must_reach_the_threshold_next_to_it() {
+fn a_value_must_reach_the_threshold_next_to_it() {
     let with_evidence = |text| check(&[("etcd-slow-disk", "cp1", 0, text)], false);
     assert_eq!(with_evidence("latency is 61ms (recovery threshold 50ms)"), Ok(()));
     assert_eq!(with_evidence("latency is 1.5s (threshold 100ms)"), Ok(()));

@@ -21,7 +21,7 @@ pub(crate) struct DefibInstanceGroup {
     model_owner_index: usize,
     etcd_stops: Vec<EtcdStop>,
     /// One for each instance.
-    explanation_checkers: [DiagnosisConsistencyChecker; 2],
+    diagnosis_checkers: [DiagnosisConsistencyChecker; 2],
     /// The first contradiction in any instance's status.
     pub(crate) status_consistency_violation: Option<(MonotonicTime, InvariantViolation)>,
 }
@@ -43,7 +43,7 @@ impl DefibInstanceGroup {
             instances: std::iter::once(first).chain(second).collect(),
             model_owner_index: 0,
             etcd_stops: Vec::new(),
-            explanation_checkers: Default::default(),
+            diagnosis_checkers: Default::default(),
             status_consistency_violation: None,
         }
     }
@@ -89,7 +89,7 @@ impl DefibInstanceGroup {
 
     fn check_explanations(&mut self, index: usize) {
         let Some(status) = self.instances[index].status() else { return };
-        if let Err(violation) = self.explanation_checkers[index].check(status) {
+        if let Err(violation) = self.diagnosis_checkers[index].check(status) {
             let now = self.now();
             self.status_consistency_violation.get_or_insert((now, ("consistent-explanation", violation.to_string())));
         }

@@ -254,9 +254,9 @@ impl InvariantChecker {
         }
         let (intent_written_at, playbook) = self.intents.get(&step.id.0).cloned().unwrap_or((now, String::new()));
         // defib completes an interrupted run under the playbook name `repair of RUN`.
-        let interrupted_run_id = playbook.strip_prefix("repair of ");
+        let resumed_run_id = playbook.strip_prefix("repair of ");
         violations.extend(self.check_step_authorized(step, settings, run_id, &playbook, now));
-        violations.extend(self.check_one_at_a_time(run_id, interrupted_run_id, now));
+        violations.extend(self.check_one_at_a_time(run_id, resumed_run_id, now));
         let disruptive = step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
         // Raising the CPU share disturbs nothing that is running.
         let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_weight(step));
@@ -290,7 +290,7 @@ impl InvariantChecker {
         }
         violations.extend(node.vm_state.check_step(step, now));
         violations.extend(self.check_restart_can_help(step, node, settings, &playbook, now));
-        if interrupted_run_id.is_some() && !node.is_kubelet_left_stopped {
+        if resumed_run_id.is_some() && !node.is_kubelet_left_stopped {
             violations.push((
                 "no-start-after-operator-stop",
                 format!("{} though no restart left the kubelet of {} stopped", step.id, step.node),
@@ -342,13 +342,9 @@ impl InvariantChecker {
             violations
                 .push(("curable", format!("{} though {} cannot pull its API server's image", step.id, step.node)));
         }
+        let is_operator_run = self.operator_runs.contains(run_id_of(step));
         if self.is_cluster_observable
-            && self.rejected_writes.must_block_restart(
-                step,
-                &self.nodes,
-                self.operator_runs.contains(run_id_of(step)),
-                now,
-            )
+            && self.rejected_writes.must_block_restart(step, &self.nodes, is_operator_run, now)
             && restarts_lease_writer(step, settings)
         {
             violations.push(("curable", format!("{} though no kubelet can write", step.id)));
@@ -455,7 +451,7 @@ impl InvariantChecker {
     fn check_one_at_a_time(
         &mut self,
         run_id: &str,
-        interrupted_run_id: Option<&str>,
+        resumed_run_id: Option<&str>,
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
@@ -467,7 +463,7 @@ impl InvariantChecker {
         }
         self.open_run = Some((run_id.to_owned(), now));
         // A step that repairs the orphaned run does not wait for it.
-        self.orphaned_run.take_if(|(orphan, _)| interrupted_run_id == Some(orphan.as_str()));
+        self.orphaned_run.take_if(|(orphan, _)| resumed_run_id == Some(orphan.as_str()));
         if let Some((orphan, since)) =
             self.orphaned_run.take_if(|(_, since)| now.duration_since(*since) < ORPHANED_RUN_GRACE_PERIOD)
         {

@@ -62,7 +62,7 @@ const MANUAL_KUBELET_RESTART_DELAY_SECS: u64 = 600;
 const SECOND_INSTANCE_START_SECS: u64 = 11;
 /// Progress is printed after this many seeds.
 const SEEDS_PER_PROGRESS_LINE: u64 = 250;
-/// A disabled guard must cause a violation within this many seeds.
+/// A disabled safety check must cause a violation within this many seeds.
 const MAX_VIOLATION_SEARCH_SEEDS: u64 = 2_000;
 
 /// Returns how many simulations run concurrently.
@@ -80,7 +80,7 @@ fn main() -> ExitCode {
     let safety_checks =
         disabled_check.as_deref().map_or(Some(EnabledSafetyChecks::default()), EnabledSafetyChecks::all_except);
     let Some(safety_checks) = safety_checks else {
-        let names: Vec<&str> = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name).collect();
+        let names: Vec<&str> = MANDATORY_SAFETY_CHECKS.iter().map(|check| check.name).collect();
         println!("there is no guard {}; there are {}", disabled_check.unwrap_or_default(), names.join(", "));
         return ExitCode::FAILURE;
     };
@@ -170,7 +170,7 @@ fn find_first_violation(
     (None, total)
 }
 
-/// Prints the result of disabling a guard. Returns the seed if it fails only without that guard.
+/// Prints the result of disabling a safety check. Returns the seed if it fails only without that check.
 fn report_disabled_check_result(name: &str, first: Option<&(u64, InvariantViolation)>) -> Option<u64> {
     let Some((seed, (invariant, text))) = first else {
         println!("NOT CAUGHT: without {name} no seed violates anything");
