@@ -27,9 +27,9 @@ use std::time::Duration;
 use defib_transport::CONNECT_TIMEOUT;
 
 /// Slightly longer than the connect timeout, so that the dial finishes before the request's deadline.
-const MAX_REDIAL_LEAD_TIME: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
+const MAX_REDIAL_MARGIN: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
 /// Returns how long before a request's deadline an unresponsive server is dialed again.
 fn redial_margin_before_deadline(timeout: Duration) -> Duration {
-    MAX_REDIAL_LEAD_TIME.min(timeout * 2 / 3)
+    MAX_REDIAL_MARGIN.min(timeout * 2 / 3)
 }

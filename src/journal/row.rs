@@ -175,12 +175,12 @@ impl WriteBatch {
 
 /// The columns of an intent, in the order of writing. `class` is the risk level. `boot` and `boot_ms` are the boot ID
 /// and the uptime of defib's host.
-pub(super) const INTENT_INSERT_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, reserved_at_ms, outcome, detail, ended_at_ms, \
-     boot, boot_ms";
+pub(super) const INTENT_INSERT_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, \
+     reserved_at_ms, outcome, detail, ended_at_ms, boot, boot_ms";
 
 /// The columns that [`read_intent`] reads: the intent's own, their checksum, and the row's number.
-pub(super) const INTENT_READ_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, reserved_at_ms, outcome, detail, ended_at_ms, \
-     boot, boot_ms, sum, rowid";
+pub(super) const INTENT_READ_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, \
+     reserved_at_ms, outcome, detail, ended_at_ms, boot, boot_ms, sum, rowid";
 const INTENT_CHECKSUMMED_COLUMN_COUNT: usize = 14;
 
 /// The columns that [`read_record`] reads: the record's own, their checksum, and the row's number.

@@ -237,7 +237,8 @@ pub(super) fn insert_batch(
 fn insert_intents(transaction: &Transaction<'_>, intents: &[StepIntentRow]) -> rusqlite::Result<()> {
     let mut checksums = ChecksumWriter::for_intent_table(transaction)?;
     let mut statement = transaction.prepare(&format!(
-        "INSERT INTO intent ({INTENT_INSERT_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
+        "INSERT INTO intent ({INTENT_INSERT_COLUMNS}) \
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
     ))?;
     for intent in intents {
         statement.execute(params![

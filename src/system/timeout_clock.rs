@@ -68,7 +68,7 @@ fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> StallAwareInstant {
     StallAwareInstant(sample.running_time)
 }
 
-/// Runs a heartbeat until the future is dropped, and reports its delays to [`own_delay`].
+/// Runs a heartbeat until the future is dropped, and reports its delays to [`scheduling_delay`].
 pub async fn run_stall_detection_timer() -> Infallible {
     static NEXT_ID: AtomicU64 = AtomicU64::new(0);
     struct HeartbeatGuard(u64);

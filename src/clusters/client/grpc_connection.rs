@@ -124,8 +124,8 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         self.lock_connection().take_if(|connection| !connection.expiry.is_reusable());
         let cached = self.lock_connection().as_ref().map(|connection| connection.client.clone());
         if let Some(client) = cached {
-            let lead_time = redial_margin_before_deadline(timeout);
-            match self.await_with_redial(self.await_response(deadline, request(client)), deadline, lead_time).await {
+            let margin = redial_margin_before_deadline(timeout);
+            match self.await_with_redial(self.await_response(deadline, request(client)), deadline, margin).await {
                 Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 response => return response,
             }
@@ -146,17 +146,17 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         self.address.ip().to_string()
     }
 
-    /// Waits for a response over a cached connection. If the response is late, redials `lead_time` before the deadline.
+    /// Waits for a response over a cached connection. If the response is late, redials `margin` before the deadline.
     /// A failed redial replaces the timeout, because it shows that not even the machine's kernel responds.
     async fn await_with_redial<T>(
         &self,
         response: impl Future<Output = Result<T, ProbeError>>,
         deadline: StallAwareInstant,
-        lead_time: Duration,
+        margin: Duration,
     ) -> Result<T, ProbeError> {
         let mut dial_error = None;
         let redial = async {
-            sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
+            sleep_until(deadline.checked_sub(margin).unwrap_or(deadline)).await;
             dial_error = io_errors::dial(self.address, deadline).await.err();
             pending::<Infallible>().await
         };

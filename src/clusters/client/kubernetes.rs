@@ -248,8 +248,8 @@ impl ApiServerClient {
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let lead_time = redial_margin_before_deadline(deadline.saturating_duration_since(StallAwareInstant::now()));
-            sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
+            let margin = redial_margin_before_deadline(deadline.saturating_duration_since(StallAwareInstant::now()));
+            sleep_until(deadline.checked_sub(margin).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await
         };

@@ -2,7 +2,7 @@
 //! Talos.
 //!
 //! All requests go to one API server that the `apiserver` probe has found ready. One that has lost etcd would still
-//! respond from its cache, with leases that seem to have stopped. [`object_source`] sends the requests.
+//! respond from its cache, with leases that seem to have stopped. [`object_poller`] sends the requests.
 
 mod api_types;
 mod lease_ages;

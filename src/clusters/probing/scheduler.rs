@@ -12,8 +12,8 @@
 //! starting as soon as the container is gone. Requested probes always run. Timing is in `probe_schedule`, and the
 //! protocols are in `protocol_probes`.
 //!
-//! Probes start at multiples of [`START_TIME_GRANULARITY`], so that a thread wakes once for many of them, and then wait for their
-//! turn in `start_throttle`.
+//! Probes start at multiples of [`START_TIME_GRANULARITY`], so that a thread wakes once for many of them, and then
+//! wait for their turn in `start_throttle`.
 //!
 //! A `ClusterObserver` holds the clients that send the probes. The *stall detection timer* notices when defib itself
 //! was not running, so that this time does not count towards probe timeouts.
@@ -240,7 +240,8 @@ impl ProbeScheduler {
         }
     }
 
-    /// Marks the probes that are due before the next multiple of [`START_TIME_GRANULARITY`] as in flight, and returns them.
+    /// Marks the probes that are due before the next multiple of [`START_TIME_GRANULARITY`] as in flight, and
+    /// returns them.
     fn start_due(&mut self, now: MonotonicTime) -> Vec<usize> {
         let until = round_down_start_time(now) + (START_TIME_GRANULARITY - Duration::from_millis(1));
         let mut started = Vec::new();
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn start_grid_never_lengthens_an_interval() {
+    fn rounded_start_time_never_lengthens_an_interval() {
         let mut scheduler = test_scheduler();
         let mut starts = Vec::new();
         while starts.len() < 200 {

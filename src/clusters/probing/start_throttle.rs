@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn urgent_and_promoted_probes_start_before_a_backlog_of_routine_ones() {
+    async fn urgent_and_boosted_probes_start_before_a_backlog_of_routine_ones() {
         let start_throttle = Arc::new(ProbeStartThrottle::default());
         let started = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
@@ -100,11 +100,11 @@ mod tests {
         }
         let priority_boost = Arc::new(Notify::new());
         priority_boost.notify_one();
-        spawn("promoted", ProbePriority::Routine, priority_boost);
+        spawn("boosted", ProbePriority::Routine, priority_boost);
         spawn("urgent", ProbePriority::Urgent, Arc::default());
         tasks.join_all().await;
         let started = started.lock().unwrap();
-        for name in ["promoted", "urgent"] {
+        for name in ["boosted", "urgent"] {
             let position = started.iter().position(|started| *started == name).unwrap();
             assert!(position < 5 * PROBES_PER_TURN, "the {name} probe started as number {position}");
         }

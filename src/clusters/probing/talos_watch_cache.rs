@@ -150,12 +150,12 @@ impl TalosWatchCache {
         restart_delay: Duration,
     ) -> Option<ActiveWatch> {
         let last_change_at = Arc::new(Mutex::new(None));
-        let since = Arc::clone(&last_change_at);
+        let change_time = Arc::clone(&last_change_at);
         let clock = self.clock;
         let notify_change = self.change_notifier();
         let (connection, stream) = self.client.watch(source, move |event| {
             if is_relevant_event(source, event) {
-                *lock_ignoring_poison(&since) = Some(clock.monotonic_now());
+                *lock_ignoring_poison(&change_time) = Some(clock.monotonic_now());
                 kinds.iter().copied().for_each(&notify_change);
             }
         })?;
@@ -188,7 +188,7 @@ impl WatchCacheState {
         let is_quiet = |source: &TalosWatchSource| {
             let Some(watch) = self.watches.get(source) else { return false };
             let last_change_at = *lock_ignoring_poison(&watch.last_change_at);
-            watch.is_open() && last_change_at.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent_at)
+            watch.is_open() && last_change_at.is_some_and(|at| at + CHANGE_VISIBILITY_DELAY <= *sent_at)
         };
         let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| is_quiet(source));
         let is_recent = now.duration_since(*sent_at) < kind.max_result_age_with_talos_watch()?;

@@ -73,7 +73,7 @@ impl PauseAndLimitStore {
         self.ages_computed_at = self.iteration_started_at;
     }
 
-    /// Switches to the machines of this configuration. Returns the detected renames and the journal batch.
+    /// Switches to the nodes of this configuration. Returns the detected renames and the journal batch.
     pub(super) fn apply_config(&mut self, config: &Config, now: ClockReading) -> (RenamesRecordBody, WriteBatch) {
         let configured: Vec<KnownNode> = config.clusters.iter().flat_map(configured_machines).collect();
         let (renames, known_nodes) =
@@ -104,21 +104,21 @@ impl PauseAndLimitStore {
                 }
             }
         }
-        WriteBatch { known_nodes_update: Some(self.timestamp_and_configured_machines(now)), ..WriteBatch::default() }
+        WriteBatch { known_nodes_update: Some(self.known_nodes_update(now)), ..WriteBatch::default() }
     }
 
-    /// Returns the Unix time in milliseconds and the configured machines, if any has reported a host name or UUID that
+    /// Returns the Unix time in milliseconds and the configured nodes, if any has reported a host name or UUID that
     /// is not yet journaled.
     pub(super) fn take_unsaved_node_identities(&mut self) -> Option<(i64, Vec<KnownNode>)> {
         if !self.has_unsaved_node_identities {
             return None;
         }
         self.has_unsaved_node_identities = false;
-        Some(self.timestamp_and_configured_machines(self.iteration_started_at))
+        Some(self.known_nodes_update(self.iteration_started_at))
     }
 
-    fn timestamp_and_configured_machines(&self, now: ClockReading) -> (i64, Vec<KnownNode>) {
-        (now.wall.0, self.known_nodes.iter().filter(|machine| machine.is_in_current_config).cloned().collect())
+    fn known_nodes_update(&self, now: ClockReading) -> (i64, Vec<KnownNode>) {
+        (now.wall.0, self.known_nodes.iter().filter(|node| node.is_in_current_config).cloned().collect())
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) struct DaemonStartupState {
     pub(super) clock: Clock,
     pub(super) journal: Result<Journal, JournalError>,
     pub(super) pauses_and_limits: PauseAndLimitStore,
-    /// Writes the configured machines to the journal. `pauses_and_limits` already has them.
+    /// Writes the configured nodes to the journal. `pauses_and_limits` already has them.
     pub(super) configured_nodes_journal_batch: WriteBatch,
     /// The renames since the previous process's configuration.
     pub(super) renames: RenamesRecordBody,

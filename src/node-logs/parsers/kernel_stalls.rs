@@ -13,7 +13,7 @@ use defib_formats::sanitize::sanitize_server_text;
 use super::log_time::{age_at, parse_dmesg_line, parse_rfc3339_ms};
 use super::secrets::mask_secrets_and_shorten;
 
-/// The substrings that identify each kind of stall. A TSC that is unsynchronized between CPUs at boot is excluded,
+/// The substrings that identify each kind of fault. A TSC that is unsynchronized between CPUs at boot is excluded,
 /// because the kernel then uses another clock source from the start.
 const FAULT_PATTERNS: [(KernelLogFaultKind, &[&str]); 5] = [
     (KernelLogFaultKind::HungTask, &[" blocked for more than "]),
@@ -39,7 +39,7 @@ const STATIC_POD_CONTROLLERS: [&str; 3] = [
     "k8s.ControlPlaneStaticPodController",
 ];
 
-/// Returns whether the line reports a stall.
+/// Returns whether the line reports a stall or a failure of a static pod controller.
 pub fn matches_fault_pattern(line: &str) -> bool {
     FAULT_PATTERNS.iter().flat_map(|(_, patterns)| *patterns).any(|pattern| line.contains(pattern))
         || parse_static_pod_failure(line).is_some()
@@ -56,7 +56,7 @@ fn parse_static_pod_failure(line: &str) -> Option<(i64, &str)> {
     Some((parse_rfc3339_ms(time)?, error.trim_end().trim_end_matches(['"', '}'])))
 }
 
-/// Collects the newest kernel log line for each kind of stall, with its time in Unix milliseconds.
+/// Collects the newest kernel log line for each kind of fault, with its time in Unix milliseconds.
 #[derive(Clone, Debug, Default)]
 pub struct KernelLogFaultCollector(BTreeMap<KernelLogFaultKind, (String, i64)>);
 
@@ -78,10 +78,10 @@ impl KernelLogFaultCollector {
         self.0.retain(|_, (_, at_ms)| *at_ms >= before_ms);
     }
 
-    /// Returns the stalls, with ages relative to `now_unix_ms`.
+    /// Returns the faults, with ages relative to `now_unix_ms`.
     pub fn finish(self, now_unix_ms: i64) -> Vec<KernelLogFault> {
-        let stall = |(kind, (log_line, at_ms))| KernelLogFault { kind, log_line, age: age_at(at_ms, now_unix_ms) };
-        self.0.into_iter().map(stall).collect()
+        let fault = |(kind, (log_line, at_ms))| KernelLogFault { kind, log_line, age: age_at(at_ms, now_unix_ms) };
+        self.0.into_iter().map(fault).collect()
     }
 }
 
@@ -93,11 +93,11 @@ mod tests {
     const NOW: i64 = 1_715_613_251_000;
 
     fn parse_messages(messages: &[&str]) -> Vec<(KernelLogFaultKind, u64)> {
-        let mut stalls = KernelLogFaultCollector::default();
+        let mut faults = KernelLogFaultCollector::default();
         for (message, second) in messages.iter().zip(10..) {
-            stalls.push_line(&format!("kern:     err: [2024-05-13T15:13:{second}.99476118Z]: {message}\n"));
+            faults.push_line(&format!("kern:     err: [2024-05-13T15:13:{second}.99476118Z]: {message}\n"));
         }
-        stalls.finish(NOW).into_iter().map(|stall| (stall.kind, stall.age.as_secs())).collect()
+        faults.finish(NOW).into_iter().map(|fault| (fault.kind, fault.age.as_secs())).collect()
     }
 
     #[test]
@@ -135,9 +135,9 @@ mod tests {
                 r#"{{"component": "controller-runtime", "controller": "k8s.{controller}", "error": "no file"}}"#
             );
             let line = format!("user: warning: [2024-05-13T15:13:11Z]: [talos] {message} {fields}\n");
-            let mut stalls = KernelLogFaultCollector::default();
-            stalls.push_line(&line);
-            (matches_fault_pattern(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.log_line)))
+            let mut faults = KernelLogFaultCollector::default();
+            faults.push_line(&line);
+            (matches_fault_pattern(&line), faults.finish(NOW).pop().map(|fault| (fault.kind, fault.log_line)))
         };
         let render_controller = "RenderSecretsStaticPodController";
         assert_eq!(
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_only_the_newest_stall_of_each_kind() {
+    fn reports_only_the_newest_fault_of_each_kind() {
         let task = "INFO: task etcd:2735 blocked for more than 122 seconds.";
         assert_eq!(
             parse_messages(&[task, "tsc: Marking TSC unstable due to clocksource watchdog", task]),
@@ -162,9 +162,9 @@ mod tests {
             "",
         ];
         assert!(parse_messages(&other_messages).is_empty());
-        let mut stalls = KernelLogFaultCollector::default();
-        stalls.push_line(&format!("user: warning: [2024-05-13T15:13:11Z]: {task}"));
-        stalls.push_line(task);
-        assert!(stalls.finish(NOW).is_empty(), "only lines with the kern facility should count");
+        let mut faults = KernelLogFaultCollector::default();
+        faults.push_line(&format!("user: warning: [2024-05-13T15:13:11Z]: {task}"));
+        faults.push_line(task);
+        assert!(faults.finish(NOW).is_empty(), "only lines with the kern facility should count");
     }
 }

@@ -197,8 +197,8 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
     } else {
         status.latest_outage.and_then(|outage| outage.ended_at)
     };
-    let config_trigger = describe_suspect_config_change(status, root, problem_started_ms);
-    let follows_config_change = config_trigger.is_some() || component_evidence::failing_node_version_differs(status);
+    let suspect_change = describe_suspect_config_change(status, root, problem_started_ms);
+    let follows_config_change = suspect_change.is_some() || component_evidence::failing_node_version_differs(status);
     let description = describe_state(context, health_level, status, &risks);
     let (current_activity_text, activity_sentences) = describe_defib_activity(context, status);
     ClusterHeadline {
@@ -218,7 +218,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         cause_text_parts,
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: summarize_changes(status, root, problem_started_ms),
-        differences: describe_differences(status, config_trigger),
+        differences: describe_differences(status, suspect_change),
         reconfigured_nodes: find_reconfigured_nodes(status, root, problem_started_ms),
         current_activity_text,
         activity_sentences,
@@ -299,9 +299,11 @@ pub(crate) fn evidence_against_api_outage(status: &ClusterStatus) -> Option<Work
     {
         return None;
     }
-    status.node_metrics.values().flat_map(|metrics| &metrics.observed_node_conditions).find_map(|fact| match fact {
-        ObservedNodeCondition::ApiWorksDespiteFailedProbes(evidence) => Some(*evidence),
-        _ => None,
+    status.node_metrics.values().flat_map(|metrics| &metrics.observed_node_conditions).find_map(|condition| {
+        match condition {
+            ObservedNodeCondition::ApiWorksDespiteFailedProbes(evidence) => Some(*evidence),
+            _ => None,
+        }
     })
 }
 

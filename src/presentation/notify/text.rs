@@ -1,7 +1,8 @@
 //! Notification text: the impact, the evidence, one next step and what defib is doing.
 //!
 //! Each line is a paragraph, and has a kind. Text that may come from a cluster passes through
-//! [`neutralize_links_and_mentions`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
+//! [`neutralize_links_and_mentions`] once, here, so that no receiver, not even one behind a `command`, renders it as
+//! a mention or link.
 //!
 //! The *headline* summarizes a cluster. Its `*_text_parts` fields split the description of the state and of the root
 //! cause into separate facts. A finding's `scope` is its node's name, or `cluster`.
@@ -234,7 +235,7 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
     Some(line_from_untrusted_text(NotificationLineKind::Failure, &[text]))
 }
 
-/// Defangs URLs and mentions, so that no client turns them into links or pings. `root@ops1` is unchanged.
+/// Rewrites URLs and mentions, so that no client turns them into links or pings. `root@ops1` is unchanged.
 fn neutralize_links_and_mentions(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for (index, ch) in text.char_indices() {

@@ -21,7 +21,7 @@ const REJECTED_KEY_BACKOFF: Duration = Duration::from_secs(300);
 #[derive(Debug, Default)]
 pub(super) struct PersistentSshSession {
     state: Mutex<PersistentSessionState>,
-    /// Shared by all channels with the same key.
+    /// Shared by all sessions with the same key.
     key_rejection: Arc<Mutex<Option<CachedError>>>,
 }
 
@@ -40,7 +40,7 @@ struct CachedError {
 }
 
 impl PersistentSshSession {
-    /// Returns another channel that logs in to the same node with the same key.
+    /// Returns another session that logs in to the same node with the same key.
     pub(super) fn new_session_to_same_node(&self) -> PersistentSshSession {
         PersistentSshSession { state: Mutex::default(), key_rejection: Arc::clone(&self.key_rejection) }
     }
@@ -108,7 +108,7 @@ impl PersistentSshSession {
         Err(error)
     }
 
-    /// Returns the cached error if no login is due. Only one channel at a time retries a rejected key.
+    /// Returns the cached error if no login is due. Only one session at a time retries a rejected key.
     async fn reserve_login(&self, last_error: Option<&CachedError>) -> Result<(), ProbeError> {
         let mut key_rejection = self.key_rejection.lock().await;
         if let Some(cached) = key_rejection.iter().chain(last_error).find(|cached| Instant::now() < cached.retry_at) {

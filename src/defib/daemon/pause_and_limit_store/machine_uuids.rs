@@ -155,9 +155,9 @@ mod tests {
                 now,
             );
             self.driver.run_iteration([event], now);
-            let unsaved_machines = self.driver.io.pauses_and_limits.take_unsaved_node_identities();
+            let unsaved_nodes = self.driver.io.pauses_and_limits.take_unsaved_node_identities();
             self.driver.io.append_to_journal(defib_journal::WriteBatch {
-                known_nodes_update: unsaved_machines,
+                known_nodes_update: unsaved_nodes,
                 ..Default::default()
             });
         }

@@ -23,7 +23,7 @@ pub(super) fn has_command(step: &str, program: &str, arguments: &str) -> bool {
     commands.any(|(name, rest)| name == program && rest.starts_with(arguments))
 }
 
-/// The ports of a cluster, for the steps of one finding.
+/// Which ports of a cluster are down, for the steps of one finding.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeReachability<'a> {
     pub(super) status: &'a ClusterStatus,
@@ -187,7 +187,7 @@ mod tests {
             }
             status.node_metrics.insert(node.to_owned(), metrics);
         }
-        let ports = NodeReachability { status: &status, node: status.node_metrics.keys().next() };
+        let reachability = NodeReachability { status: &status, node: status.node_metrics.keys().next() };
         let mut templates = std::collections::BTreeSet::new();
         for environment in ClusterEnvironment::all() {
             for rule in ALL_RULES {
@@ -200,7 +200,7 @@ mod tests {
         }
         templates
             .into_iter()
-            .map(|template| (template, ports.avoid_unreachable_services(&[template]).concat()))
+            .map(|template| (template, reachability.avoid_unreachable_services(&[template]).concat()))
             .collect()
     }
 

@@ -81,8 +81,8 @@ pub(super) fn render_operator_steps<'a>(items: impl IntoIterator<Item = &'a Stri
 }
 
 /// Renders one operator step. Commands after a colon, up to the end of the sentence, get a copy button, as do those
-/// that match [`is_command_to_run`]. Other code is only mentioned, and may be something that must not be run. A copyable
-/// command before a period or comma gets its own line, which replaces the punctuation.
+/// that match [`is_command_to_run`]. Other code is only mentioned, and may be something that must not be run. A
+/// copyable command before a period or comma gets its own line, which replaces the punctuation.
 pub(super) fn render_operator_step(text: &str) -> Markup {
     let mut parts = text.split('`');
     let mut before = parts.next().unwrap_or_default();

@@ -157,7 +157,9 @@ impl RecoveryPage<'_> {
                         (PlanDescription::new(plan).title) " "
                         span.quiet { "(playbook " (plan.playbook) @if !plan.has_no_blockers() { ", blocked" } ")" }
                     }
-                    (self.plan_facts(plan)) (self.start_form_or_unblock_links((index, plan), false, &[])) (passed_checks(plan))
+                    (self.plan_facts(plan))
+                    (self.start_form_or_unblock_links((index, plan), false, &[]))
+                    (passed_checks(plan))
                 }
             }
         };
