@@ -106,7 +106,7 @@ ci-nightly: ## run `make nightly` as root, with the programs that the tests need
 
 fresh-seeds: SEED ?= $(shell date +%s)
 fresh-seeds: build-tools ## run the property and bad input tests with a new seed (SEED=n repeats a run)
-	seed=$(SEED); SEED=$$seed PROPTEST_RNG_SEED=$$seed $(TEST) --lib --test bad_input --test quantile --test sample_windows
+	seed=$(SEED); SEED=$$seed PROPTEST_RNG_SEED=$$seed $(TEST) --lib --test bad_input --test quantile --test probe_history
 
 time-limits: ## run the tests and drills one at a time and enforce their time limits; requires an idle host
 	CHECK_TIME_LIMITS=1 $(MAKE) test

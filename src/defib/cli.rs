@@ -45,7 +45,7 @@ pub use exit_code::CliExit;
 use invocation::program_name;
 use kubeconfig_args::KubeconfigArgs;
 use output::{print_error, print_line, print_styled_line, print_wrapped_lines, print_wrapped_text, report_usage_error};
-pub use recover::{RepairOffer, applicable_manual_repairs};
+pub use recover::{RepairOffer, applicable_guided_repairs};
 pub use status::render_status;
 
 use crate::engine_settings_from_config;

@@ -55,18 +55,18 @@ impl<Io: EngineIo> EngineDriver<Io> {
         EngineDriver { fleet: FleetEngine::restore(settings, saved, now), io }
     }
 
-    /// Applies new settings. `readdressed_clusters` have new machines or addresses, and lose their observations.
+    /// Applies new settings. `clusters_with_changed_nodes` have new machines or addresses, and lose their observations.
     /// `clusters_inheriting_state` take over the pauses and rate limits of another cluster name from `saved`.
     pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,
         saved: &SavedState,
-        readdressed_clusters: &BTreeSet<ClusterId>,
+        clusters_with_changed_nodes: &BTreeSet<ClusterId>,
         clusters_inheriting_state: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) {
-        self.fleet.replace_pauses_and_limits(settings, saved, clusters_inheriting_state, now);
-        self.fleet.reconfigure(settings, (saved, now), readdressed_clusters, now);
+        self.fleet.inherit_safety_state(settings, saved, clusters_inheriting_state, now);
+        self.fleet.reconfigure(settings, (saved, now), clusters_with_changed_nodes, now);
     }
 
     /// Feeds the events to the engine and dispatches its output. Returns when the next iteration is due if no event

@@ -162,7 +162,7 @@ struct PollSchedule {
     has_new_event: bool,
     /// No outage is pending and nothing is in progress, so an insignificant observation waits for the next regular
     /// poll.
-    has_no_pending_fault_or_run: bool,
+    can_defer_insignificant_results: bool,
     steady_state: SteadyStateTracker,
     wake_at: MonotonicTime,
 }
@@ -245,7 +245,7 @@ impl ClusterEngine {
     }
 
     /// Whether a probe just failed here and triggered extra probes of the whole cluster.
-    pub(crate) fn is_reprobing_after_failure(&self) -> bool {
+    pub(crate) fn is_reprobing_cluster_after_failure(&self) -> bool {
         self.observation_state.probe_bursts.has_burst_after_failure()
     }
 
@@ -298,7 +298,7 @@ impl ClusterEngine {
         }
         match self.needs_poll_in_steady_state(change, kind, node_index, now) {
             Some(needs_poll) => needs_poll,
-            None => is_significant || !self.poll_schedule.has_no_pending_fault_or_run,
+            None => is_significant || !self.poll_schedule.can_defer_insignificant_results,
         }
     }
 
@@ -397,7 +397,7 @@ impl ClusterEngine {
         output.has_status_changed = status != self.status;
         self.status = status;
         output.journal_batch = self.journal_outbox.mark_sent_unless_empty(batch, now.monotonic);
-        self.poll_schedule.has_no_pending_fault_or_run &= self.run_state.active_run.is_none()
+        self.poll_schedule.can_defer_insignificant_results &= self.run_state.active_run.is_none()
             && self.observation_state.probe_bursts.next_probe_round_at().is_none()
             && !self.action_policy.is_one_shot_check;
         self.update_steady_state(fleet, now.monotonic);

@@ -114,7 +114,7 @@ impl EvidenceTracker {
     }
 
     /// Returns whether to request a report from this node now, and records the request.
-    pub(crate) fn should_request_report_now(
+    pub(crate) fn take_due_report_request(
         &mut self,
         node: &NodeName,
         store: &ObservationStore,
@@ -163,7 +163,7 @@ mod tests {
         store.observe(node_observation("cp1", ProbeKind::NodeServices, MonotonicTime(0), services));
         let mut tracker = EvidenceTracker { fault, ..EvidenceTracker::default() };
         let times = (0..3_600).map(|second| MonotonicTime(second * 1_000));
-        times.filter(|now| tracker.should_request_report_now(&"cp1".to_owned(), &store, false, *now)).count()
+        times.filter(|now| tracker.take_due_report_request(&"cp1".to_owned(), &store, false, *now)).count()
     }
 
     #[test]

@@ -150,7 +150,7 @@ impl FleetEngine {
     /// Replaces the pauses, limits and stops of these clusters with those in `saved`, after state was transferred
     /// between cluster names. Must be followed by [`FleetEngine::reconfigure`]. No run may be active in any of these
     /// clusters.
-    pub fn replace_pauses_and_limits(
+    pub fn inherit_safety_state(
         &mut self,
         settings: &FleetSettings,
         saved: &SavedState,
@@ -160,7 +160,7 @@ impl FleetEngine {
         let playbooks = shared_playbooks(settings);
         for id in clusters {
             let inherit = |cluster: &mut ClusterEngine| {
-                cluster.replace_pauses_and_limits(restore_cluster_state(id, settings, &playbooks, saved, now))
+                cluster.inherit_safety_state(restore_cluster_state(id, settings, &playbooks, saved, now))
             };
             match (self.engines.find(id), self.removed_clusters.get_mut(id)) {
                 (Some(index), _) => self.engines.update(index, inherit),
@@ -256,7 +256,7 @@ impl FleetEngine {
             let budget = &mut self.probe_budget;
             let polled = self.engines.update(index, |cluster| cluster.poll(now, fleet_context, budget));
             let Some(mut output) = polled else { continue };
-            if self.engines.clusters[index].is_reprobing_after_failure() {
+            if self.engines.clusters[index].is_reprobing_cluster_after_failure() {
                 output.probes_to_send.extend(self.due_network_checks(now));
             }
             output.command_replies = self.replies.aggregate(std::mem::take(&mut output.command_replies));

@@ -6,7 +6,7 @@ pub mod disk_errors;
 pub mod dmesg;
 pub mod fatal_line;
 pub mod image_pull;
-pub mod kernel_stalls;
+pub mod kernel_faults;
 pub mod klog;
 pub mod log_summary;
 pub mod log_time;
@@ -32,7 +32,7 @@ pub fn to_dmesg_line(line: &LogLine) -> Option<String> {
 
 /// Returns whether a line in the format of Talos's `Dmesg` reports an OOM kill, a disk error or a stall.
 pub fn reports_kernel_fault(text: &str) -> bool {
-    dmesg::reports_oom_kill(text) || disk_errors::reports_disk_error(text) || kernel_stalls::matches_fault_pattern(text)
+    dmesg::reports_oom_kill(text) || disk_errors::reports_disk_error(text) || kernel_faults::matches_fault_pattern(text)
 }
 
 /// Whether a line of containerd's log says that a container has started or exited.

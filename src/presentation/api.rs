@@ -50,7 +50,7 @@ pub(crate) use headline::{
 };
 pub(crate) use headline::{describe_approved_follow_ups, evidence_against_api_outage};
 pub use health_level::HealthLevel;
-pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};
+pub use missing_credentials::{MissingCredential, describe_missing_credentials, missing_credentials};
 pub use node_metrics::NodeMetricsJson;
 pub use postmortem::{IncidentKeyFacts, IncidentReport, ReportStatement};
 pub use reason::{UnblockConditionJson, UnknownReasonJson};

@@ -27,7 +27,7 @@ mod ssh_restarts;
 mod ssh_setup;
 mod ssh_watch;
 
-use crate::support::repair_test_repetitions;
+use crate::support::repair_test_rounds;
 use cluster::KubeadmCluster;
 pub(crate) use log_quotes::{quotes_component_logs, quotes_more_component_logs};
 
@@ -113,7 +113,7 @@ pub(crate) fn diagnoses_outages_over_ssh() {
 pub(crate) fn repairs_over_ssh() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_repairs(cluster);
-        for _ in repair_test_repetitions() {
+        for _ in repair_test_rounds() {
             cluster.with_new_daemon(|daemon| {
                 ssh_repairs::three_services_fail(cluster);
                 let expected = ["restart-containerd cp2", "start-haproxy cp1", "start-keepalived cp3"];
@@ -129,7 +129,7 @@ pub(crate) fn repairs_over_ssh() {
 pub(crate) fn restarts_hung_vip_services() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_repairs(cluster);
-        for _ in repair_test_repetitions() {
+        for _ in repair_test_rounds() {
             cluster.with_new_daemon(|daemon| ssh_repairs::haproxy_hangs(cluster, daemon));
             cluster.with_new_daemon(|daemon| ssh_repairs::keepalived_hangs(cluster, daemon));
         }
@@ -141,11 +141,11 @@ pub(crate) fn restarts_hung_vip_services() {
 pub(crate) fn repairs_etcd_members() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_every_playbook(cluster);
-        for _ in repair_test_repetitions() {
+        for _ in repair_test_rounds() {
             cluster.with_new_daemon(|daemon| ssh_etcd_repairs::member_hangs(cluster, daemon));
         }
         ssh_etcd_repairs::shorten_wait_for_learners(cluster);
-        for _ in repair_test_repetitions() {
+        for _ in repair_test_rounds() {
             ssh_etcd_repairs::learner_is_never_promoted(cluster);
         }
     });
@@ -184,7 +184,7 @@ pub(crate) fn restarts_stale_apiservers() {
         for node in defib_lab::LabNode::CONTROL_PLANES {
             cluster.copy_to_node(node, &cluster.lab.layout().binary_symlink("etcdutl"), "/usr/bin/etcdutl");
         }
-        for round in repair_test_repetitions() {
+        for round in repair_test_rounds() {
             cluster.with_new_daemon(|daemon| ssh_etcd_repairs::restore_with_apiservers_running(cluster, daemon, round));
         }
     });
@@ -193,7 +193,7 @@ pub(crate) fn restarts_stale_apiservers() {
 pub(crate) fn announces_vip() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_every_playbook(cluster);
-        for _ in repair_test_repetitions() {
+        for _ in repair_test_rounds() {
             cluster.with_new_daemon(|daemon| ssh_repairs::arp_entry_is_stale(cluster, daemon));
         }
     });
@@ -204,7 +204,7 @@ fn repeat_repair(prepare: fn(&KubeadmCluster), repair: fn(&KubeadmCluster)) {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_repairs::allow_every_playbook(cluster);
         prepare(cluster);
-        repair_test_repetitions().for_each(|_| repair(cluster));
+        repair_test_rounds().for_each(|_| repair(cluster));
     });
 }
 
@@ -231,7 +231,7 @@ pub(crate) fn starts_kubelet() {
 
 pub(crate) fn reissues_certificates() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
-        for round in repair_test_repetitions() {
+        for round in repair_test_rounds() {
             certificate_reissue::certificates_are_copied(cluster, round);
             certificate_reissue::kubelet_certificates_expire(cluster, round);
         }
@@ -263,7 +263,7 @@ pub(crate) fn renews_certificates() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         ssh_certificates::relax_etcd_startup_probe(cluster);
         ssh_repairs::allow_every_playbook(cluster);
-        for round in repair_test_repetitions() {
+        for round in repair_test_rounds() {
             ssh_certificates::renews_after_expiry(cluster, round);
         }
         ssh_certificates::renews_before_expiry(cluster);

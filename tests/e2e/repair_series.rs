@@ -8,12 +8,12 @@ mod round;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::{LabComponent, LabFault};
 
-use crate::support::{E2eContext, repair_test_repetitions};
+use crate::support::{E2eContext, repair_test_rounds};
 use round::{RepairRound, StartedBy};
 
 /// The daemon starts the first repair, after every delay. The operator starts the others, which saves those minutes.
 fn repeat(e2e: &E2eContext, test: impl Fn(StartedBy)) {
-    for number in repair_test_repetitions() {
+    for number in repair_test_rounds() {
         test(if number == 1 { StartedBy::Daemon } else { StartedBy::Operator });
         e2e.heal_lab();
     }
@@ -78,7 +78,7 @@ pub(crate) fn moves_stalling_leader(e2e: &E2eContext) {
 }
 
 pub(crate) fn restarts_hung_kube_vip(e2e: &E2eContext) {
-    for number in repair_test_repetitions() {
+    for number in repair_test_rounds() {
         let pod = faults::KubeVipPod::start(e2e, Cp1, number);
         let round = RepairRound::start(e2e, StartedBy::Daemon, &["revive-vip"]);
         pod.hang_without_vip(e2e);

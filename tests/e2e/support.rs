@@ -225,7 +225,7 @@ pub(crate) fn count_nodes_with_logs_read(metrics: &str) -> usize {
 }
 
 /// Returns the rounds in which a repair must succeed: five, or as many as `ROUNDS` says.
-pub(crate) fn repair_test_repetitions() -> std::ops::RangeInclusive<usize> {
+pub(crate) fn repair_test_rounds() -> std::ops::RangeInclusive<usize> {
     1..=std::env::var("ROUNDS").map_or(5, |count| count.parse().expect("ROUNDS is a number"))
 }
 

@@ -59,11 +59,11 @@ pub struct NodeCertificates {
 
 /// A kubeadm node that runs an API server.
 #[derive(Clone, Copy)]
-pub struct NodeCertificateScript<'a>(ScriptRunner<'a>);
+pub struct CertificateReissueScript<'a>(ScriptRunner<'a>);
 
-impl<'a> NodeCertificateScript<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> NodeCertificateScript<'a> {
-        NodeCertificateScript(ScriptRunner { login, address, script: SCRIPT })
+impl<'a> CertificateReissueScript<'a> {
+    pub fn new(login: &'a AdminLogin, address: IpAddr) -> CertificateReissueScript<'a> {
+        CertificateReissueScript(ScriptRunner { login, address, script: SCRIPT })
     }
 
     pub fn inspect(&self) -> Result<NodeCertificates> {

@@ -21,7 +21,7 @@ type Result<T> = std::result::Result<T, NodeScriptError>;
 /// A temporary database file on a node.
 #[derive(Clone, Copy, Debug)]
 pub enum DatabaseCopy {
-    /// Written by [`NodeEtcdScript::inspect`] or [`EtcdNodeChange::SaveSnapshot`].
+    /// Written by [`EtcdRecoveryScript::inspect`] or [`EtcdNodeChange::SaveSnapshot`].
     FromLocalMember,
     Uploaded,
 }
@@ -55,11 +55,11 @@ pub enum EtcdNodeChange<'a> {
 
 /// A kubeadm control plane node with stacked etcd.
 #[derive(Clone, Copy)]
-pub struct NodeEtcdScript<'a>(ScriptRunner<'a>);
+pub struct EtcdRecoveryScript<'a>(ScriptRunner<'a>);
 
-impl<'a> NodeEtcdScript<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> NodeEtcdScript<'a> {
-        NodeEtcdScript(ScriptRunner { login, address, script: SCRIPT })
+impl<'a> EtcdRecoveryScript<'a> {
+    pub fn new(login: &'a AdminLogin, address: IpAddr) -> EtcdRecoveryScript<'a> {
+        EtcdRecoveryScript(ScriptRunner { login, address, script: SCRIPT })
     }
 
     /// Also copies the database to a temporary file, unless the member has quorum.

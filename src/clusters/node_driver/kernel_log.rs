@@ -4,7 +4,7 @@ use defib_engine::observation::{KernelLog, PodContainer};
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::KernelLogFaultCollector;
+use defib_node_logs::parsers::kernel_faults::KernelLogFaultCollector;
 use defib_node_logs::parsers::talos_config_apply;
 
 /// The parsers that receive each line of the kernel log.

@@ -30,7 +30,7 @@ use defib_presentation::api::{
 };
 use defib_presentation::report::status_screen;
 use plan_display::PlanFilter;
-pub use repair_offers::{RepairOffer, applicable_manual_repairs};
+pub use repair_offers::{RepairOffer, applicable_guided_repairs};
 use serde::Serialize;
 
 use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable};
@@ -104,7 +104,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
     if let Err(exit) = validate_args(&args, cluster, &playbooks) {
         return exit;
     }
-    if args.is_repair_via_operator_ssh() && !talos_manual_steps::is_requested(&args, cluster) {
+    if args.is_guided_repair() && !talos_manual_steps::is_requested(&args, cluster) {
         return reject_simulation_journal(&config).err().unwrap_or_else(|| guided::run(&args, cluster));
     }
     let runtime = match build_tokio_runtime() {
@@ -406,7 +406,7 @@ impl<'a> RecoverSession<'a> {
             print_wrapped_lines(plan_display::render_blocked_plans(&diagnosis.plans).into_iter());
         }
         if !has_filter && chosen.is_none_or(consent::is_read_only) {
-            for RepairOffer { condition, arguments } in applicable_manual_repairs(&diagnosis.cluster_state) {
+            for RepairOffer { condition, arguments } in applicable_guided_repairs(&diagnosis.cluster_state) {
                 print_styled_line(&format!("If {condition}, run:"));
                 print_styled_line(&format!(
                     "    {} recover {arguments} --cluster {}",

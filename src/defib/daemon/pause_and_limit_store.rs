@@ -75,7 +75,7 @@ impl PauseAndLimitStore {
 
     /// Switches to the nodes of this configuration. Returns the detected renames and the journal batch.
     pub(super) fn apply_config(&mut self, config: &Config, now: ClockReading) -> (RenamesRecordBody, WriteBatch) {
-        let configured: Vec<KnownNode> = config.clusters.iter().flat_map(configured_machines).collect();
+        let configured: Vec<KnownNode> = config.clusters.iter().flat_map(configured_nodes_of).collect();
         let (renames, known_nodes) =
             state_transfer_on_rename::detect_renames(&self.known_nodes, &configured, self.last_run_number());
         self.known_nodes = known_nodes;
@@ -122,7 +122,7 @@ impl PauseAndLimitStore {
     }
 }
 
-fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = KnownNode> {
+fn configured_nodes_of(cluster: &ClusterConfig) -> impl Iterator<Item = KnownNode> {
     let machine = |node: &NodeConfig| KnownNode {
         cluster: cluster.name.clone(),
         node_name: node.name.clone(),
@@ -134,22 +134,23 @@ fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = KnownNod
 }
 
 impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
-    /// Applies a new configuration and returns the detected renames. `readdressed_clusters` have new nodes or
+    /// Applies a new configuration and returns the detected renames. `clusters_with_changed_nodes` have new nodes or
     /// addresses, and must have no active run.
     pub(super) fn apply_reloaded_config(
         &mut self,
         config: &Config,
         settings: &FleetSettings,
-        readdressed_clusters: &BTreeSet<ClusterId>,
+        clusters_with_changed_nodes: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) -> RenamesRecordBody {
         let (renames, batch) = self.io.pauses_and_limits.apply_config(config, now);
         self.io.append_to_journal(batch);
         // Only a cluster with new machines, or one that the engine does not know, can be the target of a transfer.
-        let inherits_state = |id: &&ClusterId| readdressed_clusters.contains(*id) || self.cluster_status(id).is_none();
+        let inherits_state =
+            |id: &&ClusterId| clusters_with_changed_nodes.contains(*id) || self.cluster_status(id).is_none();
         let clusters_inheriting_state: BTreeSet<ClusterId> =
             renames.affected_clusters().filter(inherits_state).cloned().collect();
-        self.apply_settings(settings, readdressed_clusters, &clusters_inheriting_state, now);
+        self.apply_settings(settings, clusters_with_changed_nodes, &clusters_inheriting_state, now);
         if renames.has_renames() {
             // The notification and log threads need the new names.
             let record = engine_output_to_rows::new_daemon_wide_record(
@@ -165,7 +166,7 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
     fn apply_settings(
         &mut self,
         settings: &FleetSettings,
-        readdressed_clusters: &BTreeSet<ClusterId>,
+        clusters_with_changed_nodes: &BTreeSet<ClusterId>,
         clusters_inheriting_state: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) {
@@ -173,6 +174,6 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
         if let Some(recorder) = &mut self.io.flight_recorder {
             recorder.reconfigure(settings, (&saved, now), clusters_inheriting_state);
         }
-        self.reconfigure(settings, &saved, readdressed_clusters, clusters_inheriting_state, now);
+        self.reconfigure(settings, &saved, clusters_with_changed_nodes, clusters_inheriting_state, now);
     }
 }

@@ -242,14 +242,18 @@ impl ConfigManager {
         let ConfigWithPlaybooks { config, playbooks } = &loaded;
         let old = &old.config;
         let settings = engine_settings_from_config::engine_settings(config, playbooks.clone());
-        let keeps_addresses = |before: &&ClusterConfig| {
+        let keeps_probe_targets = |before: &&ClusterConfig| {
             config.clusters.iter().any(|after| after.name == before.name && after.has_same_probe_targets(before))
         };
-        let readdressed_clusters: BTreeSet<ClusterId> =
-            old.clusters.iter().filter(|before| !keeps_addresses(before)).map(|before| before.name.clone()).collect();
+        let clusters_with_changed_nodes: BTreeSet<ClusterId> = old
+            .clusters
+            .iter()
+            .filter(|before| !keeps_probe_targets(before))
+            .map(|before| before.name.clone())
+            .collect();
         // A cluster with an active run cannot change: defib must observe the result.
         let mut busy = Vec::new();
-        for id in &readdressed_clusters {
+        for id in &clusters_with_changed_nodes {
             let Some(status) = driver.cluster_status(id) else { continue };
             let Some(active_run) = &status.active_run else { continue };
             let run = &active_run.id;
@@ -278,7 +282,7 @@ impl ConfigManager {
         driver.io.apply_hub_settings(status_hub_settings(config, &settings, self.missing_journal_reason.clone()));
         driver.io.cluster_backend.api_fallbacks = fallbacks;
         driver.io.cluster_backend.reconfigure(config);
-        let renames = driver.apply_reloaded_config(config, &settings, &readdressed_clusters, now);
+        let renames = driver.apply_reloaded_config(config, &settings, &clusters_with_changed_nodes, now);
         // A running log receiver moves the directories itself, because it must close its files first.
         if config.log_receiver.is_none() && renames.has_renames() {
             let log_dir = ReceivedLogsRoot::in_journal_dir(&config.journal_dir);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use defib_clusters::guided_recovery::certificate_reissue_script::{
-    CertificateState, NodeCertificateKind, NodeCertificateScript, NodeCertificates,
+    CertificateReissueScript, CertificateState, NodeCertificateKind, NodeCertificates,
 };
 use defib_clusters::guided_recovery::script_runner::NodeScriptError;
 use defib_config::NodeConfig;
@@ -51,7 +51,7 @@ impl<'a> ReissuePlan<'a> {
         let mut plan = ReissuePlan { nodes: Vec::new(), unreachable_nodes: Vec::new(), backup_archive_path };
         let mut inspected: Vec<(&NodeConfig, CertificateState)> = Vec::new();
         for node in access.cluster.nodes.iter().filter(|node| node.roles != NodeRoles::EtcdOnly) {
-            let state = match NodeCertificateScript::new(&access.login, node.address).inspect() {
+            let state = match CertificateReissueScript::new(&access.login, node.address).inspect() {
                 Err(error @ NodeScriptError::Unreachable(_)) => {
                     plan.unreachable_nodes.push(RecoveryError::for_node(&node.name)(error));
                     continue;
@@ -81,7 +81,7 @@ impl<'a> ReissuePlan<'a> {
         }
         for NodeReissue { node, certificates, renews_all_kubeadm_certs, .. } in &self.nodes {
             on_node(node);
-            let script = NodeCertificateScript::new(&access.login, node.address);
+            let script = CertificateReissueScript::new(&access.login, node.address);
             script
                 .repair(&self.backup_archive_path, *renews_all_kubeadm_certs, certificates)
                 .map_err(RecoveryError::for_node(&node.name))?;
@@ -91,7 +91,7 @@ impl<'a> ReissuePlan<'a> {
 
     pub(crate) fn verify(&self, access: &AdminSshAccess<'_>) -> Result<()> {
         for NodeReissue { node, certificates, .. } in &self.nodes {
-            let script = NodeCertificateScript::new(&access.login, node.address);
+            let script = CertificateReissueScript::new(&access.login, node.address);
             for state in certificates.iter().filter(|state| state.kind != NodeCertificateKind::KubeletClient) {
                 access.retry_until_timeout(|| {
                     if script.serves_on_disk_certificate(state.kind).map_err(RecoveryError::for_node(&node.name))? {

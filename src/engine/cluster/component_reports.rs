@@ -29,7 +29,7 @@ impl ClusterEngine {
         }
         let is_one_shot_check = self.action_policy.is_one_shot_check;
         for node in &self.settings.nodes {
-            if component_evidence.should_request_report_now(node, store, is_one_shot_check, poll.now.monotonic) {
+            if component_evidence.take_due_report_request(node, store, is_one_shot_check, poll.now.monotonic) {
                 let target = ProbeTarget::Node(self.id.clone(), node.clone());
                 poll.output.probes_to_send.push((target, ProbeKind::ComponentReport));
             }

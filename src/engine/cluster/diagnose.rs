@@ -142,7 +142,7 @@ impl ClusterEngine {
         let is_pending_fault = |(_, tracked): (&FindingKey, &TrackedFinding)| {
             tracked.rule.severity.is_outage_or_degraded() && tracked.debouncer().pending_since().is_some()
         };
-        self.poll_schedule.has_no_pending_fault_or_run =
+        self.poll_schedule.can_defer_insignificant_results =
             !self.tracked_findings.active_or_recent().any(is_pending_fault);
     }
 

@@ -170,7 +170,10 @@ impl FindingTable {
     }
 
     /// Returns the keys of the active or recent findings that match `condition`, in key order.
-    pub(crate) fn active_keys_where(&self, condition: fn(&TrackedFinding) -> bool) -> impl Iterator<Item = FindingKey> {
+    pub(crate) fn active_or_recent_keys_where(
+        &self,
+        condition: fn(&TrackedFinding) -> bool,
+    ) -> impl Iterator<Item = FindingKey> {
         self.active_or_recent().filter(move |(_, tracked)| condition(tracked)).map(|(key, _)| key.clone())
     }
 

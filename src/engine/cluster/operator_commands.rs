@@ -172,7 +172,7 @@ fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
 impl ClusterEngine {
     /// Takes over the pause, ledger, breaker and escalations that were saved under this cluster's previous name. No run
     /// may be in progress.
-    pub(crate) fn replace_pauses_and_limits(&mut self, inherited: RestoredClusterState) {
+    pub(crate) fn inherit_safety_state(&mut self, inherited: RestoredClusterState) {
         self.operator_commands.command_pause =
             CommandQueue::from_saved_pause(inherited.pause.as_ref(), inherited.now).command_pause;
         self.past_runs.action_ledger = inherited.action_ledger;
@@ -444,7 +444,7 @@ impl ClusterEngine {
             self.recovery_candidates(&every_plan, run_options, poll).into_iter().map(|candidate| candidate.plan);
         plans
             .filter(|plan| {
-                first_plan.can_share_approval_with(plan) && request.follow_up_fingerprints.contains(&plan.fingerprint)
+                first_plan.approval_can_extend_to(plan) && request.follow_up_fingerprints.contains(&plan.fingerprint)
             })
             .map(|plan| FollowUpRun { playbook: plan.playbook, node: plan.node })
             .collect()

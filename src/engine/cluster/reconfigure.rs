@@ -155,7 +155,7 @@ impl ClusterEngine {
         self.status.rate_limit_usage = Arc::default();
         // Evaluate the cluster again, without waiting for the next regular poll.
         self.poll_schedule.has_new_event = true;
-        self.poll_schedule.has_no_pending_fault_or_run = false;
+        self.poll_schedule.can_defer_insignificant_results = false;
         self.poll_schedule.steady_state.reset();
     }
 }

@@ -52,10 +52,10 @@ impl ClusterEngine {
             open_incidents: self.incidents.open_incidents(),
             recent_outage_count: 0,
             latest_outage: None,
-            pending_findings: self.tracked_findings.active_keys_where(TrackedFinding::is_pending).collect(),
+            pending_findings: self.tracked_findings.active_or_recent_keys_where(TrackedFinding::is_pending).collect(),
             findings_from_unauthenticated_logs: self
                 .tracked_findings
-                .active_keys_where(TrackedFinding::has_only_unauthenticated_evidence)
+                .active_or_recent_keys_where(TrackedFinding::has_only_unauthenticated_evidence)
                 .collect(),
             playbook_decisions: evaluations.into_iter().map(to_playbook_decision).collect(),
             rate_limit_usage: self.limit_usage(now),

@@ -74,7 +74,7 @@ impl ClusterEngine {
             tracked.rule.severity == Severity::Advice && (is_lasting || fleet.is_defib_overloaded)
         };
         let status = &self.status;
-        self.poll_schedule.has_no_pending_fault_or_run
+        self.poll_schedule.can_defer_insignificant_results
             && self.tracked_findings.active_or_recent().all(is_advice_that_can_wait)
             && self.past_runs.action_ledger.is_empty()
             && status.open_incidents.is_empty()

@@ -89,7 +89,7 @@ pub struct RecoveryRequest {
     /// Ignore the limits and cooldowns. An unresponsive journal and a playbook that awaits `defib ack` still block.
     pub ignore_limits: bool,
     /// The fingerprints of further plans that the operator saw and approved. Those that are unchanged and that
-    /// [`RecoveryPlan::can_share_approval_with`] accepts run afterward. Ignored with `ignore_limits` or during a pause.
+    /// [`RecoveryPlan::approval_can_extend_to`] accepts run afterward. Ignored with `ignore_limits` or during a pause.
     pub follow_up_fingerprints: Vec<String>,
     /// The nodes for which the operator is the second source that confirms a failure. Follow-ups do not inherit this.
     pub declared_failed_nodes: Vec<NodeName>,
@@ -190,7 +190,7 @@ impl RecoveryPlan {
     }
 
     /// Returns whether one approval can cover this plan and then `other`.
-    pub fn can_share_approval_with(&self, other: &RecoveryPlan) -> bool {
+    pub fn approval_can_extend_to(&self, other: &RecoveryPlan) -> bool {
         self.risk_level.is_low_risk_repair()
             && other.risk_level.is_low_risk_repair()
             && other.has_no_blockers()

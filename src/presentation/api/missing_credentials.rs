@@ -35,7 +35,7 @@ const OPTIONAL_CREDENTIALS: [(ProbeConfigPrerequisite, MissingCredential); 3] = 
 
 /// Says in one short line what the missing credentials would add. It names no file, because a check may run with only
 /// a kubeconfig. `is_missing` gets each [`MissingCredential::config_key`].
-pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'static str> {
+pub fn describe_missing_credentials(is_missing: impl Fn(&str) -> bool) -> Option<&'static str> {
     Some(match (is_missing("kubernetes"), is_missing("etcd"), is_missing("talos")) {
         (false, false, false) => return None,
         (false, false, true) => "Node service status, node logs and repairs require SSH or Talos access.",
@@ -62,11 +62,11 @@ mod tests {
 
     #[test]
     fn missing_access_fits_one_line_and_names_no_credential_that_exists() {
-        assert_eq!(describe_missing_access(|_| false), None);
+        assert_eq!(describe_missing_credentials(|_| false), None);
         let keys = ["kubernetes", "etcd", "talos"];
         for bits in 1..8 {
             let is_missing = |key: &str| (0..3).any(|index| (bits >> index) & 1 == 1 && keys[index] == key);
-            let text = describe_missing_access(is_missing).unwrap();
+            let text = describe_missing_credentials(is_missing).unwrap();
             assert!(format!("  ? {text}").len() <= 80, "{text}");
             assert!(keys.iter().all(|key| is_missing(key) || !text.to_lowercase().contains(key)), "{text}");
         }

@@ -7,19 +7,15 @@ use defib_lab::LabNode::{self, Cp1, Cp3};
 use super::cluster::{KubeadmCluster, TIMEOUT};
 use super::faults::container_pid_shell_expr;
 use super::setup::run_successfully;
+use super::slow_faults::DEFINE_ETCDCTL_FUNCTION;
 use super::ssh_repairs::{await_status_containing, await_verified_runs};
 use super::ssh_setup::edit_config;
 use crate::support::{DaemonProcess, stdout_and_stderr, wait_until};
 
-/// Defines `etcdctl` for the node's own member, as in the manual.
-const DEFINE_ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
-                              /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
-                              /etc/kubernetes/pki/etcd/server.key \"$@\"; }";
-
 /// Freezes the leader. The pod keeps kubeadm's liveness probe.
 pub(super) fn member_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     let is_leader = |node: &LabNode| {
-        let status = cluster.run_on_node(*node, &format!("{DEFINE_ETCDCTL}; etcdctl endpoint status"));
+        let status = cluster.run_on_node(*node, &format!("{DEFINE_ETCDCTL_FUNCTION}; etcdctl endpoint status"));
         // The columns `IS LEADER` and `IS LEARNER`.
         status.contains("true, false")
     };
@@ -28,7 +24,7 @@ pub(super) fn member_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
         cluster.run_on_node(leader, &format!("pid={}; kill -STOP $pid; echo $pid", container_pid_shell_expr("etcd")));
     await_verified_runs(cluster, daemon, &[format!("restart-etcd {leader}")]);
     cluster.run_on_node(leader, &format!("test ! -e /proc/{}", old_pid.trim()));
-    cluster.run_on_node(leader, &format!("{DEFINE_ETCDCTL}; etcdctl endpoint health --cluster"));
+    cluster.run_on_node(leader, &format!("{DEFINE_ETCDCTL_FUNCTION}; etcdctl endpoint health --cluster"));
     // Resets the restart backoff for the next round.
     cluster.run_on_node(leader, "systemctl restart kubelet");
 }
@@ -60,7 +56,7 @@ pub(super) fn restore_with_apiservers_running(cluster: &KubeadmCluster, daemon: 
     cluster
         .run_on_all_nodes("pkill -STOP -x etcd; cd /var/lib/etcd; rm -r member; mv restored/member .; rmdir restored");
     cluster.run_on_all_nodes("pkill -KILL -x etcd");
-    cluster.retry_on_node(Cp1, &format!("{DEFINE_ETCDCTL}; etcdctl endpoint health --cluster"));
+    cluster.retry_on_node(Cp1, &format!("{DEFINE_ETCDCTL_FUNCTION}; etcdctl endpoint health --cluster"));
     assert_eq!(stale_caches(), [true; 3]);
 
     await_verified_runs(
@@ -86,7 +82,7 @@ pub(super) fn shorten_wait_for_learners(cluster: &KubeadmCluster) {
 }
 
 fn etcdctl(arguments: &str) -> String {
-    format!("{DEFINE_ETCDCTL}; etcdctl {arguments}")
+    format!("{DEFINE_ETCDCTL_FUNCTION}; etcdctl {arguments}")
 }
 
 /// Returns cp3's row of the member list. The last column is `IS LEARNER`.

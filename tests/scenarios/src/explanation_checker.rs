@@ -49,7 +49,7 @@ impl std::fmt::Display for ExplanationViolation {
 
 /// Checks the consecutive statuses of one cluster.
 #[derive(Default)]
-pub struct DiagnosisConsistencyChecker {
+pub struct ExplanationChecker {
     histories: BTreeMap<FindingKey, FindingHistory>,
     /// The findings of the last status. Most statuses repeat them.
     checked_findings: Vec<Finding>,
@@ -65,7 +65,7 @@ struct FindingHistory {
     had_cause_in_other_component: bool,
 }
 
-impl DiagnosisConsistencyChecker {
+impl ExplanationChecker {
     /// Checks the next status.
     ///
     /// # Errors

@@ -28,7 +28,7 @@ mod wrong_machine_at_address;
 
 use std::sync::Mutex;
 
-pub use explanation_checker::{DiagnosisConsistencyChecker, ExplanationViolation};
+pub use explanation_checker::{ExplanationChecker, ExplanationViolation};
 pub use runner::ScenarioRunner;
 pub use scripted_repairs::{RepairFailure, RepairStartMode, has_scripted_repair, play_scripted_repairs};
 

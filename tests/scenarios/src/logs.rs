@@ -7,7 +7,7 @@ use defib_engine::observation::{KernelLog, KubeletLog};
 use defib_engine::time::MonotonicTime;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::KernelLogFaultCollector;
+use defib_node_logs::parsers::kernel_faults::KernelLogFaultCollector;
 use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog};
 
 use super::world::{parse_duration, wall_clock_at};

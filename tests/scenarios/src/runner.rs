@@ -84,7 +84,7 @@ pub struct ScenarioRunner {
     /// A scenario line to execute after the next reservation is made, before it is durable.
     input_at_next_reservation: Option<String>,
     has_new_reservation: bool,
-    diagnosis_checker: crate::DiagnosisConsistencyChecker,
+    explanation_checker: crate::ExplanationChecker,
     reported_would_run_playbooks: BTreeSet<(String, NodeName)>,
     /// The findings and safety checks whose full text is printed.
     verbose_findings_and_checks: render::VerboseFindingsAndChecks,
@@ -161,7 +161,7 @@ impl ScenarioRunner {
             next_step_result: None,
             input_at_next_reservation: None,
             has_new_reservation: false,
-            diagnosis_checker: crate::DiagnosisConsistencyChecker::default(),
+            explanation_checker: crate::ExplanationChecker::default(),
             reported_would_run_playbooks: BTreeSet::new(),
             verbose_findings_and_checks: verbose,
             output_lines: Vec::new(),
@@ -368,7 +368,7 @@ impl ScenarioRunner {
             let Some(output) = self.fleet_engine.poll(self.clock_reading()) else {
                 self.report_would_run();
                 if let Some(status) = self.fleet_engine.cluster_status(&self.cluster) {
-                    self.diagnosis_checker.check(status).map_err(|violation| violation.to_string())?;
+                    self.explanation_checker.check(status).map_err(|violation| violation.to_string())?;
                 }
                 if std::mem::take(&mut self.has_new_reservation) {
                     self.inject_at_reservation()?;

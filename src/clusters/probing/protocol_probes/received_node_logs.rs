@@ -14,7 +14,7 @@ use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeOutcome, Re
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::KernelLogFaultCollector;
+use defib_node_logs::parsers::kernel_faults::KernelLogFaultCollector;
 use defib_node_logs::parsers::{reports_kernel_fault, to_dmesg_line};
 use defib_node_logs::{LogLine, LogReader, LogStream, NodeLogDirectory, ReceivedLogsRoot};
 use defib_system::clock::Clock;

@@ -112,7 +112,7 @@ pub(in crate::cli) struct RecoverArgs {
 
 impl RecoverArgs {
     /// Returns whether the repair runs through the operator's own SSH login, instead of as a playbook.
-    pub(super) fn is_repair_via_operator_ssh(&self) -> bool {
+    pub(super) fn is_guided_repair(&self) -> bool {
         self.restore_etcd
             || self.replace_etcd_member.is_some()
             || self.reissue_certificates
@@ -145,7 +145,7 @@ pub(super) fn validate_args(
     if args.snapshot.is_some() && !args.restore_etcd {
         return usage_error("--snapshot requires --restore-etcd".to_owned());
     }
-    if args.is_repair_via_operator_ssh() {
+    if args.is_guided_repair() {
         return Ok(());
     }
     if args.login.has_any_flag() {

@@ -19,7 +19,7 @@ use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
 use super::RecoverOutcome;
-use super::applicable_manual_repairs;
+use super::applicable_guided_repairs;
 use crate::cli::CliExit;
 
 /// Returns the lines that say why the daemon does not act, which run awaits approval, and whether the VIP is bypassed.
@@ -261,7 +261,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[Recove
             );
             RecoverOutcome::unknown(text)
         }
-        ([], _) if !applicable_manual_repairs(state).is_empty() => RecoverOutcome::blocked(
+        ([], _) if !applicable_guided_repairs(state).is_empty() => RecoverOutcome::blocked(
             "a repair that changes data, certificates or configuration runs only if you request it explicitly; no \
              changes were made",
         ),

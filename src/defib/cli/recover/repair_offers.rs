@@ -13,7 +13,7 @@ pub struct RepairOffer {
 }
 
 /// Returns the offers, with the least destructive first.
-pub fn applicable_manual_repairs(state: &ClusterStateJson) -> Vec<RepairOffer> {
+pub fn applicable_guided_repairs(state: &ClusterStateJson) -> Vec<RepairOffer> {
     let findings = state.open_findings.iter().filter(|finding| !finding.is_flapping_and_currently_clear);
     let headline = &state.headline;
     let mut evidence = headline.log_quotes.iter().chain(&headline.cause_description);

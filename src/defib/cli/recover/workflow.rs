@@ -76,7 +76,7 @@ impl RecoverSession<'_> {
             Ok(diagnosis) => diagnosis,
             Err(error) => return self.report_daemon_unreachable(&error),
         };
-        if self.args.is_repair_via_operator_ssh() {
+        if self.args.is_guided_repair() {
             return super::talos_manual_steps::run(self.args, self.cluster, &initial.cluster_state).await;
         }
         let mut progress = RecoverProgress::default();

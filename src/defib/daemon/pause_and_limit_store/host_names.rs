@@ -12,7 +12,7 @@ use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOu
 use defib_journal::state_transfer_on_rename::KnownNode;
 use defib_journal::{JournalReader, state_transfer_on_rename};
 
-use super::{PauseAndLimitStore, configured_machines};
+use super::{PauseAndLimitStore, configured_nodes_of};
 
 impl PauseAndLimitStore {
     /// Replaces the host name in an identity observation with the node name.
@@ -46,7 +46,7 @@ impl PauseAndLimitStore {
 pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
     let known_nodes =
         JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_nodes()).unwrap_or_default();
-    let configured_nodes: Vec<KnownNode> = config.clusters.iter().flat_map(configured_machines).collect();
+    let configured_nodes: Vec<KnownNode> = config.clusters.iter().flat_map(configured_nodes_of).collect();
     let highest_run_number = 0;
     let (_, mut known_nodes) =
         state_transfer_on_rename::detect_renames(&known_nodes, &configured_nodes, highest_run_number);
@@ -136,7 +136,7 @@ mod tests {
         assert!(!config.journal_dir.exists());
 
         let with_host_name = |machine| KnownNode { host_name: Some("talos-7f1".to_owned()), ..machine };
-        let configured = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
+        let configured = Some((0, configured_nodes_of(&config.clusters[0]).map(with_host_name).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
         journal.append(WriteBatch { known_nodes_update: configured, ..WriteBatch::default() }, drop);
         drop(journal);

@@ -65,8 +65,8 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
         // Any other cluster that is still monitored was only the source of a transfer, so its own state is unchanged.
         let inherits_state = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
         let clusters_inheriting_state = renames.affected_clusters().filter(inherits_state).cloned().collect();
-        let readdressed_clusters = BTreeSet::new();
-        self.apply_settings(&settings(), &readdressed_clusters, &clusters_inheriting_state, now);
+        let clusters_with_changed_nodes = BTreeSet::new();
+        self.apply_settings(&settings(), &clusters_with_changed_nodes, &clusters_inheriting_state, now);
     }
 }
 

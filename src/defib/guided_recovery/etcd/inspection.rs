@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
-use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange, NodeEtcdScript};
+use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange, EtcdRecoveryScript};
 use defib_clusters::guided_recovery::script_runner::{NodeScriptError, test_login};
 use defib_config::NodeConfig;
 
@@ -19,14 +19,15 @@ impl AdminSshAccess<'_> {
     pub(super) fn on_node<T>(
         &self,
         node: &PlannedNode,
-        operation: impl FnOnce(NodeEtcdScript<'_>) -> Result<T, NodeScriptError>,
+        operation: impl FnOnce(EtcdRecoveryScript<'_>) -> Result<T, NodeScriptError>,
     ) -> Result<T, RecoveryError> {
-        operation(NodeEtcdScript::new(&self.login, node.address)).map_err(RecoveryError::for_node(&node.name))
+        operation(EtcdRecoveryScript::new(&self.login, node.address)).map_err(RecoveryError::for_node(&node.name))
     }
 
     fn inspect(&self, node: &NodeConfig) -> Result<InspectedNode, RecoveryError> {
-        let state =
-            NodeEtcdScript::new(&self.login, node.address).inspect().map_err(RecoveryError::for_node(&node.name))?;
+        let state = EtcdRecoveryScript::new(&self.login, node.address)
+            .inspect()
+            .map_err(RecoveryError::for_node(&node.name))?;
         Ok(InspectedNode::new(node, state)?)
     }
 
@@ -140,7 +141,7 @@ impl AdminSshAccess<'_> {
     /// Ignores failures, because the next recovery overwrites the files.
     pub(crate) fn remove_temporary_files(&self, declared_failed: &[String]) {
         for node in self.cluster.nodes.iter().filter(|node| !declared_failed.contains(&node.name)) {
-            let _ = NodeEtcdScript::new(&self.login, node.address).apply(EtcdNodeChange::RemoveTemporaryFiles);
+            let _ = EtcdRecoveryScript::new(&self.login, node.address).apply(EtcdNodeChange::RemoveTemporaryFiles);
         }
     }
 }

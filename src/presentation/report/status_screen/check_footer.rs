@@ -9,7 +9,7 @@ use defib_system::wall_clock;
 use super::TerminalPage;
 use crate::api::{
     CheckReport, ClusterStateJson, ClusterStateSource, HealthLevel, UnevaluatedFindingJson, UnknownReasonJson,
-    describe_missing_access,
+    describe_missing_credentials,
 };
 use crate::plural::pluralize;
 
@@ -92,7 +92,7 @@ impl ClusterStateJson {
             (key != "etcd" || self.topology.has_etcd())
                 && faults().any(|unknown| missing_credential_key(unknown) == Some(key))
         };
-        describe_missing_access(is_missing).map(str::to_owned)
+        describe_missing_credentials(is_missing).map(str::to_owned)
     }
 
     /// Returns whether defib has neither a Talos credential nor a hypervisor, so that no repair can run.
@@ -105,7 +105,7 @@ impl ClusterStateJson {
 /// Adds one line that says what the missing credentials would add.
 pub(super) fn push_missing_credentials(report: &CheckReport, page: &mut TerminalPage) {
     let is_missing = |key: &str| report.missing_credentials.iter().any(|missing| missing.config_key == key);
-    if let Some(text) = describe_missing_access(is_missing) {
+    if let Some(text) = describe_missing_credentials(is_missing) {
         page.push_line(&format!("? {text}"));
     }
 }

@@ -123,7 +123,7 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
 
 impl RecoveryPage<'_> {
     fn recommended_plan_card(&self, (index, plan): IndexedPlan<'_>, plans: &[RecoveryPlan]) -> Markup {
-        let is_follow_up = |other: &&RecoveryPlan| self.offers_follow_ups && plan.can_share_approval_with(other);
+        let is_follow_up = |other: &&RecoveryPlan| self.offers_follow_ups && plan.approval_can_extend_to(other);
         let follow_ups: Vec<&RecoveryPlan> = plans.iter().filter(is_follow_up).collect();
         let other_runnable_plans = plans.iter().filter(|other_plan| {
             let is_same_repair = other_plan.playbook == plan.playbook && other_plan.node != plan.node;

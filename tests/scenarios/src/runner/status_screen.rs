@@ -27,7 +27,7 @@ impl ScenarioRunner {
 
     /// Returns the arguments of each repair that `defib recover` offers besides playbooks.
     pub fn offered_guided_repairs(&self) -> Vec<String> {
-        defib::cli::applicable_manual_repairs(&self.cluster_state()).into_iter().map(|offer| offer.arguments).collect()
+        defib::cli::applicable_guided_repairs(&self.cluster_state()).into_iter().map(|offer| offer.arguments).collect()
     }
 
     /// Returns the lines of the status screen, each with the prefix `| `.

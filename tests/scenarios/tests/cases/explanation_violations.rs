@@ -3,7 +3,7 @@
 use defib_engine::diagnosis::find_rule;
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_scenarios::{DiagnosisConsistencyChecker, ExplanationViolation};
+use defib_scenarios::{ExplanationChecker, ExplanationViolation};
 
 /// A rule, its node, its start in seconds, and its evidence.
 type FindingSpec = (&'static str, &'static str, u32, &'static str);
@@ -22,7 +22,7 @@ fn check(specs: &[FindingSpec], is_linked: bool) -> Result<(), ExplanationViolat
             explained_by: Vec::new(),
         })
     };
-    let mut checker = DiagnosisConsistencyChecker::default();
+    let mut checker = ExplanationChecker::default();
     (0..120_u32).try_for_each(|now_s| {
         let mut findings: Vec<_> = specs.iter().filter(|spec| spec.2 <= now_s).filter_map(to_finding).collect();
         if is_linked && let [effect, cause] = findings.as_mut_slice() {

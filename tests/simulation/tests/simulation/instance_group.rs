@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::time::MonotonicTime;
-use defib_scenarios::DiagnosisConsistencyChecker;
+use defib_scenarios::ExplanationChecker;
 use defib_simulator::ClusterModel;
 
 use crate::invariants::InvariantViolation;
@@ -21,9 +21,9 @@ pub(crate) struct DefibInstanceGroup {
     model_owner_index: usize,
     etcd_stops: Vec<EtcdStop>,
     /// One for each instance.
-    diagnosis_checkers: [DiagnosisConsistencyChecker; 2],
+    explanation_checkers: [ExplanationChecker; 2],
     /// The first contradiction in any instance's status.
-    pub(crate) status_consistency_violation: Option<(MonotonicTime, InvariantViolation)>,
+    pub(crate) explanation_violation: Option<(MonotonicTime, InvariantViolation)>,
 }
 
 /// A repair step that took a node's etcd member down.
@@ -43,8 +43,8 @@ impl DefibInstanceGroup {
             instances: std::iter::once(first).chain(second).collect(),
             model_owner_index: 0,
             etcd_stops: Vec::new(),
-            diagnosis_checkers: Default::default(),
-            status_consistency_violation: None,
+            explanation_checkers: Default::default(),
+            explanation_violation: None,
         }
     }
 
@@ -89,9 +89,9 @@ impl DefibInstanceGroup {
 
     fn check_explanations(&mut self, index: usize) {
         let Some(status) = self.instances[index].status() else { return };
-        if let Err(violation) = self.diagnosis_checkers[index].check(status) {
+        if let Err(violation) = self.explanation_checkers[index].check(status) {
             let now = self.now();
-            self.status_consistency_violation.get_or_insert((now, ("consistent-explanation", violation.to_string())));
+            self.explanation_violation.get_or_insert((now, ("consistent-explanation", violation.to_string())));
         }
     }
 

@@ -50,7 +50,7 @@ use defib_simulator::ClusterModel;
 use instance_group::DefibInstanceGroup;
 use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
-use regret::{ActVsObserveComparison, PermittedDowntime};
+use regret::{ActVsObserveComparison, DeclaredDowntime};
 use script::SimulationScript;
 use serde_json::json;
 use statistics::SimulationStats;
@@ -224,7 +224,7 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
     let (mut group, settings) = build_instances(seed, &script, options);
     let mut checkers: Vec<_> = settings.iter().map(|_| InvariantChecker::default()).collect();
     let mut next_event = 0;
-    let mut permitted_downtimes = Vec::new();
+    let mut declared_downtimes = Vec::new();
     let mut resolved_since_s = None;
     let mut stopped_kubelets = BTreeMap::new();
     for now_s in 0..=script.duration_secs {
@@ -254,7 +254,7 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
                         print_entry(index, at, &entry);
                     }
                     stats.count_trace_entry(index, at, &entry);
-                    permitted_downtimes.extend(PermittedDowntime::of_step(&entry, at, group.model()));
+                    declared_downtimes.extend(DeclaredDowntime::of_step(&entry, at, group.model()));
                     let violations = checker.check_trace_entry(&entry, &settings[index], at);
                     let cross_instance_violation =
                         group.check_cross_instance_invariant(index, &entry, at, &settings[index]);
@@ -271,8 +271,8 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
         }
     }
     check_final_state(seed, &script, &mut group, resolved_since_s, stats);
-    if !permitted_downtimes.is_empty() {
-        let comparison = ActVsObserveComparison::new(&script, group.model(), &permitted_downtimes);
+    if !declared_downtimes.is_empty() {
+        let comparison = ActVsObserveComparison::new(&script, group.model(), &declared_downtimes);
         if verbose {
             comparison.print_timeline();
         }
@@ -291,7 +291,7 @@ fn check_final_state(
     resolved_since_s: Option<u64>,
     stats: &mut SimulationStats,
 ) {
-    stats.violations.extend(group.status_consistency_violation.take().map(|(at, violation)| (seed, at, violation)));
+    stats.violations.extend(group.explanation_violation.take().map(|(at, violation)| (seed, at, violation)));
     // A resolved finding is still shown for ten minutes.
     let has_open_finding = |status: &&ClusterStatus| {
         let mut findings = status.open_incidents.iter().flat_map(|incident| &incident.open_findings);

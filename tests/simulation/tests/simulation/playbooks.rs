@@ -43,7 +43,7 @@ const SETTLE_SECS: u64 = 60;
 struct PlayOptions {
     verbose: bool,
     /// Keeps the complications from defib's probes, to show that the invariants can fail.
-    hides_extra_faults: bool,
+    hides_complications: bool,
 }
 
 #[derive(Debug)]
@@ -69,7 +69,7 @@ pub(crate) fn check_seeds(seeds: &[u64], verbose: bool) -> Result<(), Failed> {
 
 pub(crate) fn check_violations_are_detected() -> Result<(), Failed> {
     map_in_parallel(&SEEDS_WITH_KNOWN_VIOLATION, |(seed, invariant)| {
-        let steps = play_seed(*seed, PlayOptions { hides_extra_faults: true, ..PlayOptions::default() })?;
+        let steps = play_seed(*seed, PlayOptions { hides_complications: true, ..PlayOptions::default() })?;
         if steps.iter().any(|step| step.violations.contains(invariant)) {
             return Ok(());
         }
@@ -160,7 +160,7 @@ impl<'a> SeedSimulation<'a> {
     fn advance_cluster(&mut self, now_s: u64) -> Result<(), String> {
         for injection in self.plan.injections.iter().filter(|injection| injection.at_s == now_s) {
             self.cluster.inject(injection.node, injection.fault, injection.duration_secs);
-            if !(self.options.hides_extra_faults && injection.is_temporary_extra_fault()) {
+            if !(self.options.hides_complications && injection.is_temporary_complication()) {
                 self.visible_cluster.inject(injection.node, injection.fault, injection.duration_secs);
             }
         }

@@ -23,17 +23,17 @@ const MAX_SERVICE_LOSS: Duration = Duration::from_secs(5);
 const MAX_ELECTION_TIME: Duration = Duration::from_secs(2);
 
 /// What a repair step may take down: the parts of its own node that its action disrupts, until its `deadline`.
-pub(crate) struct PermittedDowntime {
+pub(crate) struct DeclaredDowntime {
     period: RangeInclusive<MonotonicTime>,
     quorum_member_bitmask: u64,
     interrupts_service: bool,
 }
 
-impl PermittedDowntime {
+impl DeclaredDowntime {
     /// Returns `None` unless the entry starts a step that can change the cluster.
-    pub(crate) fn of_step(entry: &TraceEntry, at: MonotonicTime, model: &ClusterModel) -> Option<PermittedDowntime> {
+    pub(crate) fn of_step(entry: &TraceEntry, at: MonotonicTime, model: &ClusterModel) -> Option<DeclaredDowntime> {
         let TraceEntry::StepStarted(step) = entry else { return None };
-        PermittedDowntime::of_action(&step.action, &step.node, at, model)
+        DeclaredDowntime::of_action(&step.action, &step.node, at, model)
     }
 
     pub(crate) fn of_action(
@@ -41,13 +41,13 @@ impl PermittedDowntime {
         target_node: &str,
         at: MonotonicTime,
         model: &ClusterModel,
-    ) -> Option<PermittedDowntime> {
+    ) -> Option<DeclaredDowntime> {
         if action.risk_level() == ActionRiskLevel::ReadOnly {
             return None;
         }
         let disruption = Platform::Talos.disruption_caused_by(action);
         let node = model.nodes.get(target_node)?;
-        Some(PermittedDowntime {
+        Some(DeclaredDowntime {
             period: at..=at + action.configured_timeout(),
             quorum_member_bitmask: u64::from(disruption.stops_etcd) << node.number,
             interrupts_service: disruption.releases_vip && model.vip.holder.as_deref() == Some(target_node),
@@ -58,7 +58,7 @@ impl PermittedDowntime {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Regret {
     /// The comparison is invalid, because the plays differ at this time, before any step.
-    RunsDiverged(MonotonicTime),
+    SimulationsDiverged(MonotonicTime),
     VoterLost {
         node_number: u32,
         since: MonotonicTime,
@@ -69,7 +69,7 @@ pub(crate) enum Regret {
 impl fmt::Display for Regret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Regret::RunsDiverged(at) => write!(f, "the plays differ at {} ms, before defib acted", at.0),
+            Regret::SimulationsDiverged(at) => write!(f, "the plays differ at {} ms, before defib acted", at.0),
             Regret::VoterLost { node_number, since } => {
                 write!(f, "acting cost the voter cp{node_number} at {} ms", since.0)
             }
@@ -85,7 +85,7 @@ pub(crate) struct ActVsObserveComparison<'a> {
     acting: &'a [AvailabilitySample],
     observing: Vec<AvailabilitySample>,
     /// One for each step, in order of time.
-    declared: &'a [PermittedDowntime],
+    declared: &'a [DeclaredDowntime],
 }
 
 impl<'a> ActVsObserveComparison<'a> {
@@ -93,7 +93,7 @@ impl<'a> ActVsObserveComparison<'a> {
     pub(crate) fn new(
         script: &SimulationScript,
         acting_model: &'a ClusterModel,
-        declared: &'a [PermittedDowntime],
+        declared: &'a [DeclaredDowntime],
     ) -> ActVsObserveComparison<'a> {
         let acting = acting_model.availability_history.as_deref().unwrap_or_default();
         let mut model = script.build_model();
@@ -149,14 +149,14 @@ impl<'a> ActVsObserveComparison<'a> {
         self.acting.iter().zip(&self.observing)
     }
 
-    fn declared_at(&self, at: MonotonicTime) -> impl Iterator<Item = &PermittedDowntime> {
+    fn declared_at(&self, at: MonotonicTime) -> impl Iterator<Item = &DeclaredDowntime> {
         self.declared.iter().filter(move |declared| declared.period.contains(&at))
     }
 
     fn find_divergence(&self) -> Option<Regret> {
         let (sample, _) = self.sample_pairs().find(|(acting, observing)| acting != observing)?;
         let has_acted = self.declared.first().is_some_and(|first| *first.period.start() < sample.at);
-        (!has_acted).then_some(Regret::RunsDiverged(sample.at))
+        (!has_acted).then_some(Regret::SimulationsDiverged(sample.at))
     }
 
     fn find_lost_voter(&self) -> Option<Regret> {

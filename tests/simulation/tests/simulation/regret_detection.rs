@@ -5,7 +5,7 @@ use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{Fault, FaultKind};
 use libtest_mimic::Failed;
 
-use crate::regret::{ActVsObserveComparison, PermittedDowntime, Regret};
+use crate::regret::{ActVsObserveComparison, DeclaredDowntime, Regret};
 use crate::script::{ScriptEvent, SimulationScript};
 
 /// A seed with three nodes and kube-vip. Its events are replaced.
@@ -29,7 +29,7 @@ pub(crate) fn check_harm_is_detected() -> Result<(), Failed> {
     );
 
     let regrets = simulate_reboot_and_compare(None, Some(&dead_member), &reboot)?;
-    assert!(matches!(regrets[..], [Regret::RunsDiverged(_)]), "the plays have different faults: {regrets:?}");
+    assert!(matches!(regrets[..], [Regret::SimulationsDiverged(_)]), "the plays have different faults: {regrets:?}");
     Ok(())
 }
 
@@ -53,7 +53,7 @@ fn simulate_reboot_and_compare(
         model.inject_fault(fault);
     }
     model.advance_to(MonotonicTime(100_000));
-    let declared = PermittedDowntime::of_action(&reboot, &step_effect.node, model.now(), &model);
+    let declared = DeclaredDowntime::of_action(&reboot, &step_effect.node, model.now(), &model);
     model.inject_fault(step_effect);
     model.advance_to(MonotonicTime(300_000));
     Ok(ActVsObserveComparison::new(&script, &model, declared.as_slice()).regrets())

@@ -137,7 +137,7 @@ pub(super) struct Injection {
 }
 
 impl Injection {
-    pub(super) fn is_temporary_extra_fault(&self) -> bool {
+    pub(super) fn is_temporary_complication(&self) -> bool {
         self.duration_secs < UNTIL_REPAIRED_SECS
     }
 }

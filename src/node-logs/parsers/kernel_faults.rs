@@ -1,4 +1,4 @@
-//! Finds stalls in the kernel log.
+//! Finds faults in the kernel log other than OOM kills and disk errors.
 //!
 //! Parses the messages of the kernel's watchdogs: tasks blocked for two minutes on a disk or lock, CPUs that are stuck
 //! or unresponsive for 20 s (soft and hard lockups, RCU stalls), the clock source, and network cards. Also parses the
