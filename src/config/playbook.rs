@@ -16,7 +16,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub use cross_playbook_lint::find_superseding_playbook;
+pub use cross_playbook_lint::find_overriding_custom_playbook;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::playbook::Playbook;

@@ -138,7 +138,7 @@ fn not_allowed_reason<'a>(
     if candidate.uses_hypervisor() && !has_vm_write_token(cluster) {
         return Some(NotAllowedReason::NoVmWriteToken);
     }
-    if let Some(custom) = playbook::find_superseding_playbook(playbooks, candidate) {
+    if let Some(custom) = playbook::find_overriding_custom_playbook(playbooks, candidate) {
         return Some(NotAllowedReason::Superseded(custom));
     }
     if candidate.test_evidence == PlaybookTestEvidence::SimulatedOnly
@@ -227,7 +227,7 @@ fn disallowed_playbook_reasons<'a>(
 pub fn superseded_playbook_warnings(playbooks: &[Playbook]) -> impl Iterator<Item = String> {
     playbooks.iter().filter_map(|builtin| {
         let name = &builtin.name;
-        let custom = &playbook::find_superseding_playbook(playbooks, builtin)?.name;
+        let custom = &playbook::find_overriding_custom_playbook(playbooks, builtin)?.name;
         Some(format!(
             "{custom} and {name} are both triggered by {}, so defib will not run the built-in {name} automatically. \
              To use both, set one as the other's `on-failure`",

@@ -296,7 +296,7 @@ impl IncidentTracker {
         now: MonotonicTime,
     ) {
         let Some(root) = find_root(&group, graph) else { return };
-        let root_opened_at = graph.get(&root).copied().unwrap_or(now);
+        let root_opened_at = graph.finding_opened_at(&root).unwrap_or(now);
         let matches_group = |tracked: &TrackedIncident| {
             let gap = root_opened_at
                 .duration_since(tracked.current.last_opened_at)
@@ -522,7 +522,7 @@ fn causal_groups_from(
         let mut group = BTreeSet::from([key.clone()]);
         let mut effects = vec![key];
         while let Some(effect) = effects.pop() {
-            for cause in graph.causes_and_later_faults(effect) {
+            for cause in graph.causes_and_prolonging_faults(effect) {
                 if include(cause) && group.insert(cause.clone()) {
                     effects.push(cause);
                 }
@@ -534,7 +534,7 @@ fn causal_groups_from(
         groups = disjoint;
         groups.push(group);
     }
-    let since = |group: &BTreeSet<FindingKey>| group.iter().filter_map(|key| graph.get(key)).min().copied();
+    let since = |group: &BTreeSet<FindingKey>| group.iter().filter_map(|key| graph.finding_opened_at(key)).min();
     groups.sort_by(|left, right| (since(left), left).cmp(&(since(right), right)));
     groups
 }

@@ -11,7 +11,9 @@
 //!   until that is durable, and is evaluated again. Then it returns an [`interface::event::StepExecutionPermit`]: a
 //!   one-time permit for one action.
 //!
-//! [`state::apiserver_route`] selects the API server to use while the VIP is down.
+//! [`state::apiserver_route`] selects the API server to use while the VIP is down. [`reason`] holds the messages that
+//! say why a verdict is unknown or a repair is blocked. `component_evidence` selects the log lines and configuration
+//! differences that operators see for a root cause.
 //!
 //! The engine uses no clock, I/O or randomness, and never panics on input. It is deterministic, its memory is bounded
 //! by the configuration, and it depends on no other crate.

@@ -140,7 +140,7 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
         JournalRecord::OperatorCommand { operator, command } => {
             RecordBody::OperatorCommand(command_body(operator, command, uptime))
         }
-        JournalRecord::RouteChanged { route, text } => RecordBody::ApiRoute(route_body(route, text)),
+        JournalRecord::RouteChanged { route, text } => RecordBody::ApiserverRouteChange(route_body(route, text)),
     }
 }
 

@@ -83,7 +83,7 @@ pub enum RecordBody {
     OperatorCommand(OperatorCommandRecordBody),
     /// The route to the API servers changed.
     #[serde(rename = "route")]
-    ApiRoute(ApiRouteRecordBody),
+    ApiserverRouteChange(ApiRouteRecordBody),
     /// A change was detected in the cluster.
     #[serde(rename = "changed")]
     ClusterChange(ClusterChangeRecordBody),

@@ -185,7 +185,7 @@ fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Api
     let mut statement = connection.prepare(query)?;
     let mut routes = BTreeMap::new();
     for row in statement.query_map([], parse_record)? {
-        if let Some(NewRecord { cluster, body: RecordBody::ApiRoute(route), .. }) = row? {
+        if let Some(NewRecord { cluster, body: RecordBody::ApiserverRouteChange(route), .. }) = row? {
             routes.insert(cluster, route);
         }
     }

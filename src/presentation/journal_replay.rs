@@ -373,7 +373,7 @@ impl ClusterHistory {
                     self.active_blockers.insert(key, (position, blocker.clone()));
                 }
             }
-            RecordBody::ApiRoute(route) => {
+            RecordBody::ApiserverRouteChange(route) => {
                 self.vip_bypass_route = if route.bypasses_vip { Some((position, route.clone())) } else { None }
             }
             RecordBody::OperatorCommand(command) => self.apply_command(position, command),
@@ -463,7 +463,7 @@ impl ClusterHistory {
         let level = record
             .open_findings
             .iter()
-            .filter_map(|finding_ref| HealthLevel::from_rule_name(&finding_ref.finding))
+            .filter_map(|finding_ref| HealthLevel::implied_by_rule(&finding_ref.finding))
             .max();
         Some((FindingKeyJson { finding: record.root_finding.clone()?, scope: record.root_scope.clone()? }, level))
     }

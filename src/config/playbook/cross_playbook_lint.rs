@@ -81,7 +81,7 @@ pub(super) fn lint_across_playbooks(
 
 /// Returns the custom playbook that supersedes this built-in one, if any. defib never starts a superseded playbook
 /// automatically.
-pub fn find_superseding_playbook<'a>(playbooks: &'a [Playbook], playbook: &'a Playbook) -> Option<&'a Playbook> {
+pub fn find_overriding_custom_playbook<'a>(playbooks: &'a [Playbook], playbook: &'a Playbook) -> Option<&'a Playbook> {
     playbooks.iter().find(|candidate| {
         conflicts_with(playbooks.iter(), playbook, candidate) && !is_builtin(candidate) && is_builtin(playbook)
     })

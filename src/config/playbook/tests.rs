@@ -344,7 +344,7 @@ fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
     let all_parsed = true;
     let is_exempt_from_conflict_check = |_: &PlaybookWithSource| false;
     assert_eq!(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, is_exempt_from_conflict_check), []);
-    assert!(playbooks.iter().all(|playbook| find_superseding_playbook(&playbooks, playbook).is_none()));
+    assert!(playbooks.iter().all(|playbook| find_overriding_custom_playbook(&playbooks, playbook).is_none()));
     let custom = with_replaced("name: restart-kubelet", "name: mine");
     assert!(load_playbooks_from_recording(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok());
 }

@@ -183,7 +183,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
         }
     };
     let is_allowed = |candidate: &&Playbook| {
-        !candidate.is_manual_only() && playbook::find_superseding_playbook(&playbooks, candidate).is_none()
+        !candidate.is_manual_only() && playbook::find_overriding_custom_playbook(&playbooks, candidate).is_none()
     };
     let allowed: Vec<_> = playbooks.iter().filter(is_allowed).map(|playbook| playbook.name.clone()).collect();
     let dir = match RehearsalDir::create(args, &allowed) {

@@ -195,7 +195,8 @@ fn override_allowed_playbooks(args: &ReplayArgs, playbooks: &[Playbook], setting
             }
         }
         // As in the daemon, a custom playbook supersedes a built-in one for the same finding.
-        let is_superseded = |candidate: &&Playbook| playbook::find_superseding_playbook(playbooks, candidate).is_some();
+        let is_superseded =
+            |candidate: &&Playbook| playbook::find_overriding_custom_playbook(playbooks, candidate).is_some();
         for name in playbooks.iter().filter(is_superseded).map(|candidate| &candidate.name) {
             if args.playbooks.is_some() && cluster.allowed_playbooks.remove(name) {
                 changes.push(format!("{name} is superseded by a custom playbook"));

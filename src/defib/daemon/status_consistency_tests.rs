@@ -82,7 +82,7 @@ fn test_cluster() -> MonitoredClusterInfo {
 fn scenario_settings(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> FleetSettings {
     let mut settings = world::simulated_fleet_settings(3, mode, playbooks.to_vec());
     let is_allowed = |candidate: &&Playbook| {
-        !candidate.is_manual_only() && playbook::find_superseding_playbook(playbooks, candidate).is_none()
+        !candidate.is_manual_only() && playbook::find_overriding_custom_playbook(playbooks, candidate).is_none()
     };
     let allows = |name: &String| playbooks.iter().filter(is_allowed).any(|candidate| candidate.name == *name);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(allows));

@@ -36,12 +36,12 @@ pub struct EtcdDataCopy {
     pub node: NodeName,
     /// The raft index that the member last reported, and when; `None` if it never reported one.
     pub last_raft_index: Option<(u64, UnixMs)>,
-    pub retrieval_method: EtcdCopySource,
+    pub retrieval_method: EtcdCopyRetrievalMethod,
 }
 
 /// Where a copy of the etcd data can currently be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EtcdCopySource {
+pub enum EtcdCopyRetrievalMethod {
     /// The member responds and can provide a snapshot with a hash.
     MemberSnapshot,
     /// The machine responds. The file can be copied, without a hash.
@@ -50,13 +50,13 @@ pub enum EtcdCopySource {
     Unavailable,
 }
 
-impl EtcdCopySource {
+impl EtcdCopyRetrievalMethod {
     /// The name in JSON output.
     pub fn name(self) -> &'static str {
         match self {
-            EtcdCopySource::MemberSnapshot => "member",
-            EtcdCopySource::DatabaseFile => "machine",
-            EtcdCopySource::Unavailable => "nowhere",
+            EtcdCopyRetrievalMethod::MemberSnapshot => "member",
+            EtcdCopyRetrievalMethod::DatabaseFile => "machine",
+            EtcdCopyRetrievalMethod::Unavailable => "nowhere",
         }
     }
 }
@@ -98,17 +98,17 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
     Some(EtcdRestorePlan { voters_short_of_quorum, unresponsive_nodes, data_copies, source_node })
 }
 
-fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopySource {
+fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopyRetrievalMethod {
     if view.node_probe_data::<EtcdStatus>(node).is_ok() {
-        return EtcdCopySource::MemberSnapshot;
+        return EtcdCopyRetrievalMethod::MemberSnapshot;
     }
     let kinds = [ProbeKind::MachineMetrics, ProbeKind::NodeServices];
     if voter_state::is_etcd_starting_on_live_node(view, node)
         || kinds.iter().any(|&kind| view.lookup_node_probe(node, kind).has_target_process_responded())
     {
-        EtcdCopySource::DatabaseFile
+        EtcdCopyRetrievalMethod::DatabaseFile
     } else {
-        EtcdCopySource::Unavailable
+        EtcdCopyRetrievalMethod::Unavailable
     }
 }
 
@@ -161,12 +161,13 @@ fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best:
 /// Returns the node with the newest readable copy, or an error if an unreadable copy is newer.
 fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Result<NodeName, String> {
     let index = |copy: &EtcdDataCopy| copy.last_raft_index.map(|(index, _)| index);
-    let readable = copies.iter().find(|copy| copy.retrieval_method != EtcdCopySource::Unavailable);
+    let readable = copies.iter().find(|copy| copy.retrieval_method != EtcdCopyRetrievalMethod::Unavailable);
     let Some(best) = readable else {
         return Err("no copy of the data is readable because no etcd member or node is responding".to_owned());
     };
-    let newer =
-        copies.iter().find(|copy| copy.retrieval_method == EtcdCopySource::Unavailable && index(copy) > index(best));
+    let newer = copies
+        .iter()
+        .find(|copy| copy.retrieval_method == EtcdCopyRetrievalMethod::Unavailable && index(copy) > index(best));
     let Some((newer, (newer_index, reported_at))) = newer.and_then(|copy| Some((copy, copy.last_raft_index?))) else {
         return Ok(best.node.clone());
     };

@@ -201,7 +201,7 @@ pub struct FindingGraph {
     /// Each finding's onset, according to its evidence, and all its causes.
     onset_and_causes: BTreeMap<FindingKey, (SignedMonotonicTime, Vec<FindingKey>)>,
     /// For each finding, the faults that would also cause it but began later. They belong to the same incident.
-    later_faults: BTreeMap<FindingKey, Vec<FindingKey>>,
+    prolonging_faults: BTreeMap<FindingKey, Vec<FindingKey>>,
 }
 
 impl FindingGraph {
@@ -255,7 +255,7 @@ impl FindingGraph {
             stale_contradicted_findings,
             currently_clear_flapping_findings,
             onset_and_causes: BTreeMap::new(),
-            later_faults: BTreeMap::new(),
+            prolonging_faults: BTreeMap::new(),
         }
     }
 
@@ -276,7 +276,7 @@ impl FindingGraph {
             };
             if causes.iter().any(is_original_cause) {
                 for later in causes.extract_if(.., |cause| cause.began_after(effect)) {
-                    self.later_faults.entry(effect.key.clone()).or_default().push(later.key.clone());
+                    self.prolonging_faults.entry(effect.key.clone()).or_default().push(later.key.clone());
                 }
             }
         }
@@ -337,8 +337,8 @@ impl FindingGraph {
     }
 
     /// Returns the causes of `effect`, and the later faults that must also end before it can.
-    pub(super) fn causes_and_later_faults(&self, effect: &FindingKey) -> impl Iterator<Item = &FindingKey> {
-        self.causes(effect).iter().chain(self.later_faults.get(effect).into_iter().flatten())
+    pub(super) fn causes_and_prolonging_faults(&self, effect: &FindingKey) -> impl Iterator<Item = &FindingKey> {
+        self.causes(effect).iter().chain(self.prolonging_faults.get(effect).into_iter().flatten())
     }
 
     /// Whether the finding is an outage or a degradation that is occurring now.
@@ -358,6 +358,11 @@ impl FindingGraph {
             }
         }
         reached
+    }
+
+    /// Returns when defib opened the finding, which is later than its onset by the debounce time.
+    pub(super) fn finding_opened_at(&self, key: &FindingKey) -> Option<MonotonicTime> {
+        self.get(key).copied()
     }
 
     /// Returns when an open finding began, according to its evidence.

@@ -39,7 +39,7 @@ pub(super) fn root_rank(key: &FindingKey, graph: &FindingGraph) -> RootRank {
         explains_no_present_failure: !effects.iter().any(|effect| graph.is_ongoing_outage_or_degradation(effect)),
         caused_outages: Reverse(rules.filter(|rule| rule.severity == Severity::Outage).count()),
         component: diagnosis::find_rule(key.rule_name).map(|rule| rule.component),
-        open_since: graph.get(key).copied(),
+        open_since: graph.finding_opened_at(key),
         key: key.clone(),
     }
 }

@@ -304,7 +304,12 @@ fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
         arb_command().prop_map(RecordBody::OperatorCommand).boxed(),
         any::<(bool, Option<i64>, Vec<String>, String)>()
             .prop_map(|(bypasses_vip, vip_bypassed_since_ms, ready_apiservers, text)| {
-                RecordBody::ApiRoute(ApiRouteRecordBody { bypasses_vip, vip_bypassed_since_ms, ready_apiservers, text })
+                RecordBody::ApiserverRouteChange(ApiRouteRecordBody {
+                    bypasses_vip,
+                    vip_bypassed_since_ms,
+                    ready_apiservers,
+                    text,
+                })
             })
             .boxed(),
         arb_notification().prop_map(RecordBody::Notification).boxed(),
@@ -350,7 +355,7 @@ fn kind_index(body: &RecordBody) -> usize {
         RecordBody::RunEnd(_) => 11,
         RecordBody::PostRepairRegression(_) => 12,
         RecordBody::OperatorCommand(_) => 13,
-        RecordBody::ApiRoute(_) => 14,
+        RecordBody::ApiserverRouteChange(_) => 14,
         RecordBody::Notification(_) => 15,
         RecordBody::NotificationDelivered(_) => 16,
         RecordBody::ConfigReload(_) => 17,

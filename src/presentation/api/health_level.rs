@@ -87,7 +87,7 @@ impl HealthLevel {
     }
 
     /// Returns the level of an open finding, or `None` for advice and for unknown rules.
-    pub fn from_rule_name(rule: &str) -> Option<HealthLevel> {
+    pub fn implied_by_rule(rule: &str) -> Option<HealthLevel> {
         match diagnosis::find_rule(rule)?.severity {
             Severity::Outage => Some(HealthLevel::Outage),
             Severity::Degraded(_) => Some(HealthLevel::Degraded),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
 use defib_engine::incident::etcd_restore_plan;
-use defib_engine::incident::etcd_restore_plan::EtcdCopySource;
+use defib_engine::incident::etcd_restore_plan::EtcdCopyRetrievalMethod;
 use defib_engine::platform::Platform;
 use defib_engine::reason::join_with_and;
 use schemars::JsonSchema;
@@ -111,11 +111,11 @@ fn talos_commands(
         let backup_file = etcd_backup_file(node);
         let address = address(&copy.node);
         let command = match copy.retrieval_method {
-            EtcdCopySource::Unavailable => return None,
-            EtcdCopySource::MemberSnapshot => {
+            EtcdCopyRetrievalMethod::Unavailable => return None,
+            EtcdCopyRetrievalMethod::MemberSnapshot => {
                 format!("talosctl -n {address} -e {address} etcd snapshot {backup_file}")
             }
-            EtcdCopySource::DatabaseFile => {
+            EtcdCopyRetrievalMethod::DatabaseFile => {
                 format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > {backup_file}")
             }
         };
@@ -123,8 +123,11 @@ fn talos_commands(
         Some(new_command(purpose, command))
     };
     // A database that was copied as a file has no hash to check.
-    let hash_check_flag =
-        if source_copy.retrieval_method == EtcdCopySource::MemberSnapshot { "" } else { " --recover-skip-hash-check" };
+    let hash_check_flag = if source_copy.retrieval_method == EtcdCopyRetrievalMethod::MemberSnapshot {
+        ""
+    } else {
+        " --recover-skip-hash-check"
+    };
     let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
     let node_list = all_addresses.join(",");
     commands.push(new_command(
@@ -163,7 +166,7 @@ fn non_talos_commands(
 ) -> Vec<RestoreCommand> {
     let node = &source_copy.node;
     let backup_file = etcd_backup_file(node);
-    let etcd_responds = source_copy.retrieval_method == EtcdCopySource::MemberSnapshot;
+    let etcd_responds = source_copy.retrieval_method == EtcdCopyRetrievalMethod::MemberSnapshot;
     let snapshot =
         |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} {backup_file}") };
     match environment.etcd_platform() {
@@ -216,8 +219,8 @@ impl RestorePlanJson {
         let mut lines = vec![format!("defib never restores etcd automatically. {}", self.step_before_restore)];
         for copy in &self.copies {
             let availability = match copy.source.as_str() {
-                name if name == EtcdCopySource::MemberSnapshot.name() => "etcd responds",
-                name if name == EtcdCopySource::DatabaseFile.name() => {
+                name if name == EtcdCopyRetrievalMethod::MemberSnapshot.name() => "etcd responds",
+                name if name == EtcdCopyRetrievalMethod::DatabaseFile.name() => {
                     "etcd is not responding, but the node is reachable"
                 }
                 _ => "neither etcd nor the node responds",
@@ -251,7 +254,10 @@ mod tests {
 
     const TALOS: ClusterEnvironment = ClusterEnvironment::TALOS_ON_PROXMOX;
 
-    fn engine_plan(source_node: Result<&str, &str>, cp1_method: EtcdCopySource) -> etcd_restore_plan::EtcdRestorePlan {
+    fn engine_plan(
+        source_node: Result<&str, &str>,
+        cp1_method: EtcdCopyRetrievalMethod,
+    ) -> etcd_restore_plan::EtcdRestorePlan {
         let copy = |node: &str, index, retrieval_method| etcd_restore_plan::EtcdDataCopy {
             node: node.to_owned(),
             last_raft_index: Some((index, UnixMs(1_000))),
@@ -262,8 +268,8 @@ mod tests {
             unresponsive_nodes: vec!["cp2".to_owned(), "cp3".to_owned()],
             data_copies: vec![
                 copy("cp1", 1_200, cp1_method),
-                copy("cp2", 1_100, EtcdCopySource::DatabaseFile),
-                copy("cp3", 900, EtcdCopySource::Unavailable),
+                copy("cp2", 1_100, EtcdCopyRetrievalMethod::DatabaseFile),
+                copy("cp3", 900, EtcdCopyRetrievalMethod::Unavailable),
             ],
             source_node: source_node.map(str::to_owned).map_err(str::to_owned),
         }
@@ -273,7 +279,7 @@ mod tests {
     fn commands_use_addresses_and_back_up_before_erasing() {
         let addresses = BTreeMap::from([("cp1", "192.0.2.11"), ("cp2", "192.0.2.12"), ("cp3", "192.0.2.13")]);
         let from_member =
-            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot), &addresses, TALOS);
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopyRetrievalMethod::MemberSnapshot), &addresses, TALOS);
         let commands: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
         let erase = |node: u8| {
             format!(
@@ -301,12 +307,13 @@ mod tests {
         );
         assert!(from_member.commands.iter().filter(|step| step.purpose.starts_with("ERASES")).count() == 3);
 
-        let from_file = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::DatabaseFile), &addresses, TALOS);
+        let from_file =
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopyRetrievalMethod::DatabaseFile), &addresses, TALOS);
         assert!(from_file.commands[0].command.contains("read /var/lib/etcd/member/snap/db > ./etcd-cp1.db"));
         assert!(from_file.commands[7].command.ends_with(" --recover-skip-hash-check"));
 
         let without_talos = build_restore_plan(
-            &engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot),
+            &engine_plan(Ok("cp1"), EtcdCopyRetrievalMethod::MemberSnapshot),
             &addresses,
             ClusterEnvironment::default(),
         );
@@ -324,7 +331,7 @@ mod tests {
         };
         let snapshot = "defib snapshot --node cp1 ./etcd-cp1.db";
         assert_eq!(
-            commands(Platform::K3s, DatastoreLocation::Stacked, EtcdCopySource::MemberSnapshot)[..4],
+            commands(Platform::K3s, DatastoreLocation::Stacked, EtcdCopyRetrievalMethod::MemberSnapshot)[..4],
             [
                 snapshot,
                 "systemctl stop k3s",
@@ -332,7 +339,7 @@ mod tests {
                 "k3s server --cluster-reset"
             ]
         );
-        let from_file = |platform, location| commands(platform, location, EtcdCopySource::DatabaseFile);
+        let from_file = |platform, location| commands(platform, location, EtcdCopyRetrievalMethod::DatabaseFile);
         assert_eq!(from_file(Platform::Rke2, DatastoreLocation::Stacked)[2], "rke2 server --cluster-reset");
         assert_eq!(from_file(Platform::K0s, DatastoreLocation::Stacked), ["k0s backup --save-path /root"]);
         assert!(from_file(Platform::Kubeadm, DatastoreLocation::Stacked)[0].starts_with("cp /var/lib/etcd/"));
@@ -344,7 +351,7 @@ mod tests {
     #[test]
     fn has_no_commands_without_a_source_copy() {
         let refused = build_restore_plan(
-            &engine_plan(Err("the copy of cp2 may be newer"), EtcdCopySource::MemberSnapshot),
+            &engine_plan(Err("the copy of cp2 may be newer"), EtcdCopyRetrievalMethod::MemberSnapshot),
             &BTreeMap::new(),
             TALOS,
         );

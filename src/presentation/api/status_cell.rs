@@ -237,7 +237,7 @@ pub(crate) fn is_finding_in_layer(finding: &str, layer: StackLayer) -> bool {
 /// Returns a finding's level, or `None` for advice. A flapping finding that is currently absent is at most a risk.
 fn finding_level(finding: &OpenFindingJson) -> Option<HealthLevel> {
     let level =
-        HealthLevel::from_rule_name(&finding.key.finding).or_else(|| HealthLevel::from_name(&finding.severity))?;
+        HealthLevel::implied_by_rule(&finding.key.finding).or_else(|| HealthLevel::from_name(&finding.severity))?;
     Some(if finding.is_flapping_and_currently_clear { level.min(HealthLevel::Risk) } else { level })
 }
 

@@ -54,7 +54,7 @@ impl ClusterHistory {
     ) -> ClusterStatus {
         let open = self.open_findings();
         let has_non_flapping_outage = open.iter().any(|(key, raised)| {
-            !raised.is_flapping && HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Outage)
+            !raised.is_flapping && HealthLevel::implied_by_rule(key.rule_name) == Some(HealthLevel::Outage)
         });
         let intermittent = open
             .iter()

@@ -82,7 +82,7 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
         }
         RecordBody::OperatorCommand(record) => ("command", describe_command(record)),
         RecordBody::ClusterChange(record) => ("change", record.text.clone()),
-        RecordBody::ApiRoute(record) => ("access", record.text.clone()),
+        RecordBody::ApiserverRouteChange(record) => ("access", record.text.clone()),
         RecordBody::Notification(record) => ("notice", record.title.clone()),
         RecordBody::Unrecognized { kind, body } => {
             let text = match body.get("text").and_then(Value::as_str) {

@@ -12,7 +12,7 @@ use crate::api::HealthLevel;
 
 /// Returns a finding's level. An intermittent finding that is currently absent is at most a risk.
 fn finding_level(status: &ClusterStatus, finding: &Finding) -> Option<HealthLevel> {
-    let level = HealthLevel::from_rule_name(finding.key.rule_name)?;
+    let level = HealthLevel::implied_by_rule(finding.key.rule_name)?;
     Some(if status.currently_clear_flapping_findings.contains(&finding.key) {
         level.min(HealthLevel::Risk)
     } else {

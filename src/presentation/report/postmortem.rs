@@ -539,7 +539,7 @@ fn synthetic_incident(root_cause: FindingKey, open_findings: BTreeSet<FindingKey
 /// Returns when the first finding that degrades the cluster was raised, or `latest_ms` if that is earlier.
 fn earliest_failure_ms(findings: &BTreeMap<FindingKey, RaisedFinding>, latest_ms: i64) -> i64 {
     let severe =
-        findings.iter().filter(|(key, _)| HealthLevel::from_rule_name(key.rule_name) >= Some(HealthLevel::Degraded));
+        findings.iter().filter(|(key, _)| HealthLevel::implied_by_rule(key.rule_name) >= Some(HealthLevel::Degraded));
     severe.map(|(_, raised)| raised.raised_at_ms).fold(latest_ms, i64::min)
 }
 

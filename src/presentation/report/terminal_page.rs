@@ -63,7 +63,7 @@ impl TerminalPage {
 
     /// Adds a line that is never wrapped, because people copy it.
     pub(crate) fn push_unwrapped(&mut self, text: &str) {
-        self.parts.push(PagePart::Line(vec![blank_control_chars(text)]));
+        self.parts.push(PagePart::Line(vec![control_chars_to_spaces(text)]));
     }
 
     /// Adds a text that loses lines, down to none, if nothing else can be removed.
@@ -255,7 +255,7 @@ pub fn count_terminal_rows(lines: &[String]) -> usize {
 }
 
 /// Replaces control characters with spaces, because they could move a terminal's cursor.
-fn blank_control_chars(text: &str) -> String {
+fn control_chars_to_spaces(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
@@ -263,7 +263,7 @@ fn blank_control_chars(text: &str) -> String {
 /// stays on one line, with less indentation if necessary, so that it can be copied. A longer command is wrapped by
 /// [`wrap_command`].
 pub fn wrap_words(text: &str, indent: usize, columns: usize) -> Vec<String> {
-    let mut rest = blank_control_chars(text).trim_end().to_owned();
+    let mut rest = control_chars_to_spaces(text).trim_end().to_owned();
     let mut lines = Vec::new();
     while let Some((limit, _)) = rest.char_indices().nth(columns) {
         let margin = rest.len() - rest.trim_start().len();

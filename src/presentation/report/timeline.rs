@@ -247,7 +247,7 @@ impl TimelineBuilder {
             RecordBody::PostRepairRegression(regression) => {
                 self.push_defib_entry(at, format!("stopped acting because the cluster got worse: {}", regression.text))
             }
-            RecordBody::ApiRoute(route) => {
+            RecordBody::ApiserverRouteChange(route) => {
                 let text = match route.ready_apiservers.first() {
                     Some(node) if route.bypasses_vip => {
                         format!("detected that the API is reachable on {node} but not through the VIP")

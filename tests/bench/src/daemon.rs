@@ -171,7 +171,7 @@ impl FindingReader {
         for row in page.rows.into_iter().rev().filter(|row| row.seq > previous_seq) {
             self.last_seq = row.seq;
             let event = match row.body {
-                RecordBody::ApiRoute(route) => {
+                RecordBody::ApiserverRouteChange(route) => {
                     // A route that stays direct is written again when the order of the API servers changes.
                     if route.bypasses_vip != std::mem::replace(&mut self.route_bypasses_vip, route.bypasses_vip) {
                         let name = row.kind;

@@ -39,7 +39,7 @@ const STARTUP_DEADLINE: Duration = Duration::from_secs(180);
 /// The timeout of a request to the daemon.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of recent findings that are read.
-const MAX_FINDING_RECORDS: usize = 10_000;
+const MAX_RECORDS_TO_READ: usize = 10_000;
 /// The number of timed requests per endpoint.
 const TIMED_REQUESTS: usize = 10;
 
@@ -177,10 +177,10 @@ struct RaisedFinding {
 /// Returns the findings that the journal shows as raised. Ignores advice, because the mock has no watchdogs.
 fn read_raised_findings(journal: &Path) -> Result<Vec<RaisedFinding>, BenchError> {
     let mut raised = Vec::new();
-    for row in JournalReader::open(journal)?.recent_records(MAX_FINDING_RECORDS, None, &["finding"])?.rows {
+    for row in JournalReader::open(journal)?.recent_records(MAX_RECORDS_TO_READ, None, &["finding"])?.rows {
         if let RecordBody::Finding(FindingBody { finding, change: ConditionChange::Raised, .. }) = row.body
             // Advice has no health level.
-            && defib_presentation::api::HealthLevel::from_rule_name(&finding).is_some()
+            && defib_presentation::api::HealthLevel::implied_by_rule(&finding).is_some()
         {
             raised.push(RaisedFinding { cluster: row.cluster, name: finding, at_ms: row.at_ms });
         }

@@ -1,7 +1,7 @@
 //! `--restore-etcd` and `--revert-config` on Talos. Both only print the commands that change a node.
 
 use defib_config::{ClusterConfig, NodeConfig};
-use defib_engine::incident::etcd_restore_plan::EtcdCopySource;
+use defib_engine::incident::etcd_restore_plan::EtcdCopyRetrievalMethod;
 use defib_engine::platform::Platform;
 use defib_presentation::api::{ClusterHeadline, ClusterStateJson, etcd_backup_file};
 use defib_system::wall_clock::format_utc_time_of_day;
@@ -38,7 +38,8 @@ async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &Cl
     }
     let mut commands = plan.commands.clone();
     // A copy is also useful while defib advises against a restore.
-    let newest_responding = plan.copies.iter().find(|copy| copy.source == EtcdCopySource::MemberSnapshot.name());
+    let newest_responding =
+        plan.copies.iter().find(|copy| copy.source == EtcdCopyRetrievalMethod::MemberSnapshot.name());
     let source_node = plan.source_node.as_ref().or(newest_responding.map(|copy| &copy.node));
     if let Some(node) = source_node.filter(|_| !args.dry_run) {
         let file = etcd_backup_file(node);

@@ -254,7 +254,7 @@ impl RehearsalVerdict {
                     since_first_fault_ms,
                 });
             }
-            RecordBody::ApiRoute(route) if route.bypasses_vip => {
+            RecordBody::ApiserverRouteChange(route) if route.bypasses_vip => {
                 self.time_to_vip_bypass_ms.get_or_insert(since_first_fault_ms);
                 self.vip_bypass_count += 1;
             }

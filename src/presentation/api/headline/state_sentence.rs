@@ -202,7 +202,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
 fn describe_degradation(status: &ClusterStatus) -> Option<String> {
     let degraded = status
         .currently_occurring_findings()
-        .filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(HealthLevel::Degraded));
+        .filter(|finding| HealthLevel::implied_by_rule(finding.key.rule_name) == Some(HealthLevel::Degraded));
     let mut nodes = BTreeSet::new();
     let mut titles = BTreeSet::new();
     for finding in degraded {
@@ -230,7 +230,7 @@ fn describe_nodes(nodes: BTreeSet<&str>, condition: &str) -> Option<String> {
 /// Returns whether the finding means that an API server does not work.
 fn is_apiserver_failure(key: &FindingKey) -> bool {
     component_of(key) == Some(Component::Apiserver)
-        && HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Degraded)
+        && HealthLevel::implied_by_rule(key.rule_name) == Some(HealthLevel::Degraded)
 }
 
 /// Names the API servers if only they are flapping, and otherwise the nodes. Returns `None` if there are no nodes.
@@ -248,7 +248,7 @@ fn flapping_findings(status: &ClusterStatus) -> Vec<&FindingKey> {
     let flapping = status
         .currently_clear_flapping_findings
         .iter()
-        .filter(|key| HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Degraded));
+        .filter(|key| HealthLevel::implied_by_rule(key.rule_name) == Some(HealthLevel::Degraded));
     let unhealthy: Vec<_> = status
         .currently_occurring_findings()
         .filter(|finding| finding.severity.is_outage_or_degraded())
@@ -287,7 +287,7 @@ fn risk_clause(keys: &[&FindingKey], is_intermittent: bool) -> Option<String> {
 fn finding_titles(status: &ClusterStatus, level: HealthLevel) -> Vec<String> {
     let of_level = status
         .currently_occurring_findings()
-        .filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(level));
+        .filter(|finding| HealthLevel::implied_by_rule(finding.key.rule_name) == Some(level));
     let by_rule = group_by_key(of_level.map(|finding| (finding.key.rule_name, &finding.key)));
     by_rule.iter().map(|(_, keys)| finding_title(keys)).collect()
 }

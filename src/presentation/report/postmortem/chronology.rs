@@ -30,7 +30,7 @@ impl PostmortemBuilder<'_> {
             self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms).collect();
         let open = self.findings_open_at_start();
         let long_open = open.iter().filter(|(key, finding)| {
-            finding.raised_at_ms < from_ms && HealthLevel::from_rule_name(key.rule_name).is_some()
+            finding.raised_at_ms < from_ms && HealthLevel::implied_by_rule(key.rule_name).is_some()
         });
         let long_open =
             group_by_key(long_open.map(|(key, raised)| (key.rule_name, (node_name(key).unwrap_or(""), raised))));

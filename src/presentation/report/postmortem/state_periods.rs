@@ -115,7 +115,7 @@ fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: 
     let relevant = cluster
         .open_finding_rows
         .values()
-        .filter(|(_, finding)| level.is_some() && HealthLevel::from_rule_name(&finding.finding) == level);
+        .filter(|(_, finding)| level.is_some() && HealthLevel::implied_by_rule(&finding.finding) == level);
     let mut rows: Vec<i64> = relevant.map(|(row, _)| row.seq).collect();
     if rows.is_empty() {
         rows.push(seq);

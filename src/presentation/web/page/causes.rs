@@ -75,7 +75,7 @@ fn render_trees(state: &ClusterStateJson, keys: &[FindingKeyJson], root: Option<
 /// Renders a finding with its causes nested below it.
 fn tree_item(tree: &CauseTree<'_>, root: Option<&FindingKeyJson>, is_cause: bool) -> Markup {
     let is_root = root.is_some_and(|root| root.finding == tree.finding);
-    let level = HealthLevel::from_rule_name(tree.finding);
+    let level = HealthLevel::implied_by_rule(tree.finding);
     html! {
         li class=[is_root.then_some("root")] {
             p.what {

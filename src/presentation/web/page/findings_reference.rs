@@ -78,7 +78,7 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     html! {
         section.card id=(rule.name) {
             h2 {
-                @if let Some(level) = HealthLevel::from_rule_name(rule.name) {
+                @if let Some(level) = HealthLevel::implied_by_rule(rule.name) {
                     (components::health_level_symbol(level)) " "
                 }
                 (components::capitalize(&fill_placeholders(rule.title))) " " code { (rule.name) }

@@ -391,7 +391,7 @@ fn progress_shows_finished_running_and_approved_runs_above_the_cause() {
 
 #[test]
 fn shows_restore_commands_while_quorum_is_lost() {
-    use defib_engine::incident::etcd_restore_plan::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
+    use defib_engine::incident::etcd_restore_plan::{EtcdCopyRetrievalMethod, EtcdDataCopy, EtcdRestorePlan};
     let copy = |node: &str, retrieval_method| EtcdDataCopy {
         node: node.into(),
         last_raft_index: Some((1_200, UnixMs(NOW_MS))),
@@ -401,9 +401,9 @@ fn shows_restore_commands_while_quorum_is_lost() {
         voters_short_of_quorum: 1,
         unresponsive_nodes: vec!["cp2".into(), "cp3".into()],
         data_copies: vec![
-            copy("cp1", EtcdCopySource::MemberSnapshot),
-            copy("cp2", EtcdCopySource::Unavailable),
-            copy("cp3", EtcdCopySource::Unavailable),
+            copy("cp1", EtcdCopyRetrievalMethod::MemberSnapshot),
+            copy("cp2", EtcdCopyRetrievalMethod::Unavailable),
+            copy("cp3", EtcdCopyRetrievalMethod::Unavailable),
         ],
         source_node: Ok("cp1".into()),
     };

@@ -12,7 +12,7 @@ use defib_lab::ProcessCpuQuota;
 
 use super::mock_fleet::{ClusterNodeCounts, MockFleet, cluster_name};
 use super::{
-    BenchTempDir, HEALTHY_STATUS_FRAGMENT, MAX_FINDING_RECORDS, STARTUP_DEADLINE, await_quorum_finding,
+    BenchTempDir, HEALTHY_STATUS_FRAGMENT, MAX_RECORDS_TO_READ, STARTUP_DEADLINE, await_quorum_finding,
     false_findings_measurement, read_raised_findings, start_daemon,
 };
 use crate::daemon::now_ms;
@@ -63,7 +63,7 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
     let overload_count = overload_findings.iter().filter(|finding| finding.at_ms >= limited_since_ms).count();
     let false_findings = other_findings.iter().filter(|finding| finding.cluster != broken_cluster);
     // A `decision` starts a run. In the broken cluster, a read-only run collects evidence.
-    let decisions = JournalReader::open(&dir.journal())?.recent_records(MAX_FINDING_RECORDS, None, &["decision"])?;
+    let decisions = JournalReader::open(&dir.journal())?.recent_records(MAX_RECORDS_TO_READ, None, &["decision"])?;
     let run_count = decisions.rows.iter().filter(|row| row.cluster != broken_cluster).count();
     let name = |label: &str| format!("overload: {label}");
     Ok(vec![
@@ -84,7 +84,7 @@ pub(crate) fn measure_overload(settings: OverloadSettings, progress: fn(&str)) -
 fn await_end_of_startup(journal: &Path, mock: &MockFleet) -> Result<(), BenchError> {
     await_normal_probe_rate(mock)?;
     poll_until("the end of the overload at startup", STARTUP_DEADLINE, Duration::from_secs(1), || {
-        let newest_first = JournalReader::open(journal)?.recent_records(MAX_FINDING_RECORDS, None, &["finding"])?.rows;
+        let newest_first = JournalReader::open(journal)?.recent_records(MAX_RECORDS_TO_READ, None, &["finding"])?.rows;
         let last_change = newest_first.into_iter().find_map(|row| match row.body {
             RecordBody::Finding(body) if body.finding == OVERLOAD_FINDING => Some(body.change),
             _ => None,

@@ -181,7 +181,7 @@ pub(super) fn kill_apiservers_and_check_back_off(
         if context.kill_api_server(node)? {
             crash_loop.killed_at = Some(now_unix_ms());
         }
-        let back_off_s = crash_loop.log.max_back_off_s().map_err(DrillError::KubeletLog)?;
+        let back_off_s = crash_loop.log.poll_max_back_off_s().map_err(DrillError::KubeletLog)?;
         if back_off_s > crash_loop.reported_back_off_s {
             crash_loop.reported_back_off_s = back_off_s;
             let line = format!("! CrashLoopBackOff on {node}; next restart in {back_off_s} s");

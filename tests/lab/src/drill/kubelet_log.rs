@@ -30,7 +30,7 @@ impl KubeletLogFollower {
 
     /// Reads new lines and returns the longest back-off of the API server's container so far, in seconds; 0 if there
     /// was none.
-    pub(super) fn max_back_off_s(&mut self) -> std::io::Result<u64> {
+    pub(super) fn poll_max_back_off_s(&mut self) -> std::io::Result<u64> {
         let mut file = File::open(&self.path)?;
         if file.metadata()?.len() < self.offset {
             self.offset = 0;
@@ -108,12 +108,12 @@ mod tests {
         let mut file = File::create(&path).expect("a file");
         writeln!(file, "{LINE}").expect("written");
         let mut log = KubeletLogFollower::follow_from_end(path.clone());
-        assert_eq!(log.max_back_off_s().expect("read"), 0, "what was there before does not count");
+        assert_eq!(log.poll_max_back_off_s().expect("read"), 0, "what was there before does not count");
         let (first, second) = LINE.split_at(150);
         write!(file, "{first}").expect("written");
-        assert_eq!(log.max_back_off_s().expect("read"), 0, "not a whole line yet");
+        assert_eq!(log.poll_max_back_off_s().expect("read"), 0, "not a whole line yet");
         writeln!(file, "{second}").expect("written");
-        assert_eq!(log.max_back_off_s().expect("read"), 160);
+        assert_eq!(log.poll_max_back_off_s().expect("read"), 160);
         std::fs::remove_file(&path).expect("gone");
     }
 }

@@ -116,7 +116,7 @@ impl CaseResult {
 
     /// Whether each of the worst findings in `with_all_credentials` needs a credential that this result lacks.
     fn lacks_credentials_for_worst_findings(&self, with_all_credentials: &CaseResult) -> bool {
-        let level = |(rule_name, _): &FindingAndNode| HealthLevel::from_rule_name(rule_name);
+        let level = |(rule_name, _): &FindingAndNode| HealthLevel::implied_by_rule(rule_name);
         let worst =
             with_all_credentials.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
         let is_unseen = |key: &FindingAndNode| {
