@@ -79,7 +79,7 @@ impl fmt::Display for UnknownVerdictReason {
                 let limit = HumanDuration(probe.max_age());
                 write!(
                     f,
-                    "the data on {} is stale ({} old, maximum age {limit})",
+                    "the last check of {} is stale ({} old, maximum age {limit})",
                     probe.probed_subject_text(),
                     HumanDuration(*age)
                 )

@@ -78,7 +78,7 @@ impl RunPhase {
     pub(crate) fn description(&self) -> &'static str {
         match self {
             RunPhase::AwaitingScheduledStart { .. } => "starts soon unless repairs are paused",
-            RunPhase::Preflight { .. } => "is rerunning its safety checks",
+            RunPhase::Preflight { .. } => "is running its final safety checks",
             RunPhase::AwaitingReservationWrite { .. } | RunPhase::ReservationStored => "is about to start the action",
             RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } => "is running the action",
             RunPhase::Verifying { .. } => "is verifying the repair",

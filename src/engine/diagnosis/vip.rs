@@ -16,9 +16,9 @@ use crate::state::view::ClusterView;
 
 pub(super) const READ_TALOS_VIP_LOG_STEP: &str = "Check the kube-vip logs or, for the built-in Talos VIP, run \
     `talosctl -n {addresses} logs controller-runtime`.";
-pub(super) const INTERPRET_VIP_LOG_STEP: &str = "After a panic or a startup error, fix its configuration or roll back \
-    its version. After election timeouts, look for a slow etcd disk, a slow API server or packet loss, and lengthen \
-    its lease.";
+pub(super) const INTERPRET_VIP_LOG_STEP: &str = "If the logs show a panic or a startup error, fix the configuration or \
+    roll back the version. If they show election timeouts, look for a slow etcd disk, a slow API server or packet \
+    loss, and increase the lease duration.";
 
 /// Returns the verdict of a rule that saw too few VIP moves to raise a finding. That count means something only if
 /// defib can tell the VIP's holder by the certificate that the VIP presents.

@@ -53,7 +53,7 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         rules: &[&machine::unreachable::RULE],
         conditions: &[ObservedNodeCondition::Upgrading],
         steps: &[
-            "Do not upgrade other nodes. If {node} is not back 5 minutes after its upgrade, check its console for a \
+            "Do not upgrade other nodes. If {node} is still down 5 minutes after it reboots, check its console for a \
              boot error, a missing driver or a changed interface name or address.",
             "To roll back, power-cycle {node}{how-to-reset}. Then select the previous version in the boot menu.",
         ],
@@ -65,8 +65,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         steps: &[
             "{node} was being reset, which erases its configuration and data. Unless you intended that, stop the tool \
              that triggered it.",
-            "Check its console. It may be in maintenance mode at another address. Apply its configuration again, and \
-             restore an etcd snapshot if no member is left.",
+            "Check the console. The node may be in maintenance mode at another address. Apply its configuration again, \
+             and restore an etcd snapshot if no member is left.",
         ],
         platforms: Platforms::TalosOnly,
     },
@@ -74,8 +74,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         rules: &[&machine::unreachable::RULE],
         conditions: &[ObservedNodeCondition::GoingDown],
         steps: &[
-            "{node} was rebooting or shutting down. Allow 5 minutes for the boot, and watch its console. Find the \
-             change or tool that triggered this, and keep it from rebooting more nodes.",
+            "{node} was rebooting or shutting down. Give the node 5 minutes to boot, and watch its console. Find out \
+             what triggered this, and stop it before more nodes reboot.",
             "If {node} is powered off, start it. If the boot is stuck, fix the error on the console and power-cycle \
              {node}{how-to-reset}. After a recent upgrade, select the previous version in the boot menu.",
         ],
@@ -223,8 +223,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         conditions: &[ObservedNodeCondition::ForeignServerAtVip],
         steps: &[
             BYPASS_VIP_STEP,
-            "Find the host that has {vip} by its MAC address. If it is your load balancer, check its proxy. If it is a \
-             worker, a LoadBalancer Service or another device, remove the address from it.",
+            "Look up the MAC address of {vip} to find the host that uses it. If it is your load balancer, check its \
+             proxy. If it is a worker, a LoadBalancer Service or another device, remove the address from it.",
         ],
         platforms: Platforms::All,
     },

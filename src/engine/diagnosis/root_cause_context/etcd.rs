@@ -118,7 +118,7 @@ fn add_membership(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, cont
     if let Some((name, at)) = view.observations.etcd_membership.last_voter_removal() {
         let age = view.now.duration_since(*at);
         if age <= finding.age + REMOVAL_WINDOW {
-            context.add_fact(format!("Member {name} left etcd {} ago", HumanDuration(age)));
+            context.add_fact(format!("Member {name} was removed from etcd {} ago", HumanDuration(age)));
         }
     }
     let unknown = view.voter_names_missing_from_config();

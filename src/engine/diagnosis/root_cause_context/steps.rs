@@ -60,18 +60,18 @@ const STUCK_READYZ_CHECK_STEP: &str = "Fix what the failing check waits for, suc
 const SERVER_ERROR_STEP: &str = "If the logs show errors from the datastore, a webhook or an aggregated API, fix that \
     dependency. If they do not show the failed requests, the error comes from a proxy or from another process on this \
     port.";
-const MEMBER_EXITS_STEP: &str = "If the logs name a flag, file, address or version, correct it. If the node was \
+const MEMBER_EXITS_STEP: &str = "If the logs report a bad flag, file, address or version, fix it. If the node was \
     rebuilt or its data is damaged, and the other members are healthy, remove this member and add it again with an \
-    empty data directory. If they end without an error, look for an OOM kill, a failed liveness probe or a cgroup \
+    empty data directory. If the logs end without an error, look for an OOM kill, a failed liveness probe or a cgroup \
     driver mismatch.";
-const MEMBER_EXITS_WITHOUT_QUORUM_STEP: &str = "If the logs name a flag, file, address or version, correct it. If they \
-    show damaged data and no member has an intact copy, back up the data directory and restore a snapshot. If they end \
-    without an error, look for an OOM kill, a failed liveness probe or a cgroup driver mismatch.";
-const APISERVER_EXITS_STEP: &str = "If the logs name a flag, file or certificate, correct it or revert the last \
-    change. If they show timeouts, check the datastore or webhook that they name. If they end without an error, look \
-    for an OOM kill, a failed liveness probe or a cgroup driver mismatch.";
-const CONTROLLER_EXITS_STEP: &str = "Correct the setting, file or object that the last error names, or revert the \
-    last upgrade. For Unauthorized, renew its certificate and restart it. For timeouts or a lost leader election, \
+const MEMBER_EXITS_WITHOUT_QUORUM_STEP: &str = "If the logs report a bad flag, file, address or version, fix it. If \
+    they show damaged data and no member has an intact copy, back up the data directory and restore a snapshot. If the \
+    logs end without an error, look for an OOM kill, a failed liveness probe or a cgroup driver mismatch.";
+const APISERVER_EXITS_STEP: &str = "If the logs report a bad flag, file or certificate, fix it or revert the last \
+    change. If they show timeouts, check the datastore or webhook involved. If the logs end without an error, look for \
+    an OOM kill, a failed liveness probe or a cgroup driver mismatch.";
+const CONTROLLER_EXITS_STEP: &str = "Fix the last error in the logs, or revert the last upgrade. If the error is \
+    Unauthorized, renew the client certificate and restart the pod. If it is a timeout or a lost leader election, \
     check for a slow API server, datastore or admission webhook.";
 const RAISE_QUOTA_STEP: &str = "Raise etcd's `quota-backend-bytes` on every member and start the members again, or \
     defragment the stopped members with etcdutl. Do not restore from a snapshot; no data was lost.";
@@ -175,7 +175,7 @@ pub(super) static WORKERS_CANNOT_REACH_API: EvidenceSpecificSteps = EvidenceSpec
     placement: StepPlacement::First,
     steps: &[
         "Test the connection from an affected node to the API server address in its kubelet configuration. Check DNS, \
-         routes, firewalls, proxies and the load balancer, and that no Service has taken that address.",
+         routes, firewalls, proxies and the load balancer. Make sure that no Service uses that address.",
     ],
     kubeadm_override: &[],
 };

@@ -21,7 +21,7 @@ const CHECK_NETWORK_PATH_STEP: &str = "If the API works from other hosts, restar
 const FAILOVER_STEP: &str = "The endpoint has not failed over to a ready API server. Check the VIP manager or the load \
     balancer. If the endpoint is the address of one node, point it to a healthy node.";
 const RELEASE_VIP_STEP: &str = "The endpoint has not failed over to a ready API server. If the failed node still holds \
-    the VIP, stop its VIP manager, or reboot it if it uses the Talos VIP and the other nodes are healthy. Otherwise, \
+    the VIP, stop its VIP manager (for the Talos VIP, reboot the node if the other nodes are healthy). Otherwise, \
     check the load balancer.";
 const REVERT_STEP: &str = "Unless the evidence points elsewhere, revert the recent version or configuration change.";
 /// The Talos VIP is the slowest to fail over.

@@ -279,7 +279,7 @@ fn risk_clause(keys: &[&FindingKey], is_intermittent: bool) -> Option<String> {
     } else if keys.iter().copied().all(is_apiserver_failure) {
         describe_flapping(keys)
     } else {
-        Some(finding_title(keys) + " (intermittently, but not right now)")
+        Some(finding_title(keys) + " (intermittent, currently clear)")
     }
 }
 
