@@ -99,10 +99,10 @@ fn render_graphs(graphs: &MetricGraphsResult, nodes: &[String], text_without_dat
             }
             @if !graphs.actions.is_empty() { span { i.action aria-hidden="true" {} "action by defib" } }
             span {
-                "Each point is the peak of its interval. The numbers below a graph are "
+                "Points show the maximum per interval. Legends show the "
                 @match graphs.legend_statistic {
-                    LegendStatistic::Latest => "its latest values.",
-                    LegendStatistic::Peak => "its peaks.",
+                    LegendStatistic::Latest => "latest value.",
+                    LegendStatistic::Peak => "overall maximum.",
                 }
             }
         }
@@ -148,7 +148,7 @@ impl MetricGraphs {
             _ => return None,
         };
         // The thresholds are zero until the cluster has been evaluated.
-        (limit > 0.0).then_some(("limit", limit))
+        (limit > 0.0).then_some(("threshold", limit))
     }
 
     /// The first member that reaches its quota raises NOSPACE for the whole cluster.

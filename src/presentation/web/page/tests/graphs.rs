@@ -57,7 +57,7 @@ fn graph_shows_nodes_limit_gaps_outages_and_actions() {
         r#"<path class="action" d="M500 0V200">"#,
         r#"aria-label="Peaks of WAL fsync p99: cp1 1s, cp3 10ms""#,
         "defib restarted the kubelet on cp1</title>",
-        "limit 100ms",
+        "threshold 100ms",
         "cp1 <b>10ms</b>",
         "cp3 <b>no data</b>",
         r#"href="/clusters/prod?window=7d#graphs""#,
