@@ -178,7 +178,7 @@ enum CliCommand {
     /// Requires log forwarding (`logs` in defib.yaml). Works even if the daemon is not running. Log forwarding is
     /// unauthenticated, so any host on the network can spoof log lines.
     Logs(logs::LogsArgs),
-    /// Move a cluster's pauses and rate limits to another defib
+    /// Move a cluster's repair state to another defib instance
     Journal(journal::JournalArgs),
     /// List, show and validate playbooks
     Playbook(playbook::PlaybookArgs),

@@ -22,8 +22,9 @@ use super::{
                   # Pause all clusters for two hours\n  \
                   defib pause --reason 'host maintenance' --for 2h\n\n  \
                   # Pause one cluster\n  \
-                  defib pause --reason 'debugging etcd' --for 30m --cluster prod\n\nTo pause without the CLI, run \
-                  `echo 'host maintenance' > JOURNAL/pause`. That pause lasts until the file is removed.\n\nExit \
+                  defib pause --reason 'debugging etcd' --for 30m --cluster prod\n\nTo pause without the CLI, \
+                  write the reason to a file named `pause` in the journal directory. Remove the file to \
+                  resume.\n\nExit \
                   codes:\n  \
                   0  paused\n  \
                   2  usage error\n  \

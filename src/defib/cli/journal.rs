@@ -30,7 +30,7 @@ const MAX_EXPORT_BYTES: u64 = 16 * 1024 * 1024;
                   defib journal import prod.json\n\nExit codes:\n  \
                   0  exported, imported, or already imported\n  \
                   2  usage error, or an invalid file\n  \
-                  3  defib may repair the cluster, or an import is not applied yet\n  \
+                  3  repairs are still enabled for the cluster, or an import is pending\n  \
                   4  the journal is missing, or the daemon did not respond")]
 pub(super) struct JournalArgs {
     #[command(subcommand)]
@@ -48,7 +48,7 @@ enum JournalSubcommand {
         #[arg(long, value_name = "NAME")]
         cluster: String,
     },
-    /// Add an exported cluster's state to this journal at the next start
+    /// Import exported state; takes effect when the daemon restarts
     ///
     /// defib must already monitor the cluster under the same name, without `arm` and `arm-unproven`. Existing pauses,
     /// rate limit usage and disabled repairs are kept. Importing the same file again changes nothing.
