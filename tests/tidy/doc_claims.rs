@@ -150,6 +150,8 @@ fn test_filters_in_scripts_name_existing_tests() -> Result<(), String> {
     let test_files = super::find_files_by_extension(root.join("tests"), "rs")?;
     let sources = test_files.iter().map(|file| super::read_file(file)).collect::<Result<String, _>>()?;
     let has_module = |name: &str| test_files.iter().any(|file| file.ends_with(format!("{name}.rs")));
+    let has_test_target =
+        |name: &str| ["", ".rs"].iter().any(|suffix| root.join(format!("tests/{name}{suffix}")).exists());
     let has_function = |name: &str| sources.lines().any(|line| line.contains("fn ") && line.contains(name));
 
     let scripts = super::read_file(&root.join("Makefile"))? + &super::read_file(&root.join("deploy/release.sh"))?;
@@ -168,7 +170,7 @@ fn test_filters_in_scripts_name_existing_tests() -> Result<(), String> {
     for filter in filters {
         let exists = match filter.split_once("::") {
             Some((module, function)) => has_module(module) && has_function(function),
-            None => has_function(filter) || root.join("tests").join(filter).is_dir(),
+            None => has_function(filter) || has_test_target(filter),
         };
         assert!(exists, "the filter {filter} selects no test");
     }
