@@ -63,6 +63,26 @@ fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
     Ok(())
 }
 
+#[test]
+fn readme_counts_the_tested_playbooks() -> Result<(), String> {
+    let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
+        .map_err(|problems| problems.to_string())?;
+    let mut tested = 0;
+    let mut unproven = 0;
+    for playbook in &playbooks {
+        match playbook.test_evidence {
+            PlaybookTestEvidence::LabTested { .. } => tested += 1,
+            PlaybookTestEvidence::SimulatedOnly => unproven += 1,
+            PlaybookTestEvidence::NotNeededForReadOnly => {}
+        }
+    }
+    let total = tested + unproven;
+    let claim =
+        format!("Of the {total} repair playbooks, {tested} are tested against real components. The other {unproven},");
+    assert!(super::read_file(&super::repo_root().join("README.md"))?.contains(&claim), "README.md must say: {claim}");
+    Ok(())
+}
+
 /// Without `--rev` each member hashes up to its own newest revision, and healthy members differ.
 #[test]
 fn every_comparison_of_etcd_hashes_names_a_revision() -> Result<(), String> {
