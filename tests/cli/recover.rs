@@ -265,7 +265,7 @@ fn regression_revokes_the_confirmation() {
         code == EXIT_NOT_RECOVERED && output.contains("got worse after an action (2 of 3 voters serve)"),
         "{output}{stderr}"
     );
-    assert!(output.contains("THEN placebo on cp2") && output.contains("DEFIB HAS STOPPED ACTING"), "{output}");
+    assert!(output.contains("THEN placebo on cp2") && output.contains("REPAIRS ARE SUSPENDED"), "{output}");
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
 }
 

@@ -219,9 +219,12 @@ pub fn render_status(
 
 /// Says whether defib repairs these clusters in `mode`.
 fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
-    // Repairs stop during a pause, without a journal, and while a credential is unreadable.
+    // Repairs stop during a pause, after a regression, without a journal, and while a credential is unreadable.
     let is_suspended = |state: &ClusterStateJson| {
-        !state.pauses.is_empty() || state.missing_journal_reason.is_some() || state.observe_only_reason.is_some()
+        !state.pauses.is_empty()
+            || state.repair_regression.is_some()
+            || state.missing_journal_reason.is_some()
+            || state.observe_only_reason.is_some()
     };
     let status = if mode == "observe" {
         "are disabled"
@@ -469,7 +472,7 @@ mod tests {
         let regression = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
         let ack = |node: &str| json!({"command": "ack", "playbook": "restart-kubelet", "node": node, "by": "ann"});
         let mut rows = vec![row(3, "start", json!({"mode": "act"})), row(2, "harm", regression)];
-        let shows_regression = |rows: &[RecordRow]| rendered(rows, Platform::Talos).contains("HAS STOPPED ACTING");
+        let shows_regression = |rows: &[RecordRow]| rendered(rows, Platform::Talos).contains("REPAIRS ARE SUSPENDED");
         assert!(
             shows_regression(&rows)
                 && rendered(&rows, Platform::Talos).contains("`defib ack --cluster prod --playbook restart-kubelet")

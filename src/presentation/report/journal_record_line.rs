@@ -77,7 +77,10 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
             ("run", format!("{} {}: {}", record.run_id, describe_run_outcome(record), record.text))
         }
         RecordBody::PostRepairRegression(RegressionBody { run_id: run, playbook, node, text, ack_command, .. }) => {
-            let next = format!("defib has stopped acting on this cluster. Check the cluster, then run: {ack_command}");
+            let next = format!(
+                "defib has suspended repairs on this cluster. Check the cluster, then run: \
+                {ack_command}"
+            );
             ("harm", format!("after {run} ({playbook} on {node}), {text}. {next}"))
         }
         RecordBody::OperatorCommand(record) => ("command", describe_command(record)),

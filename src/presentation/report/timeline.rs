@@ -244,9 +244,8 @@ impl TimelineBuilder {
             ),
             RecordBody::RunStarting(run) => self.on_run_start(at, run),
             RecordBody::RunEnd(run) => self.on_run_end(at, run),
-            RecordBody::PostRepairRegression(regression) => {
-                self.push_defib_entry(at, format!("stopped acting because the cluster got worse: {}", regression.text))
-            }
+            RecordBody::PostRepairRegression(regression) => self
+                .push_defib_entry(at, format!("suspended repairs because the cluster got worse: {}", regression.text)),
             RecordBody::ApiserverRouteChange(route) => {
                 let text = match route.ready_apiservers.first() {
                     Some(node) if route.bypasses_vip => {

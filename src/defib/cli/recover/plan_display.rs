@@ -42,7 +42,7 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
         let playbook = &regression.playbook;
         let node = &regression.node;
         lines.push(format!(
-            "  ! DEFIB HAS STOPPED ACTING on this cluster after {run} ({playbook} on {node}): {}",
+            "  ! REPAIRS ARE SUSPENDED on this cluster after run {run} ({playbook} on {node}): {}",
             regression.text
         ));
     }

@@ -64,10 +64,10 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
         let ack_command = regression.ack_command(&context.cluster.name);
         return (
             format!(
-                "stopped acting after {} ({} on {}) because {}.",
+                "suspended repairs after run {} ({} on {}) because {}.",
                 regression.run_id, regression.playbook, regression.node, regression.kind
             ),
-            Some(format!("Check the cluster. To let defib act again, run `{ack_command}`.")),
+            Some(format!("Check the cluster. To re-enable repairs, run `{ack_command}`.")),
         );
     }
     if status.is_own_network_down {

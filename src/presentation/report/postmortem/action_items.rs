@@ -58,7 +58,8 @@ impl<'a> PostmortemBuilder<'a> {
     fn regression_action_item(&self) -> Option<ReportStatement> {
         let (row, repair_regression) =
             self.history.unacknowledged_regressions.values().find(|(row, _)| row.at_ms >= self.incident_began_at_ms)?;
-        let text = format!("defib has stopped acting. Check the cluster, then run `{}`", repair_regression.ack_command);
+        let text =
+            format!("defib has suspended repairs. Check the cluster, then run `{}`", repair_regression.ack_command);
         Some(cited_statement(text, [row.seq]))
     }
 
