@@ -629,10 +629,10 @@ groups:
           description: |-
             On Talos:
             Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
-            If the logs show "apply request took too long", stop or throttle the client that reads those keys. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
+            If the logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
             On kubeadm:
             Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
-            If the logs show "apply request took too long", stop or throttle the client that reads those keys. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
+            If the logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-stalling
 
       - alert: ControlPlaneEtcdMemberCutOff
