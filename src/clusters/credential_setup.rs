@@ -11,7 +11,7 @@ pub mod verification;
 use std::time::Duration;
 
 use defib_formats::sanitize::replace_backticks;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use hyper::Method;
 use serde_json::Value;
@@ -71,7 +71,7 @@ async fn request_object(
     action: &str,
 ) -> Result<Value, CredentialSetupError> {
     let action = action.to_owned();
-    let response = match client.request(method, path, body, StallAwareInstant::now() + REQUEST_TIMEOUT).await {
+    let response = match client.request(method, path, body, StallExcludingInstant::now() + REQUEST_TIMEOUT).await {
         Ok(response) => response,
         Err(source) => return Err(CredentialSetupError::NoResponse { action, source }),
     };

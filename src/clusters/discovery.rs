@@ -21,7 +21,7 @@ use std::time::Duration;
 use api_objects::ClusterObjects;
 pub use config_entry::{ENDPOINT_PSEUDO_NODE_NAME, render_cluster_entry};
 use defib_engine::platform::Platform;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 pub use endpoint::{DiscoveredEndpoint, EndpointKind, ManagedProvider, ProxyKind, daemon_incompatibility_reason};
 use serde::{Deserialize, Serialize};
@@ -352,7 +352,7 @@ impl DiscoveryRun<'_> {
 
     /// Returns the first API server that responds with a certificate of this cluster.
     async fn find_responding_node(&self, cluster: &DiscoveredCluster) -> Option<SocketAddr> {
-        let deadline = StallAwareInstant::now() + REQUEST_TIMEOUT;
+        let deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
         self.first_passing(cluster.apiserver_addresses(), move |client, address| async move {
             api_objects::get(&client, Some(address), "/version", deadline).await.is_ok()
         })
@@ -398,7 +398,7 @@ impl DiscoveryRun<'_> {
 
     /// Returns whether any etcd member accepts a connection.
     async fn accepts_etcd_connection(&self, cluster: &DiscoveredCluster) -> bool {
-        let deadline = StallAwareInstant::now() + ETCD_CONNECT_TIMEOUT;
+        let deadline = StallExcludingInstant::now() + ETCD_CONNECT_TIMEOUT;
         let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(control_plane::MAX_NODES);
         let addresses: Vec<SocketAddr> = members.map(|node| SocketAddr::new(node.address, cluster.etcd_port)).collect();
         self.first_passing(addresses, move |client, address| async move {

@@ -2,8 +2,6 @@
 //!
 //! A [`VmHandle`] supports three operations: probe the VM, probe its host, and execute a request. Drivers return the
 //! engine's types. The engine interprets the results, and `probing` schedules the probes.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 pub mod proxmox;
 
@@ -15,7 +13,7 @@ use std::time::Duration;
 use defib_engine::action::{VmLocation, VmOperation};
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use crate::client::etcd::EtcdMemberClient;
@@ -36,7 +34,7 @@ pub trait HypervisorDriver: Debug + Send + Sync {
         name: &'a str,
         uuid: Option<&'a str>,
         with_details: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>>;
 
     /// Forgets which VMs are the nodes of this cluster.
@@ -56,14 +54,14 @@ pub trait VmHandle: Debug + Send + Sync {
     fn probe_vm(
         &self,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>>;
 
     /// Returns the state of the VM's hypervisor host.
     fn probe_host(
         &self,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>>;
 
     /// Sends a request at most once. Without a response, the outcome is unknown.
@@ -108,7 +106,7 @@ pub async fn run_hypervisor_probe(
     bypass_cache: bool,
     timeout: Duration,
 ) -> ProbeOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     let result = match kind {
         ProbeKind::HypervisorHost => {
             vm.probe_host(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorHost)

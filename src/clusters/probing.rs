@@ -4,8 +4,6 @@
 //! time. [`scheduler`] runs all probes on a schedule, and runs those that the engine requests immediately. A probe
 //! produces an [`Observation`] by its deadline. It never panics and never delays another probe. The engine interprets
 //! the observations.
-//!
-//! `timeout_clock` and its `StallAwareInstant` measure time on a clock that stops while defib itself is stalled.
 
 pub mod adaptive_timeout;
 pub mod api_permissions;
@@ -38,7 +36,7 @@ use defib_engine::observation::{
     ProbeScope, ProbeSpec, ProbeTarget, TimeoutStage, UnknownStateCause,
 };
 use defib_system::clock::Clock;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_system::{scheduling_delay, subsystem_health, timeout_clock};
 use defib_transport::server_route::KubeconfigRoute;
 use protocol_probes::client_credentials::ClusterCredentials;
@@ -271,7 +269,7 @@ impl ClusterObserver {
         };
         let mut startup_tracker = probe.apiserver_startup_tracker.lock().await;
         let sent_at = self.clock.monotonic_now();
-        let started = StallAwareInstant::now();
+        let started = StallExcludingInstant::now();
         let started_at = Instant::now();
         let timeouts = match (&probe.client, kind) {
             (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {

@@ -212,7 +212,7 @@ pub struct KubeconfigSelection {
     /// `kubectl` would send it, and no other port is probed.
     pub is_endpoint_only: bool,
     /// Discovery found that a provider runs the control plane, so an unreachable endpoint does not prove an outage.
-    pub is_managed_cluster: bool,
+    pub has_managed_control_plane: bool,
 }
 
 impl From<PemFilePaths> for KubernetesCredential {

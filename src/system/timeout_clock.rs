@@ -58,14 +58,14 @@ impl ClockSample {
 }
 
 /// Samples the clock, lets `update` modify the stored sample, and returns the time.
-fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> StallAwareInstant {
+fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> StallExcludingInstant {
     let now = std::time::Instant::now();
     let mut clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut sample =
         clock.unwrap_or(ClockSample { at: now, running_time: Duration::ZERO, last_heartbeat: None }).advance(now);
     update(&mut sample);
     *clock = Some(sample);
-    StallAwareInstant(sample.running_time)
+    StallExcludingInstant(sample.running_time)
 }
 
 /// Runs a heartbeat until the future is dropped, and reports its delays to [`scheduling_delay`].
@@ -103,38 +103,38 @@ fn set_last_beat(id: u64, beat: Option<std::time::Instant>) {
 
 /// An instant on a clock that stops while defib is stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StallAwareInstant(Duration);
+pub struct StallExcludingInstant(Duration);
 
 /// The timeout has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeoutError;
 
-impl StallAwareInstant {
-    pub fn now() -> StallAwareInstant {
+impl StallExcludingInstant {
+    pub fn now() -> StallExcludingInstant {
         sample_clock(|_| ())
     }
 
     /// Returns the time since this instant. Exact only if all waiting since then went through this module.
     pub fn elapsed(self) -> Duration {
-        StallAwareInstant::now().saturating_duration_since(self)
+        StallExcludingInstant::now().saturating_duration_since(self)
     }
 
     /// The time between the two; zero if `earlier` is later.
-    pub fn saturating_duration_since(self, earlier: StallAwareInstant) -> Duration {
+    pub fn saturating_duration_since(self, earlier: StallExcludingInstant) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns the instant `duration` earlier, or `None` if that precedes the clock's origin.
-    pub fn checked_sub(self, duration: Duration) -> Option<StallAwareInstant> {
-        self.0.checked_sub(duration).map(StallAwareInstant)
+    pub fn checked_sub(self, duration: Duration) -> Option<StallExcludingInstant> {
+        self.0.checked_sub(duration).map(StallExcludingInstant)
     }
 }
 
-impl Add<Duration> for StallAwareInstant {
-    type Output = StallAwareInstant;
+impl Add<Duration> for StallExcludingInstant {
+    type Output = StallExcludingInstant;
 
-    fn add(self, duration: Duration) -> StallAwareInstant {
-        StallAwareInstant(self.0.saturating_add(duration))
+    fn add(self, duration: Duration) -> StallExcludingInstant {
+        StallExcludingInstant(self.0.saturating_add(duration))
     }
 }
 
@@ -144,9 +144,9 @@ fn time_counted_toward_timeout(gap: Duration) -> Duration {
 }
 
 /// Waits until `deadline`.
-pub async fn sleep_until(deadline: StallAwareInstant) {
+pub async fn sleep_until(deadline: StallExcludingInstant) {
     loop {
-        let remaining = deadline.saturating_duration_since(StallAwareInstant::now());
+        let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
         if remaining.is_zero() {
             return;
         }
@@ -156,7 +156,7 @@ pub async fn sleep_until(deadline: StallAwareInstant) {
 
 /// Waits for `duration`.
 pub async fn sleep(duration: Duration) {
-    sleep_until(StallAwareInstant::now() + duration).await;
+    sleep_until(StallExcludingInstant::now() + duration).await;
 }
 
 /// Awaits `future` until `deadline` at the latest. A future that is already complete never times out.
@@ -164,7 +164,7 @@ pub async fn sleep(duration: Duration) {
 /// # Errors
 /// [`TimeoutError`]; `future` is dropped.
 pub fn timeout_at<F: Future>(
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
     future: F,
 ) -> impl Future<Output = Result<F::Output, TimeoutError>> {
     // Boxed to keep futures small: an async block stores a captured future twice, and timeouts are often nested.
@@ -183,7 +183,7 @@ pub fn timeout_at<F: Future>(
 /// # Errors
 /// [`TimeoutError`]; `future` is dropped.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> impl Future<Output = Result<F::Output, TimeoutError>> {
-    timeout_at(StallAwareInstant::now() + duration, future)
+    timeout_at(StallExcludingInstant::now() + duration, future)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
 use tokio::sync::watch;
@@ -153,7 +153,7 @@ impl CredentialCache {
     ///
     /// # Errors
     /// As [`CredentialCache::client_auth`].
-    pub async fn client_config(&self, deadline: StallAwareInstant) -> Result<Arc<ClientConfig>, ProbeError> {
+    pub async fn client_config(&self, deadline: StallExcludingInstant) -> Result<Arc<ClientConfig>, ProbeError> {
         Ok(self.client_auth(deadline).await?.tls_config)
     }
 
@@ -162,7 +162,7 @@ impl CredentialCache {
     /// # Errors
     /// [`ProbeError::ServerStateUnknown`] if the credential is unusable, or the first read did not finish by
     /// `deadline`.
-    pub async fn client_auth(&self, deadline: StallAwareInstant) -> Result<TlsConfigAndAuthHeader, ProbeError> {
+    pub async fn client_auth(&self, deadline: StallExcludingInstant) -> Result<TlsConfigAndAuthHeader, ProbeError> {
         let now = Instant::now();
         let (last, started_at) = {
             let state = self.state.borrow();
@@ -178,7 +178,7 @@ impl CredentialCache {
             None => self.start_read(now)?,
         };
         let remaining = RELOAD_WAIT.saturating_sub(started_at.elapsed());
-        let wait_until = if last.is_some() { deadline.min(StallAwareInstant::now() + remaining) } else { deadline };
+        let wait_until = if last.is_some() { deadline.min(StallExcludingInstant::now() + remaining) } else { deadline };
         match (self.wait_for_read(started_at, wait_until).await, last) {
             (Some(read), _) | (None, Some(read)) => read.auth,
             (None, None) => {
@@ -189,7 +189,7 @@ impl CredentialCache {
 
     /// Reloads the credential and returns its status. A read that does not finish by `deadline` is reported as a
     /// problem.
-    pub async fn reload_and_get_status(&self, deadline: StallAwareInstant) -> CredentialStatus {
+    pub async fn reload_and_get_status(&self, deadline: StallExcludingInstant) -> CredentialStatus {
         let now = Instant::now();
         let reading_since = self.state.borrow().reading_since;
         let started = match reading_since {
@@ -257,7 +257,7 @@ impl CredentialCache {
 
     /// Waits for the read that began at `started_at`. Returns `None` if it does not finish by `deadline`. A caller that
     /// runs late may find the next read in progress already, and must not wait for that one.
-    async fn wait_for_read(&self, started_at: Instant, deadline: StallAwareInstant) -> Option<CredentialRead> {
+    async fn wait_for_read(&self, started_at: Instant, deadline: StallExcludingInstant) -> Option<CredentialRead> {
         let mut state = self.state.subscribe();
         let finished = timeout_at(deadline, state.wait_for(|state| state.reading_since != Some(started_at))).await;
         finished.ok()?.ok()?.last_read.clone()
@@ -352,8 +352,8 @@ mod tests {
         Arc::new(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth())
     }
 
-    fn short_deadline() -> StallAwareInstant {
-        StallAwareInstant::now() + Duration::from_millis(50)
+    fn short_deadline() -> StallExcludingInstant {
+        StallExcludingInstant::now() + Duration::from_millis(50)
     }
 
     fn local_error(text: &str) -> ProbeError {
@@ -371,16 +371,16 @@ mod tests {
                 unreachable!()
             };
             assert!(reason.contains("has not responded"), "{reason}");
-            assert!(StallAwareInstant::now() >= deadline);
+            assert!(StallExcludingInstant::now() >= deadline);
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
         assert!(status.load_error.unwrap().contains("has not responded"));
         assert_eq!(status.metadata.not_after, None);
         sender.send(Ok(empty_tls_config())).unwrap();
-        cache.client_config(StallAwareInstant::now() + Duration::from_secs(10)).await.unwrap();
+        cache.client_config(StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
         // Only one thread reads, however many callers wait, so no second result is consumed.
         drop(sender);
-        let status = cache.reload_and_get_status(StallAwareInstant::now() + Duration::from_secs(10)).await;
+        let status = cache.reload_and_get_status(StallExcludingInstant::now() + Duration::from_secs(10)).await;
         assert_eq!(status.load_error.as_deref(), Some("gone; still using the previously loaded credential"));
     }
 
@@ -389,10 +389,10 @@ mod tests {
         let (cache, sender) = blocking_cache();
         let first = empty_tls_config();
         sender.send(Ok(Arc::clone(&first))).unwrap();
-        cache.client_config(StallAwareInstant::now() + Duration::from_secs(10)).await.unwrap();
+        cache.client_config(StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
         // The disk now hangs and the deadline is far away: callers get the previous credential.
         for _ in 0..3 {
-            let again = cache.client_config(StallAwareInstant::now() + Duration::from_secs(600)).await.unwrap();
+            let again = cache.client_config(StallExcludingInstant::now() + Duration::from_secs(600)).await.unwrap();
             assert!(Arc::ptr_eq(&first, &again));
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
@@ -405,7 +405,7 @@ mod tests {
         let (cache, sender) = blocking_cache();
         let first_started_at = cache.start_read(Instant::now()).unwrap();
         sender.send(Ok(empty_tls_config())).unwrap();
-        cache.wait_for_read(first_started_at, StallAwareInstant::now() + Duration::from_secs(10)).await.unwrap();
+        cache.wait_for_read(first_started_at, StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
         let second_started_at = cache.start_read(Instant::now()).unwrap();
         assert!(cache.wait_for_read(second_started_at, short_deadline()).await.is_none());
         assert!(cache.wait_for_read(first_started_at, short_deadline()).await.is_some());
@@ -424,7 +424,7 @@ mod tests {
     #[tokio::test]
     async fn picks_up_rotation_and_retries_failed_read_soon() {
         let (cache, sender) = blocking_cache();
-        let long_deadline = || StallAwareInstant::now() + Duration::from_secs(10);
+        let long_deadline = || StallExcludingInstant::now() + Duration::from_secs(10);
         sender.send(Err(local_error("half rotated"))).unwrap();
         assert_eq!(cache.client_config(long_deadline()).await.unwrap_err(), local_error("half rotated"));
         let fixed = empty_tls_config();

@@ -1,6 +1,4 @@
 //! Resolves and connects to host names. The system resolver runs outside the main loop.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::fmt::Display;
 use std::io::{Error, ErrorKind};
@@ -8,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
@@ -43,7 +41,7 @@ pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Erro
 /// [`ProbeError`] with the address that failed last.
 pub async fn dial_first_reachable(
     addresses: &[SocketAddr],
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<TcpStream, ProbeError> {
     if let [address] = addresses {
         return dial(*address, deadline).await;
@@ -59,7 +57,7 @@ pub async fn dial_first_reachable(
         let next_at = if untried.len() == 0 {
             deadline + NEXT_ADDRESS_AFTER
         } else {
-            StallAwareInstant::now() + NEXT_ADDRESS_AFTER
+            StallExcludingInstant::now() + NEXT_ADDRESS_AFTER
         };
         match timeout_at(next_at, attempts.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
@@ -81,7 +79,7 @@ type LookupResult = Result<Vec<SocketAddr>, ProbeError>;
 struct DnsCacheState {
     pending_lookup: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
     /// The most recent result and its expiry time.
-    cached_result: Option<(LookupResult, StallAwareInstant)>,
+    cached_result: Option<(LookupResult, StallExcludingInstant)>,
 }
 
 impl DnsCache {
@@ -89,7 +87,7 @@ impl DnsCache {
     ///
     /// # Errors
     /// As [`DnsCache::resolve`] and [`dial_first_reachable`].
-    pub async fn dial(&self, host: &str, port: u16, deadline: StallAwareInstant) -> Result<TcpStream, ProbeError> {
+    pub async fn dial(&self, host: &str, port: u16, deadline: StallExcludingInstant) -> Result<TcpStream, ProbeError> {
         let mut addresses = self.resolve(host, deadline).await?;
         for address in &mut addresses {
             address.set_port(port);
@@ -99,13 +97,13 @@ impl DnsCache {
 
     /// Resolves `name`, with port 0. A failed lookup is a local error, because the cluster's clients may use a
     /// different resolver.
-    pub async fn resolve(&self, name: &str, deadline: StallAwareInstant) -> LookupResult {
+    pub async fn resolve(&self, name: &str, deadline: StallExcludingInstant) -> LookupResult {
         let resolve_error = |reason: &dyn Display| {
             ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(format!("cannot resolve {name} ({reason})")))
         };
         let DnsCacheState { pending_lookup, cached_result } = &mut *self.0.lock().await;
         if let Some((result, valid_until)) = cached_result.as_ref()
-            && StallAwareInstant::now() < *valid_until
+            && StallExcludingInstant::now() < *valid_until
         {
             return result.clone();
         }
@@ -125,7 +123,7 @@ impl DnsCache {
         };
         let valid_for = if result.is_ok() { LOOKUP_TTL } else { FAILED_LOOKUP_TTL };
         *pending_lookup = None;
-        *cached_result = Some((result.clone(), StallAwareInstant::now() + valid_for));
+        *cached_result = Some((result.clone(), StallExcludingInstant::now() + valid_for));
         result
     }
 }

@@ -3,15 +3,13 @@
 //! Every client connects through [`dial`] and converts its I/O errors through [`classify_io_error`], so that the same
 //! cause is reported the same way for every protocol. rustls errors are classified in `tls`, HTTP and gRPC errors in
 //! their clients.
-//!
-//! Deadlines use [`StallAwareInstant`], whose clock stops while defib itself is stalled.
 
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use tokio::net::TcpStream;
 
 use crate::{CONNECT_TIMEOUT, ProbeError, tls};
@@ -59,8 +57,8 @@ pub fn probe_error_from_io(error: &Error, stage: TimeoutStage) -> ProbeError {
 ///
 /// # Errors
 /// A failure in [`TimeoutStage::Connect`], or a local error.
-pub async fn dial(address: SocketAddr, deadline: StallAwareInstant) -> Result<TcpStream, ProbeError> {
-    let until = deadline.min(StallAwareInstant::now() + CONNECT_TIMEOUT);
+pub async fn dial(address: SocketAddr, deadline: StallExcludingInstant) -> Result<TcpStream, ProbeError> {
+    let until = deadline.min(StallExcludingInstant::now() + CONNECT_TIMEOUT);
     match timeout_at(until, TcpStream::connect(address)).await {
         Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),
         Ok(Err(error)) => Err(probe_error_from_io(&error, TimeoutStage::Connect)),

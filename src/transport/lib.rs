@@ -3,7 +3,7 @@
 pub mod certificate;
 pub mod credential_cache;
 pub mod dns;
-pub mod hosted_service;
+pub mod hosting_provider;
 pub mod http_request;
 pub mod io_errors;
 pub mod metrics_auth;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -126,7 +126,7 @@ impl ProxyClient {
         &self,
         target: (&str, u16),
         tls_config: &Arc<ClientConfig>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<BoxedStream, ProbeError> {
         self.open_tunnel(target, tls_config, deadline).await.map_err(|error| self.to_probe_error(target, &error))
     }
@@ -136,7 +136,7 @@ impl ProxyClient {
         &self,
         target: (&str, u16),
         tls_config: &Arc<ClientConfig>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<BoxedStream, ProbeError> {
         let mut tunnel = std::pin::pin!(self.open_tunnel(target, tls_config, deadline));
         let (host, _) = target;
@@ -166,11 +166,11 @@ impl ProxyClient {
         &self,
         host: &str,
         tls_config: &Arc<ClientConfig>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> bool {
         let targets = self.reached_targets.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for (other, port) in targets.iter().filter(|(other, _)| other != host) {
-            if StallAwareInstant::now() < deadline
+            if StallExcludingInstant::now() < deadline
                 && self.open_tunnel((other, *port), tls_config, deadline).await.is_ok()
             {
                 return true;
@@ -191,7 +191,7 @@ impl ProxyClient {
         &self,
         (host, port): (&str, u16),
         tls_config: &Arc<ClientConfig>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<BoxedStream, TunnelError> {
         let open = async {
             let mut stream = self.connect_to_proxy(tls_config, deadline).await?;
@@ -213,7 +213,7 @@ impl ProxyClient {
     async fn connect_to_proxy(
         &self,
         tls_config: &Arc<ClientConfig>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<BoxedStream, TunnelError> {
         let ProxyUrl { scheme, host, port, .. } = &self.url;
         let stream = self.dns_cache.dial(host, *port, deadline).await.map_err(TunnelError::from)?;

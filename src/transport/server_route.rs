@@ -2,8 +2,6 @@
 //!
 //! The kubeconfig's server is dialed and verified as kubectl does it. Connections to a node use the same proxy and
 //! send the same server name, as if a load balancer had passed them on.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -11,7 +9,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use hyper::HeaderMap;
 use hyper::http::uri::PathAndQuery;
 use rustls::ClientConfig;
@@ -20,7 +18,7 @@ use rustls::pki_types::ServerName;
 
 use crate::ProbeError;
 use crate::dns::DnsCache;
-use crate::hosted_service::HostedService;
+use crate::hosting_provider::HostingProvider;
 use crate::io_errors::dial;
 use crate::proxy::{BoxedStream, ProxyClient};
 use crate::tls::{TlsCredentialError, anonymous_client_config, custom_verifier};
@@ -96,9 +94,9 @@ pub struct KubeconfigRoute {
     /// The server is a reverse proxy, such as Rancher. An API server has no path prefix.
     pub is_reverse_proxy: bool,
     /// The hosting service, such as EKS or Sidero's Omni, if the kubeconfig reveals one.
-    pub hosted_service: Option<HostedService>,
+    pub hosting_provider: Option<HostingProvider>,
     /// Discovery found that a provider runs the control plane.
-    pub is_managed_cluster: bool,
+    pub has_managed_control_plane: bool,
     /// Further headers for every request.
     pub headers: HeaderMap,
     proxy: Option<Arc<ProxyClient>>,
@@ -122,11 +120,11 @@ impl KubeconfigRoute {
         Ok(KubeconfigRoute {
             proxy: proxy.map(Arc::new),
             is_reverse_proxy: !server.path_prefix.is_empty(),
-            hosted_service: HostedService::from_host(&server.host),
+            hosting_provider: HostingProvider::from_host(&server.host),
             server,
             tls_name,
             is_endpoint_only: false,
-            is_managed_cluster: false,
+            has_managed_control_plane: false,
             headers: HeaderMap::new(),
             proxy_tls_config: anonymous_client_config(Arc::clone(&verifier))?,
             verifier,
@@ -143,7 +141,7 @@ impl KubeconfigRoute {
     ///
     /// # Errors
     /// [`ProbeError`]. The failure of a proxy is [`ProbeError::ServerStateUnknown`].
-    pub async fn dial_server(&self, deadline: StallAwareInstant) -> Result<BoxedStream, ProbeError> {
+    pub async fn dial_server(&self, deadline: StallExcludingInstant) -> Result<BoxedStream, ProbeError> {
         let ServerUrl { host, port, .. } = &self.server;
         if let Some(proxy) = &self.proxy {
             let tunnel = proxy.connect((host, *port), &self.proxy_tls_config, deadline).await;
@@ -157,15 +155,15 @@ impl KubeconfigRoute {
 
     /// Returns whether the server can fail, or reject this host, while the cluster is healthy.
     pub fn can_fail_while_cluster_is_healthy(&self) -> bool {
-        self.is_reverse_proxy || self.is_managed_cluster || self.hosted_service.is_some()
+        self.is_reverse_proxy || self.has_managed_control_plane || self.hosting_provider.is_some()
     }
 
     /// Turns a failure of a proxy or a provider's endpoint into "state unknown": the cluster may still be healthy.
     pub fn proxy_failure_to_unknown_state(&self, error: ProbeError) -> ProbeError {
         match error {
             ProbeError::ServerFailed(failure) if self.can_fail_while_cluster_is_healthy() => {
-                let is_provider = self.is_managed_cluster
-                    || self.hosted_service.is_some_and(|service| service != HostedService::Omni);
+                let is_provider = self.has_managed_control_plane
+                    || self.hosting_provider.is_some_and(|service| service != HostingProvider::Omni);
                 let server = if is_provider { "its provider's endpoint" } else { "proxy" };
                 let text = format!("cannot reach the cluster through {server} {} ({failure})", self.server.authority());
                 ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))
@@ -207,7 +205,7 @@ impl KubeconfigRoute {
 pub async fn dial_address(
     address: SocketAddr,
     route: Option<&KubeconfigRoute>,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<BoxedStream, ProbeError> {
     if let Some(route) = route {
         if route.is_endpoint_only {
@@ -226,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failure_of_a_hosted_service_leaves_the_state_unknown() {
+    fn failure_of_a_hosting_provider_leaves_the_state_unknown() {
         for (url, is_unknown) in [
             ("a.kubernetes.omni.siderolabs.io", true),
             ("A1.gr7.eu-west-1.eks.amazonaws.com", true),

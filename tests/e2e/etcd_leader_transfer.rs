@@ -1,6 +1,4 @@
 //! Real etcd members transfer leadership once, and only from the current leader.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,7 +6,7 @@ use std::time::Duration;
 
 use defib_clusters::client::etcd::EtcdMemberClient;
 use defib_engine::observation::EtcdStatus;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
 
@@ -44,7 +42,7 @@ pub(crate) fn transfers_leadership(e2e: &E2eContext) {
         let leader = leader.unwrap();
         let (successor, before) = successor.unwrap();
 
-        leader.move_leader(before.member_id, StallAwareInstant::now() + TIMEOUT).await.unwrap();
+        leader.move_leader(before.member_id, StallExcludingInstant::now() + TIMEOUT).await.unwrap();
         let after = status(successor).await;
         assert_eq!(after.leader_id, after.member_id, "the successor is the leader");
         assert!(
@@ -53,7 +51,7 @@ pub(crate) fn transfers_leadership(e2e: &E2eContext) {
         );
         assert_eq!(status(leader).await.leader_id, after.member_id, "the old leader follows the successor");
 
-        let again = leader.move_leader(before.member_id, StallAwareInstant::now() + TIMEOUT).await.unwrap_err();
+        let again = leader.move_leader(before.member_id, StallExcludingInstant::now() + TIMEOUT).await.unwrap_err();
         assert!(again.to_string().contains("not leader"), "{again}");
         assert_eq!(status(successor).await.raft_term, after.raft_term, "no further election took place");
     });

@@ -9,7 +9,7 @@ use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
 use defib_engine::time::HumanDuration;
 use defib_system::timeout_clock;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::step_outcome::StepError;
@@ -19,7 +19,7 @@ use crate::client::etcd::EtcdMemberClient;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(members: &[NodeNameAndEtcdClient], from: &str, to: &str, timeout: Duration) -> StepOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     let transfer = async || -> Result<StepOutcome, StepOutcome> {
         let leader = find_member(members, from)?;
         let successor = find_member(members, to)?;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use defib_engine::interface::record::StepOutcome;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::step_outcome::{StepError, run_multi_part_step};
 use super::{NodeNameAndEtcdClient, find_member};
@@ -12,7 +12,7 @@ use super::{NodeNameAndEtcdClient, find_member};
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(members: &[NodeNameAndEtcdClient], node: &str, timeout: Duration) -> StepOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     run_multi_part_step(timeout, async |completed| {
         completed.push(promote(members, node, deadline).await?);
         Ok(())
@@ -23,7 +23,7 @@ pub(super) async fn run(members: &[NodeNameAndEtcdClient], node: &str, timeout: 
 async fn promote(
     members: &[NodeNameAndEtcdClient],
     node: &str,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<String, StepError> {
     let learner = find_member(members, node)?;
     let status = learner.status(STATUS_TIMEOUT).await;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use defib_engine::interface::event::StepExecutionPermit;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::NodeNameAndEtcdClient;
 use super::step_outcome::{self, StepError};
@@ -32,7 +32,7 @@ pub(super) async fn run(
     evidence_dir: &Path,
     timeout: Duration,
 ) -> StepOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     step_outcome::run_multi_part_step(timeout, async |completed_parts| {
         reclaim(members, step, evidence_dir, deadline, completed_parts).await
     })
@@ -43,7 +43,7 @@ async fn reclaim(
     members: &[NodeNameAndEtcdClient],
     step: &StepExecutionPermit,
     evidence_dir: &Path,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
     completed_parts: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let before = fetch_statuses(members).await.map_err(StepError::Failed)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdMember;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::step_outcome::{StepError, run_multi_part_step};
 use super::{NodeNameAndEtcdClient, find_member};
@@ -13,7 +13,7 @@ use super::{NodeNameAndEtcdClient, find_member};
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(members: &[NodeNameAndEtcdClient], node: &str, id: u64, timeout: Duration) -> StepOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     run_multi_part_step(timeout, async |completed| {
         completed.push(remove(members, node, id, deadline).await?);
         Ok(())
@@ -25,7 +25,7 @@ async fn remove(
     members: &[NodeNameAndEtcdClient],
     node: &str,
     id: u64,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<String, StepError> {
     let target = find_member(members, node)?;
     for (name, member) in members.iter().filter(|(name, _)| name != node) {

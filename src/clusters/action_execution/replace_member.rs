@@ -18,7 +18,7 @@ use std::time::Duration;
 use defib_engine::interface::event::StepExecutionPermit;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::NodeNameAndEtcdClient;
 use super::step_outcome::{self, StepError};
@@ -64,7 +64,7 @@ pub(super) async fn run(
     evidence_dir: &Path,
     timeout: Duration,
 ) -> StepOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     step_outcome::run_multi_part_step(timeout, async |completed_parts| {
         replace(members, talos, step, evidence_dir, deadline, completed_parts).await
     })
@@ -76,11 +76,16 @@ async fn replace(
     talos: &TalosClient,
     step: &StepExecutionPermit,
     evidence_dir: &Path,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
     completed_parts: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let target_node = step.node().as_str();
-    if !talos.certificate_roles(StallAwareInstant::now() + STATUS_TIMEOUT).await.iter().any(|role| role == ADMIN_ROLE) {
+    if !talos
+        .certificate_roles(StallExcludingInstant::now() + STATUS_TIMEOUT)
+        .await
+        .iter()
+        .any(|role| role == ADMIN_ROLE)
+    {
         return Err(StepError::Failed(format!(
             "wiping a node requires the Talos role {ADMIN_ROLE}, which defib's credential does not have"
         )));
@@ -118,7 +123,7 @@ async fn replace(
         completed_parts.push(format!("disarmed the CORRUPT alarm of member {id:x}"));
     }
     wait_for_leader(&membership.peers, deadline).await.map_err(StepError::Failed)?;
-    let remaining = deadline.saturating_duration_since(StallAwareInstant::now());
+    let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
     let actor_id = talos
         .wipe_ephemeral_and_reboot(data_location, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining))
         .await?;
@@ -260,7 +265,7 @@ fn store_differs(peer_hashes: &[EtcdStoreHash], target_hash: EtcdStoreHash) -> R
 }
 
 /// Waits until the peers have a leader among them, because the removed member may have been the leader.
-async fn wait_for_leader(peers: &[NodeNameAndEtcdClient], deadline: StallAwareInstant) -> Result<(), String> {
+async fn wait_for_leader(peers: &[NodeNameAndEtcdClient], deadline: StallExcludingInstant) -> Result<(), String> {
     loop {
         let mut leaders = Vec::new();
         let mut member_ids = Vec::new();
@@ -275,7 +280,7 @@ async fn wait_for_leader(peers: &[NodeNameAndEtcdClient], deadline: StallAwareIn
         {
             return Ok(());
         }
-        if StallAwareInstant::now() + RETRY_INTERVAL >= deadline {
+        if StallExcludingInstant::now() + RETRY_INTERVAL >= deadline {
             return Err("the remaining members did not elect a leader".to_owned());
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -1,12 +1,10 @@
 //! Connects to the best API server that accepts. If one is slow, the next is tried concurrently. The total time is
 //! limited.
-//!
-//! Deadlines use [`StallAwareInstant`], whose clock stops while defib itself is stalled.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -25,7 +23,7 @@ pub(super) async fn connect_to_first_accepting(
     candidates: &[DialCandidate],
     mut on_failure: impl FnMut(usize),
 ) -> Option<(usize, TcpStream)> {
-    let deadline = StallAwareInstant::now() + DIAL_TIMEOUT;
+    let deadline = StallExcludingInstant::now() + DIAL_TIMEOUT;
     let mut untried = candidates.iter().copied();
     let mut attempts = JoinSet::new();
     loop {
@@ -33,13 +31,13 @@ pub(super) async fn connect_to_first_accepting(
             attempts.spawn(async move { (index, TcpStream::connect(address).await) });
         }
         let wait_until =
-            if untried.len() == 0 { deadline } else { deadline.min(StallAwareInstant::now() + NEXT_ATTEMPT_DELAY) };
+            if untried.len() == 0 { deadline } else { deadline.min(StallExcludingInstant::now() + NEXT_ATTEMPT_DELAY) };
         match timeout_at(wait_until, attempts.join_next()).await {
             Ok(Some(Ok((index, Ok(stream))))) => return Some((index, stream)),
             Ok(Some(Ok((index, Err(_))))) => on_failure(index),
             Ok(Some(Err(_))) => {}
             Ok(None) => return None,
-            Err(_) if StallAwareInstant::now() >= deadline => return None,
+            Err(_) if StallExcludingInstant::now() >= deadline => return None,
             Err(_) => {}
         }
     }

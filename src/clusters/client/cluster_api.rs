@@ -13,7 +13,7 @@ use std::time::{self, Duration};
 
 use defib_engine::observation::{ClusterApiState, ProbeFailure, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::{ProbeError, dns};
 use objects::{CapiCluster, CapiMachineList};
@@ -79,7 +79,7 @@ impl ClusterApiClient {
         bypass_cache: bool,
         timeout: Duration,
     ) -> Result<ClusterApiState, ProbeError> {
-        let deadline = StallAwareInstant::now() + timeout;
+        let deadline = StallExcludingInstant::now() + timeout;
         let mut state = self.state.lock().await;
         let ttl = if bypass_cache { PRE_ACTION_CACHE_TTL } else { RESPONSE_CACHE_TTL };
         let last = match state.last_fetch.take() {
@@ -97,7 +97,7 @@ impl ClusterApiClient {
         }
     }
 
-    async fn fetch(&self, state: &mut CapiClientState, deadline: StallAwareInstant) -> CapiFetchResult {
+    async fn fetch(&self, state: &mut CapiClientState, deadline: StallExcludingInstant) -> CapiFetchResult {
         let ClusterApiClient { namespace, cluster_name, .. } = self;
         for _ in CAPI_VERSIONS {
             let base_path =
@@ -121,7 +121,7 @@ impl ClusterApiClient {
         &self,
         state: &mut CapiClientState,
         path: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let client_auth = self.credential.client_auth(deadline).await?;
         if let Some(mut cached) = state.connection.take()

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::certificate::not_after;
 use rustls::pki_types::UnixTime;
 
@@ -11,7 +11,7 @@ use rustls::pki_types::UnixTime;
 pub(super) struct ConnectionExpiry {
     /// The earliest expiry of any certificate in the server's chain.
     expires: Option<SystemTime>,
-    replace_at: Option<StallAwareInstant>,
+    replace_at: Option<StallExcludingInstant>,
 }
 
 impl ConnectionExpiry {
@@ -19,7 +19,7 @@ impl ConnectionExpiry {
     pub(super) fn new(chain: &[impl AsRef<[u8]>], max_age: Option<Duration>) -> ConnectionExpiry {
         ConnectionExpiry {
             expires: chain.iter().filter_map(|certificate| not_after(certificate.as_ref())).min(),
-            replace_at: max_age.map(|duration| StallAwareInstant::now() + duration),
+            replace_at: max_age.map(|duration| StallExcludingInstant::now() + duration),
         }
     }
 
@@ -27,7 +27,7 @@ impl ConnectionExpiry {
     pub(super) fn is_reusable(self) -> bool {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
         self.expires.is_none_or(|expires| now <= expires)
-            && self.replace_at.is_none_or(|at| StallAwareInstant::now() < at)
+            && self.replace_at.is_none_or(|at| StallExcludingInstant::now() < at)
     }
 }
 

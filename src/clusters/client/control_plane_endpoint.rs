@@ -8,8 +8,7 @@
 //! - Two connections that work at the same time lead to different API servers. If two nodes claim one floating
 //!   address, a connection breaks as soon as the packets go to the other node.
 //!
-//! A `KubeconfigRoute` is how the operator's kubeconfig reaches the cluster: its server and any proxy. Deadlines are
-//! `StallAwareInstant`s, whose clock stops while defib itself is stalled.
+//! A `KubeconfigRoute` is how the operator's kubeconfig reaches the cluster: its server and any proxy.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +17,7 @@ use std::time::Duration;
 use defib_config::{ClusterConfig, VipAddress, VipConfig};
 use defib_engine::interface::settings::VipProvider;
 use defib_engine::observation::{ProbeAccessRoute, UnknownStateCause};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::dns::{DnsCache, dial_first_reachable};
@@ -56,7 +55,7 @@ struct EndpointState {
     /// The configured port, or the one that the cluster publishes for its clients.
     port: u16,
     /// When to look that port up; `None`: never.
-    port_lookup_at: Option<StallAwareInstant>,
+    port_lookup_at: Option<StallExcludingInstant>,
     /// The DNS name last resolved to several addresses, or to a node's.
     dns_indicates_load_balancer: bool,
     /// Two connections at the same time have led to different API servers.
@@ -75,7 +74,7 @@ impl ControlPlaneEndpoint {
         let looks_up_port = vip.is_port_omitted && cluster.talos_credential.is_none() && !uses_operator_kubeconfig;
         let state = EndpointState {
             port: vip.port(),
-            port_lookup_at: if looks_up_port { Some(StallAwareInstant::now()) } else { None },
+            port_lookup_at: if looks_up_port { Some(StallExcludingInstant::now()) } else { None },
             dns_indicates_load_balancer: false,
             has_several_backends: false,
             last_certificate_sha256: String::new(),
@@ -128,7 +127,7 @@ impl ControlPlaneEndpoint {
     /// # Errors
     /// [`ProbeError`]. Without a credential, a port that accepts the connection gives
     /// [`UnknownStateCause::NoCredential`].
-    pub async fn connect(&self, deadline: StallAwareInstant) -> Result<ApiServerConnection, ProbeError> {
+    pub async fn connect(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
         if let Some(credential) = &self.credential
             && let Some(route) = credential.route()
         {
@@ -147,7 +146,7 @@ impl ControlPlaneEndpoint {
     async fn dial_address_override(
         &self,
         route: &KubeconfigRoute,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<SocketAddr>, ProbeError> {
         if route.server.host.eq_ignore_ascii_case(&self.vip.host()) && route.server.port == self.vip.port() {
             return Ok(None);
@@ -155,7 +154,7 @@ impl ControlPlaneEndpoint {
         Ok(self.addresses(deadline).await?.first().copied())
     }
 
-    async fn addresses(&self, deadline: StallAwareInstant) -> Result<Vec<SocketAddr>, ProbeError> {
+    async fn addresses(&self, deadline: StallExcludingInstant) -> Result<Vec<SocketAddr>, ProbeError> {
         let mut addresses = match &self.vip.address {
             VipAddress::Socket(address) => vec![*address],
             VipAddress::DnsName(name, _) => {
@@ -176,13 +175,13 @@ impl ControlPlaneEndpoint {
 
     /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
     /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
-    pub async fn resolve_address(&self, deadline: StallAwareInstant) {
+    pub async fn resolve_address(&self, deadline: StallExcludingInstant) {
         let route = self.credential.as_ref().and_then(|credential| credential.route());
         // A proxy resolves the name itself, and this host's resolver may not know it.
         if route.is_some_and(|route| route.proxy().is_some()) {
             return;
         }
-        let now = StallAwareInstant::now();
+        let now = StallExcludingInstant::now();
         let addresses = self.addresses(deadline).await;
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
         if !is_due {
@@ -223,7 +222,7 @@ impl ControlPlaneEndpoint {
     pub async fn new_connection_reaches_other_apiserver(
         &self,
         connection: &ApiServerConnection,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> bool {
         let sha256 = &connection.server_certificate.sha256;
         let has_changed = std::mem::replace(&mut self.state().last_certificate_sha256, sha256.clone()) != *sha256;

@@ -26,7 +26,7 @@ use std::{fmt, io};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{StallAwareInstant, sleep_until, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, sleep_until, timeout_at};
 use defib_transport::{ProbeError, io_errors, tls};
 use http_body_util::LengthLimitError;
 use hyper::http::uri::Authority;
@@ -116,11 +116,11 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         C: Future<Output = Result<Arc<ClientConfig>, ProbeError>>,
     >(
         &self,
-        load_tls_config: impl Fn(StallAwareInstant) -> C,
+        load_tls_config: impl Fn(StallExcludingInstant) -> C,
         timeout: Duration,
         request: impl Fn(Client) -> F,
     ) -> Result<T, ProbeError> {
-        let deadline = StallAwareInstant::now() + timeout;
+        let deadline = StallExcludingInstant::now() + timeout;
         self.lock_connection().take_if(|connection| !connection.expiry.is_reusable());
         let cached = self.lock_connection().as_ref().map(|connection| connection.client.clone());
         if let Some(client) = cached {
@@ -132,7 +132,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         }
         let config = load_tls_config(deadline).await?;
         let client = self.shared_dial.join_or_start(deadline, |progress_tx| {
-            let dial_deadline = StallAwareInstant::now() + DIAL_TIMEOUT;
+            let dial_deadline = StallExcludingInstant::now() + DIAL_TIMEOUT;
             self.connect_future(config, dial_deadline, move |progress| drop(progress_tx.send_replace(progress)))
         });
         let (client, notifier) = client.await?;
@@ -151,7 +151,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     async fn await_with_redial<T>(
         &self,
         response: impl Future<Output = Result<T, ProbeError>>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         margin: Duration,
     ) -> Result<T, ProbeError> {
         let mut dial_error = None;
@@ -180,7 +180,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     pub async fn connect_and_cache(
         &self,
         config: Arc<ClientConfig>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Client, ProbeError> {
         self.connect_future(config, deadline, |_| ()).await.map(|(client, _)| client)
     }
@@ -189,7 +189,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     fn connect_future<C: Fn(DialState<(Client, DisconnectNotifier)>) + Send + 'static>(
         &self,
         config: Arc<ClientConfig>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         report_progress: C,
     ) -> impl Future<Output = Result<(Client, DisconnectNotifier), ProbeError>> + Send + use<Client, C> {
         let address = self.address;
@@ -220,7 +220,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     pub async fn connect_uncached(
         &self,
         config: &ClientConfig,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<(GrpcChannel, Vec<u8>), ProbeError> {
         dial(self.address, config, deadline, DisconnectCallback::default().new_notifier(), |_: DialState<()>| ()).await
     }
@@ -231,7 +231,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     /// [`ProbeError`]; the request may have arrived.
     pub async fn await_response<T>(
         &self,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         request: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, ProbeError> {
         let status = match timeout_at(deadline, request).await {
@@ -274,7 +274,7 @@ fn prefer_certificate_rejection(error: ProbeError, notifier: &DisconnectNotifier
 async fn dial<Client>(
     address: SocketAddr,
     config: &ClientConfig,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
     notifier: DisconnectNotifier,
     report_progress: impl Fn(DialState<Client>),
 ) -> Result<(GrpcChannel, Vec<u8>), ProbeError> {

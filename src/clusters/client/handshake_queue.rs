@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_system::scheduling_delay;
-use defib_system::timeout_clock::{StallAwareInstant, timeout, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout, timeout_at};
 use defib_transport::{ProbeError, io_errors};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
@@ -33,7 +33,7 @@ pub(crate) const HANDSHAKE_QUEUE_TIMEOUT_ERROR: ProbeError =
 /// # Errors
 /// [`ProbeError`]. It is [`HANDSHAKE_QUEUE_TIMEOUT_ERROR`] if no permit was free by `deadline`.
 pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite + Unpin>(
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
     mut handshake: Connect<S>,
     on_start: impl FnOnce(),
 ) -> Result<TlsStream<S>, ProbeError> {

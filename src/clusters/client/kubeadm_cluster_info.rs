@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use rustls::SignatureScheme;
@@ -33,7 +33,7 @@ impl ResolvesClientCert for NoClientCertificate {
 pub(super) async fn fetch_control_plane_endpoint(
     apiserver: SocketAddr,
     auth: TlsConfigAndAuthHeader,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<Option<(String, u16)>, ProbeError> {
     let mut tls = (*auth.tls_config).clone();
     tls.client_auth_cert_resolver = Arc::new(NoClientCertificate);

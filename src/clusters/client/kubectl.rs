@@ -21,10 +21,10 @@ use defib_config::KubeconfigSelection;
 use defib_formats::kubeconfig::merge::{KubeconfigFile, select_context};
 use defib_formats::sanitize::format_error_chain;
 use defib_formats::yaml::YamlErrors;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
-use defib_transport::hosted_service::HostedService;
+use defib_transport::hosting_provider::HostingProvider;
 use defib_transport::proxy::{ProxyClient, ProxyUrl};
 use defib_transport::server_route::{KubeconfigRoute, ServerUrl, dial_address};
 use defib_transport::tls::TlsCredentialError;
@@ -157,10 +157,10 @@ impl LoadedContext {
             KubeconfigRoute::new(cluster.server.clone(), cluster.tls_name.clone(), Arc::clone(&verifier), proxy)?;
         route.headers = user.impersonation_headers.clone();
         let exec_command = user.exec_plugin.as_ref().map(|plugin| plugin.command.display().to_string());
-        route.hosted_service = route
-            .hosted_service
-            .or(exec_command.as_deref().and_then(HostedService::from_plugin))
-            .or(HostedService::from_cluster_name(&cluster.name));
+        route.hosting_provider = route
+            .hosting_provider
+            .or(exec_command.as_deref().and_then(HostingProvider::from_plugin))
+            .or(HostingProvider::from_cluster_name(&cluster.name));
         Ok(LoadedContext {
             name: context.name.to_owned(),
             user_name: context.user.map(|user| user.name.to_owned()),
@@ -173,7 +173,7 @@ impl LoadedContext {
     fn routed_credential(&self, selection: &KubeconfigSelection) -> RoutedCredential {
         let mut route = self.route.clone();
         route.is_endpoint_only = selection.is_endpoint_only;
-        route.is_managed_cluster = selection.is_managed_cluster;
+        route.has_managed_control_plane = selection.has_managed_control_plane;
         // API servers have a private CA. A self-hosted Omni has a public one.
         let has_public_ca = self.cluster.ca_pem.is_none() && !self.cluster.skips_tls_verification;
         route.is_reverse_proxy |= selection.is_endpoint_only && has_public_ca;
@@ -249,8 +249,8 @@ impl KubectlClient {
     }
 
     /// The provider that the kubeconfig names, if its endpoint can be unreachable while the cluster is healthy.
-    pub fn hosted_service(&self) -> Option<HostedService> {
-        self.route.hosted_service
+    pub fn hosting_provider(&self) -> Option<HostingProvider> {
+        self.route.hosting_provider
     }
 
     /// The proxy through which the server is reached: `proxy-url`, or else `HTTPS_PROXY`.
@@ -281,7 +281,7 @@ impl KubectlClient {
         method: Method,
         path: &str,
         body: Option<&serde_json::Value>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(None, json_request(method, path, body), deadline).await
     }
@@ -296,7 +296,7 @@ impl KubectlClient {
         method: Method,
         path: &str,
         body: Option<&serde_json::Value>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(Some(address), json_request(method, path, body), deadline).await
     }
@@ -309,7 +309,7 @@ impl KubectlClient {
         &self,
         node: Option<SocketAddr>,
         request: ApiRequest<'_>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         // The credential may have expired while the operator read a prompt, so wait for its renewal.
         self.credential.reload_and_get_status(deadline).await;
@@ -318,12 +318,12 @@ impl KubectlClient {
     }
 
     /// Returns whether a node's port accepts a connection, through the proxy if one applies.
-    pub async fn accepts_connection(&self, address: SocketAddr, deadline: StallAwareInstant) -> bool {
+    pub async fn accepts_connection(&self, address: SocketAddr, deadline: StallExcludingInstant) -> bool {
         dial_address(address, Some(&self.route), deadline).await.is_ok()
     }
 
     /// Returns whether the server presents a certificate for the host in its URL, whatever `tls-server-name` says.
-    pub async fn has_certificate_for_host(&self, deadline: StallAwareInstant) -> bool {
+    pub async fn has_certificate_for_host(&self, deadline: StallExcludingInstant) -> bool {
         let Ok(name) = ServerName::try_from(self.server().host.clone()) else { return false };
         let Ok(stream) = self.route.dial_server(deadline).await else { return false };
         let chain = read_certificate_chain(stream, name.clone(), deadline).await.unwrap_or_default();
@@ -338,7 +338,7 @@ impl KubectlClient {
     pub async fn certificate_chain(
         &self,
         node: Option<SocketAddr>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Vec<Vec<u8>>, ProbeError> {
         if let Some(address) = node {
             return fetch_certificate_chain(address, Some(&self.route), deadline).await;

@@ -24,7 +24,7 @@ use std::time::Duration;
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{StallAwareInstant, sleep_until, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, sleep_until, timeout_at};
 use defib_transport::certificate::{not_after, to_unix_ms};
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use defib_transport::http_request::{MAX_RESPONSE_HEAD_BYTES, classify_hyper_error};
@@ -148,7 +148,7 @@ impl ApiServerClient {
     /// # Errors
     /// [`ProbeError`] with the server's failure, or the reason its state is unknown. 401 and 403 are
     /// [`UnknownStateCause::Unauthorized`].
-    pub async fn get(&self, path: &str, deadline: StallAwareInstant) -> Result<ApiServerResponse, ProbeError> {
+    pub async fn get(&self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         let cached = self.lock_connection().take().filter(|cached| cached.is_reusable(&auth));
         let mut connection = match cached {
@@ -175,7 +175,7 @@ impl ApiServerClient {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`].
-    pub async fn connect_uncached(&self, deadline: StallAwareInstant) -> Result<ApiServerConnection, ProbeError> {
+    pub async fn connect_uncached(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         self.open_connection(auth, deadline, DisconnectCallback::default().new_notifier()).await
     }
@@ -189,7 +189,7 @@ impl ApiServerClient {
         &self,
         cached: &mut Option<ApiServerConnection>,
         path: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         if let Some(mut connection) = cached.take()
             && connection.is_open()
@@ -213,14 +213,14 @@ impl ApiServerClient {
     async fn open_connection(
         &self,
         auth: TlsConfigAndAuthHeader,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         disconnect_notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
         if let Some(route) = self.credential.route() {
             let routing = ConnectionRouting::new(&self.credential, route, Some(self.address));
             return routing.connect(auth, deadline, disconnect_notifier).await;
         }
-        let started_at = StallAwareInstant::now();
+        let started_at = StallExcludingInstant::now();
         let stream = Box::new(dial(self.address, deadline).await?);
         let tls_name = ServerName::from(self.address.ip());
         let host = self.address.to_string();
@@ -242,13 +242,14 @@ impl ApiServerClient {
     async fn await_with_redial(
         &self,
         response: impl Future<Output = Result<ApiServerResponse, ProbeError>>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let route = self.credential.route();
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let margin = redial_margin_before_deadline(deadline.saturating_duration_since(StallAwareInstant::now()));
+            let margin =
+                redial_margin_before_deadline(deadline.saturating_duration_since(StallExcludingInstant::now()));
             sleep_until(deadline.checked_sub(margin).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await
@@ -281,7 +282,7 @@ pub struct ApiServerConnection {
     routing: Option<ConnectionRouting>,
     sender: SendRequest<Full<Bytes>>,
     driver: AbortHandle,
-    established_at: StallAwareInstant,
+    established_at: StallExcludingInstant,
     disconnect_notifier: DisconnectNotifier,
     expiry: ConnectionExpiry,
     /// Whether a request is awaiting its response.
@@ -311,9 +312,9 @@ pub(super) async fn connect_to_host(
     host: &str,
     addresses: &[SocketAddr],
     auth: TlsConfigAndAuthHeader,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let started_at = StallAwareInstant::now();
+    let started_at = StallExcludingInstant::now();
     let tls_name = ServerName::try_from(host.to_owned()).map_err(ProbeError::from_local_error)?;
     let stream = dns::dial_first_reachable(addresses, deadline).await?;
     let address = stream.peer_addr().map_err(|error| classify_io_error(&error, TimeoutStage::Connect))?;
@@ -339,18 +340,18 @@ async fn establish_connection(
     tls_name: ServerName<'static>,
     host: String,
     auth: TlsConfigAndAuthHeader,
-    started_at: StallAwareInstant,
-    deadline: StallAwareInstant,
+    started_at: StallExcludingInstant,
+    deadline: StallExcludingInstant,
     disconnect_notifier: DisconnectNotifier,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let connected_at = StallAwareInstant::now();
+    let connected_at = StallExcludingInstant::now();
     let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(tls_name, stream);
     let mut handshake_start = connected_at;
     let stream = handshake_queue::run_concurrency_limited_handshake(deadline, handshake, || {
-        handshake_start = StallAwareInstant::now()
+        handshake_start = StallExcludingInstant::now()
     })
     .await?;
-    let handshake_end = StallAwareInstant::now();
+    let handshake_end = StallExcludingInstant::now();
     let expiry =
         ConnectionExpiry::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
     let certificate =
@@ -377,7 +378,7 @@ async fn establish_connection(
         host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(ProbeError::from_local_error)?,
         auth,
         routing: None,
-        established_at: StallAwareInstant::now(),
+        established_at: StallExcludingInstant::now(),
         sender,
         driver: driver.abort_handle(),
         disconnect_notifier,
@@ -410,7 +411,7 @@ impl ApiServerConnection {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`], except that any HTTP status is returned as `Ok`.
-    pub async fn get(&mut self, path: &str, deadline: StallAwareInstant) -> Result<ApiServerResponse, ProbeError> {
+    pub async fn get(&mut self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
         self.send(ApiRequest::get(path), deadline).await
     }
 
@@ -419,7 +420,7 @@ impl ApiServerConnection {
         &mut self,
         path: &str,
         accept: &'static str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(ApiRequest { accept, ..ApiRequest::get(path) }, deadline).await
     }
@@ -428,7 +429,7 @@ impl ApiServerConnection {
     pub(super) async fn send(
         &mut self,
         request: ApiRequest<'_>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let request = self.build_request(request)?;
         let response = self.exchange(request, deadline).await;
@@ -465,7 +466,7 @@ impl ApiServerConnection {
     async fn exchange(
         &mut self,
         request: hyper::Request<Full<Bytes>>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.in_flight.store(true, Ordering::Relaxed);
         let exchange = async {

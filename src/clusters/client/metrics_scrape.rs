@@ -3,8 +3,6 @@
 //! The body is streamed through the scanner and never stored. Each scrape uses its own connection (`http_request`). One
 //! deadline covers the whole scrape, and a response is limited to [`BODY_BYTES_MAX`]. `probing::protocol_probes`
 //! interprets the samples.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +10,7 @@ use std::sync::Arc;
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::prometheus_text::{MetricsScanner, PrometheusSample};
 use defib_formats::sanitize::{MAX_SERVER_TEXT_CHARS, sanitize_server_text};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::http_request::{classify_hyper_error, send_single_request};
@@ -51,7 +49,7 @@ impl EtcdMetricsClient {
     pub async fn scrape(
         &self,
         metric_names: &[&str],
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
         let Some(credential) = &self.credential else {
@@ -69,7 +67,7 @@ impl EtcdMetricsClient {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         metric_names: &[&str],
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
         let request = hyper::Request::get("/metrics")

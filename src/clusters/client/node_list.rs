@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use defib_engine::observation::ProbeFailure;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use serde::Deserialize;
 use serde_json::Value;
@@ -64,7 +64,7 @@ impl ApiServerClient {
     ///
     /// # Errors
     /// [`ProbeError`]; `Unauthorized` if defib lacks the role.
-    pub async fn list_nodes(&self, deadline: StallAwareInstant) -> Result<Vec<ListedNode>, ProbeError> {
+    pub async fn list_nodes(&self, deadline: StallExcludingInstant) -> Result<Vec<ListedNode>, ProbeError> {
         let response = self
             .connect_uncached(deadline)
             .await?

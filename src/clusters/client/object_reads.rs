@@ -1,7 +1,7 @@
 //! Reads several Kubernetes objects from one API server, one after the other, over one connection with one deadline.
 
 use defib_engine::observation::ProbeFailure;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use serde::de::DeserializeOwned;
 
@@ -15,11 +15,11 @@ const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) struct ObjectReader<'a> {
     client: &'a ApiServerClient,
     connection: Option<ApiServerConnection>,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 }
 
 impl ObjectReader<'_> {
-    pub(crate) fn new(client: &ApiServerClient, deadline: StallAwareInstant) -> ObjectReader<'_> {
+    pub(crate) fn new(client: &ApiServerClient, deadline: StallExcludingInstant) -> ObjectReader<'_> {
         ObjectReader { client, connection: None, deadline }
     }
 

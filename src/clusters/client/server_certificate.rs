@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::proxy::BoxedStream;
 use defib_transport::server_route::{KubeconfigRoute, dial_address};
@@ -28,7 +28,7 @@ const CHAIN_LEN_MAX: usize = 8;
 pub(crate) async fn fetch_certificate_chain(
     address: SocketAddr,
     route: Option<&KubeconfigRoute>,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<Vec<Vec<u8>>, ProbeError> {
     let stream = dial_address(address, route, deadline).await?;
     let name = match route {
@@ -42,7 +42,7 @@ pub(crate) async fn fetch_certificate_chain(
 pub(super) async fn read_certificate_chain(
     stream: BoxedStream,
     name: ServerName<'static>,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<Vec<Vec<u8>>, ProbeError> {
     let captured = Arc::new(Mutex::new(Vec::new()));
     let capture_slot = Arc::clone(&captured);

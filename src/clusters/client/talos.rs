@@ -402,7 +402,7 @@ impl TalosClient {
     }
 
     /// Returns the roles in defib's client certificate, or none if it cannot be read.
-    pub async fn certificate_roles(&self, deadline: timeout_clock::StallAwareInstant) -> Vec<String> {
+    pub async fn certificate_roles(&self, deadline: timeout_clock::StallExcludingInstant) -> Vec<String> {
         self.credential.reload_and_get_status(deadline).await.metadata.roles_or_groups
     }
 
@@ -413,7 +413,7 @@ impl TalosClient {
         timeout: Duration,
         call: impl FnOnce(MachineServiceClient<TalosTransport>) -> F,
     ) -> Result<T, TalosActionError> {
-        let now = timeout_clock::StallAwareInstant::now();
+        let now = timeout_clock::StallExcludingInstant::now();
         let deadline = now + timeout;
         let connect_by = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let config = self.credential.client_config(connect_by).await.map_err(TalosActionError::NotSent)?;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::certificate::public_key;
 use defib_transport::tls::{PemSource, TlsCredentialError};
 use hyper::Method;
@@ -39,7 +39,7 @@ pub async fn is_other_cluster(client: &KubectlClient, addresses: &[SocketAddr]) 
     };
     for &address in addresses {
         // This clock stops while defib itself is stalled, so that a stall causes no timeout.
-        let deadline = StallAwareInstant::now() + REQUEST_TIMEOUT;
+        let deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
         let Ok(response) =
             client.send_to_apiserver_at(address, Method::GET, SYSTEM_NAMESPACE_PATH, None, deadline).await
         else {

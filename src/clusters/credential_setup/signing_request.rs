@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_system::timeout_clock::{StallAwareInstant, sleep};
+use defib_system::timeout_clock::{StallExcludingInstant, sleep};
 use defib_transport::certificate::not_after;
 use defib_transport::tls::{PemSource, load_certified_key};
 use hyper::Method;
@@ -80,7 +80,7 @@ async fn approve_and_wait(
 ) -> Result<String, CredentialSetupError> {
     let path = format!("{COLLECTION_PATH}/{name}");
     let read_action = format!("read the CertificateSigningRequest {name}");
-    let started_at = StallAwareInstant::now();
+    let started_at = StallExcludingInstant::now();
     let mut interval = MIN_POLL_INTERVAL;
     let mut request = created.clone();
     loop {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::timeout_clock::{StallAwareInstant, sleep};
+use defib_system::timeout_clock::{StallExcludingInstant, sleep};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
@@ -69,9 +69,9 @@ pub async fn verify_certificate(
 }
 
 async fn read_path(client: &ApiServerClient, path: &str) -> Result<(), ProbeError> {
-    let started_at = StallAwareInstant::now();
+    let started_at = StallExcludingInstant::now();
     loop {
-        match client.get(path, StallAwareInstant::now() + REQUEST_TIMEOUT).await {
+        match client.get(path, StallExcludingInstant::now() + REQUEST_TIMEOUT).await {
             Ok(response) if response.status == 200 => return Ok(()),
             Ok(response) => return Err(response.into_failure().into()),
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason)))

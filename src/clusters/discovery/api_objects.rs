@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use defib_engine::observation::ProbeFailure;
 use defib_engine::platform::Platform;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use serde_json::Value;
 
@@ -48,7 +48,7 @@ pub(super) struct ClusterObjects {
 /// # Errors
 /// The node list failed for another reason than missing permissions.
 pub(super) async fn fetch(client: &KubectlClient, node: Option<SocketAddr>) -> Result<ClusterObjects, ProbeError> {
-    let deadline = StallAwareInstant::now() + REQUEST_TIMEOUT;
+    let deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
     let optional = async |path: &str| parse_json(get(client, node, path, deadline).await.ok()?).ok();
     let nodes_path = nodes_path(CONTROL_PLANE_LABEL);
     let (nodes, version, pods, slice) = tokio::join!(
@@ -74,7 +74,7 @@ pub(super) async fn fetch(client: &KubectlClient, node: Option<SocketAddr>) -> R
 
 /// Reads the objects that only some distributions have, if the first round suggests one of them.
 async fn fetch_distribution_objects(client: &KubectlClient, node: Option<SocketAddr>, objects: &mut ClusterObjects) {
-    let deadline = StallAwareInstant::now() + REQUEST_TIMEOUT;
+    let deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
     let read_if = async |is_needed: bool, path: String| {
         if !is_needed {
             return None;
@@ -97,7 +97,7 @@ async fn fetch_distribution_objects(client: &KubectlClient, node: Option<SocketA
 
 /// Returns whether `/readyz` shows that the API server can use etcd.
 pub(super) async fn passes_etcd_check(client: &KubectlClient, node: Option<SocketAddr>) -> bool {
-    let response = get(client, node, "/readyz", StallAwareInstant::now() + REQUEST_TIMEOUT).await;
+    let response = get(client, node, "/readyz", StallExcludingInstant::now() + REQUEST_TIMEOUT).await;
     response.is_ok_and(|response| !response.body.contains("[-]etcd"))
 }
 
@@ -105,7 +105,7 @@ pub(super) async fn get(
     client: &KubectlClient,
     node: Option<SocketAddr>,
     path: &str,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<ApiServerResponse, ProbeError> {
     match node {
         Some(address) => client.send_to_apiserver_at(address, hyper::Method::GET, path, None, deadline).await,

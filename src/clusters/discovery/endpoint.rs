@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use defib_system::timeout_clock::timeout;
 use defib_transport::dns::resolve_host;
-use defib_transport::hosted_service::HostedService;
+use defib_transport::hosting_provider::HostingProvider;
 use defib_transport::server_route::join_host_port;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,7 @@ impl ManagedProvider {
 
 /// Returns what the kubeconfig alone shows about a proxy or a managed cluster.
 pub(super) fn detect_proxy_or_provider(client: &KubectlClient) -> Option<EndpointOnlyReason> {
-    classify_server(client.hosted_service(), &client.server().path_prefix)
+    classify_server(client.hosting_provider(), &client.server().path_prefix)
 }
 
 /// Returns why the daemon, which verifies the API servers and uses no proxy, cannot connect as this kubeconfig does.
@@ -99,13 +99,13 @@ pub(super) fn detect_unverified_tls(client: &KubectlClient) -> Option<EndpointOn
     if client.skips_tls_verification() { Some(EndpointOnlyReason::UnverifiedTls) } else { None }
 }
 
-pub(super) fn classify_server(service: Option<HostedService>, path_prefix: &str) -> Option<EndpointOnlyReason> {
+pub(super) fn classify_server(service: Option<HostingProvider>, path_prefix: &str) -> Option<EndpointOnlyReason> {
     if let Some(service) = service {
         return Some(match service {
-            HostedService::Eks => EndpointOnlyReason::ManagedCluster(ManagedProvider::Eks),
-            HostedService::Gke => EndpointOnlyReason::ManagedCluster(ManagedProvider::Gke),
-            HostedService::Aks => EndpointOnlyReason::ManagedCluster(ManagedProvider::Aks),
-            HostedService::Omni => EndpointOnlyReason::Proxy(ProxyKind::Omni),
+            HostingProvider::Eks => EndpointOnlyReason::ManagedCluster(ManagedProvider::Eks),
+            HostingProvider::Gke => EndpointOnlyReason::ManagedCluster(ManagedProvider::Gke),
+            HostingProvider::Aks => EndpointOnlyReason::ManagedCluster(ManagedProvider::Aks),
+            HostingProvider::Omni => EndpointOnlyReason::Proxy(ProxyKind::Omni),
         });
     }
     match path_prefix {

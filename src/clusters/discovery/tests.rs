@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use defib_config::UnvalidatedConfig;
-use defib_transport::hosted_service::HostedService;
+use defib_transport::hosting_provider::HostingProvider;
 use serde_json::{Value, json};
 
 use super::api_objects::{CONTROL_PLANE_LABEL, ETCD_LABEL, MASTER_LABEL, MICROK8S_LABEL};
@@ -173,7 +173,7 @@ fn managed_and_proxied_clusters_have_only_the_endpoint_as_node_and_no_vip() {
         ("rancher.example.org", "/k8s/clusters/c-m-1", Some(Proxy(ProxyKind::Rancher))),
         ("prod-1a2b.elb.eu-west-1.amazonaws.com", "", None),
     ] {
-        assert_eq!(endpoint::classify_server(HostedService::from_host(host), path), reason, "{host}");
+        assert_eq!(endpoint::classify_server(HostingProvider::from_host(host), path), reason, "{host}");
     }
 }
 

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{HypervisorHost, UnknownStateCause, VirtualMachine, WorkerVm};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -54,7 +54,7 @@ pub(super) struct ProxmoxDriver {
     /// Locked while the VM configurations are read.
     vm_identities: AsyncMutex<VmIdentitiesById>,
     /// The last detailed status of each host, by name.
-    host_details: Mutex<BTreeMap<String, (StallAwareInstant, DetailedHostStatus)>>,
+    host_details: Mutex<BTreeMap<String, (StallExcludingInstant, DetailedHostStatus)>>,
     /// Whether ZFS is scrubbing or resilvering a pool, by host name.
     zfs_scans: Mutex<BTreeMap<String, CachedZfsScan>>,
     /// The VMs that are nodes, and the cluster of each.
@@ -93,7 +93,7 @@ impl HypervisorDriver for ProxmoxDriver {
         name: &'a str,
         uuid: Option<&'a str>,
         with_details: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>> {
         Box::pin(self.find_worker_vm(name, uuid, with_details, deadline))
     }
@@ -123,13 +123,13 @@ struct ProxmoxVmHandle {
 #[derive(Debug, Default)]
 struct NodeVmCache {
     /// The last known UUID, and when it was read.
-    last_known_node_uuid: Option<(StallAwareInstant, String)>,
+    last_known_node_uuid: Option<(StallExcludingInstant, String)>,
     /// The UUID and the ID of the VM that was found by it.
     matched_uuid_and_vm_id: Option<(String, u64)>,
     /// The host on which the VM was last seen running.
     last_running_host: Option<String>,
     /// The result of the last detailed query.
-    last_detailed_status: Option<(StallAwareInstant, VirtualMachine)>,
+    last_detailed_status: Option<(StallExcludingInstant, VirtualMachine)>,
 }
 
 impl ProxmoxVmHandle {
@@ -142,7 +142,7 @@ impl VmHandle for ProxmoxVmHandle {
     fn probe_vm(
         &self,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>> {
         Box::pin(self.probe_vm_state(bypass_cache, deadline))
     }
@@ -150,7 +150,7 @@ impl VmHandle for ProxmoxVmHandle {
     fn probe_host(
         &self,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>> {
         Box::pin(self.probe_host_state(bypass_cache, deadline))
     }

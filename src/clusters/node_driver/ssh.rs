@@ -27,7 +27,7 @@ use defib_engine::action::RestartableService;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, is_same_hostname};
 use defib_engine::platform::Platform;
-use defib_system::timeout_clock::{self, StallAwareInstant};
+use defib_system::timeout_clock::{self, StallExcludingInstant};
 use defib_transport::ProbeError;
 
 pub use self::login::SshRole;
@@ -75,7 +75,7 @@ impl SshDriver {
     /// # Errors
     /// Why the login failed.
     pub async fn test_login(&self, role: SshRole, timeout: Duration) -> Result<(), ProbeError> {
-        let deadline = StallAwareInstant::now() + timeout;
+        let deadline = StallExcludingInstant::now() + timeout;
         PersistentSshSession::default().request("version", deadline, || self.start_session(role)).await.map(drop)
     }
 
@@ -173,7 +173,7 @@ impl NodeDriver for SshDriver {
 
     fn probe(&self, kind: ProbeKind, _bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {
         Box::pin(async move {
-            let result = self.fetch_probe_data(kind, StallAwareInstant::now() + timeout).await;
+            let result = self.fetch_probe_data(kind, StallExcludingInstant::now() + timeout).await;
             result.map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
         })
     }

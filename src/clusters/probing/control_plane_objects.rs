@@ -19,7 +19,7 @@ use defib_engine::observation::{
     ControlPlaneObjects, NodeAccessLevel, NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
     TimeoutStage,
 };
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use tokio::sync::{Mutex, watch};
 
 use self::object_poller::{ConfiguredNode, ObjectPoller};
@@ -80,7 +80,7 @@ impl ControlPlaneObjectsProbe {
 
     /// Runs the probe once.
     pub(super) async fn probe_objects(&self, timeout: Duration) -> ProbeOutcome {
-        let started = StallAwareInstant::now();
+        let started = StallExcludingInstant::now();
         let (poller, first_index) = &mut *self.state.lock().await;
         if poller.is_in_rbac_denial_backoff(Instant::now()) {
             return ProbeOutcome::Succeeded(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
@@ -107,7 +107,7 @@ impl ControlPlaneObjectsProbe {
     }
 
     /// A one-shot check starts all probes at once. Waits briefly for every API server, then for the first ready one.
-    async fn wait_for_readiness(&self, started: StallAwareInstant, timeout: Duration) -> ReadinessByNode {
+    async fn wait_for_readiness(&self, started: StallExcludingInstant, timeout: Duration) -> ReadinessByNode {
         let mut receiver = self.readiness.subscribe();
         let now = Instant::now();
         let are_all_recent = |nodes: &ReadinessByNode| {

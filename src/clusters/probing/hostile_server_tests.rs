@@ -258,7 +258,7 @@ async fn expect_failure(
     let mut message = String::new();
     for _ in 0..MAX_ATTEMPTS {
         // A deadline counts only the time in which defib runs. On a busy machine the real time is longer.
-        let started = StallAwareInstant::now();
+        let started = StallExcludingInstant::now();
         let outcome = observer.probe_bypassing_result_cache(&target, kind).await.outcome;
         let elapsed = started.elapsed();
         message = format!("{behavior:?} {}: {outcome:?} after {elapsed:?}", kind.name());

@@ -174,7 +174,7 @@ impl WorkersProbe {
     /// Runs the probe once.
     pub(super) async fn probe_workers(&self, timeout: Duration) -> ProbeOutcome {
         let now = Instant::now();
-        let started = timeout_clock::StallAwareInstant::now();
+        let started = timeout_clock::StallExcludingInstant::now();
         let members = self.control_planes.iter().filter_map(|node| node.etcd_member.as_ref());
         // The member that was watched longest has seen the most lease renewals.
         let leases = members.filter_map(|member| member.cached_node_lease_ages(ProbeKind::EtcdNodeLeases.max_age()));
@@ -215,7 +215,7 @@ impl WorkersProbe {
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        deadline: timeout_clock::StallAwareInstant,
+        deadline: timeout_clock::StallExcludingInstant,
     ) {
         let too_early = {
             let state = self.lock_state();
@@ -264,7 +264,7 @@ impl WorkersProbe {
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        deadline: timeout_clock::StallAwareInstant,
+        deadline: timeout_clock::StallExcludingInstant,
     ) {
         let Some(member) = &via_node.etcd_member else { return };
         if !self.lock_state().registry.needs_ready_conditions(now) {
@@ -273,7 +273,7 @@ impl WorkersProbe {
         let mut conditions = BTreeMap::new();
         for ControlPlaneClients { name, .. } in &self.control_planes {
             match member
-                .is_node_ready(name, deadline.saturating_duration_since(timeout_clock::StallAwareInstant::now()))
+                .is_node_ready(name, deadline.saturating_duration_since(timeout_clock::StallExcludingInstant::now()))
                 .await
             {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
@@ -289,7 +289,7 @@ impl WorkersProbe {
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        deadline: timeout_clock::StallAwareInstant,
+        deadline: timeout_clock::StallExcludingInstant,
     ) {
         let Some(member) = &via_node.etcd_member else { return };
         let names: Vec<String> = {
@@ -305,7 +305,7 @@ impl WorkersProbe {
             names
         };
         for name in names.iter().take(MAX_NODE_READS) {
-            let remaining = deadline.saturating_duration_since(timeout_clock::StallAwareInstant::now());
+            let remaining = deadline.saturating_duration_since(timeout_clock::StallExcludingInstant::now());
             let result = member.read_node_object(name, remaining).await;
             match &result {
                 Ok(_) => self.lock_state().node_object_read_error = None,
@@ -328,7 +328,7 @@ impl WorkersProbe {
         &self,
         via_node: Option<&ControlPlaneClients>,
         now: Instant,
-        deadline: timeout_clock::StallAwareInstant,
+        deadline: timeout_clock::StallExcludingInstant,
     ) -> Option<()> {
         let via_node = via_node?;
         let credential = self.talos_credential.as_ref()?;
@@ -373,7 +373,7 @@ impl WorkersProbe {
     }
 
     /// Finds the VMs of the unstable workers, and queries the hypervisor about one of them in detail.
-    async fn query_hypervisor(&self, now: Instant, deadline: timeout_clock::StallAwareInstant) -> Option<()> {
+    async fn query_hypervisor(&self, now: Instant, deadline: timeout_clock::StallExcludingInstant) -> Option<()> {
         let hypervisor = self.hypervisor.as_ref()?;
         let mut workers: Vec<_> = {
             let registry = &mut self.lock_state().registry;

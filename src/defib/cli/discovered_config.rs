@@ -113,7 +113,7 @@ fn build_config(cluster: &DiscoveredCluster, selection: KubeconfigSelection) -> 
     })?;
     let selection = KubeconfigSelection {
         is_endpoint_only: cluster.endpoint_only_reason.is_some(),
-        is_managed_cluster: cluster.is_managed(),
+        has_managed_control_plane: cluster.is_managed(),
         ..selection
     };
     for entry in &mut config.clusters {

@@ -98,7 +98,7 @@ struct NtfyEvent {
 
 /// Subscribes to a receiver's acknowledgement topic whenever an outage is unacknowledged. Runs until dropped.
 pub(super) async fn listen_for_acks(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>) {
-    let wait_for_pending_ack = async |is_pending: bool| {
+    let wait_until_ack_pending_is = async |is_pending: bool| {
         while hub.has_unacknowledged_outage() != is_pending {
             sleep(POLL_INTERVAL).await;
         }
@@ -106,9 +106,9 @@ pub(super) async fn listen_for_acks(receiver: NotificationReceiverConfig, hub: A
     // ntfy caches messages for twelve hours, so a button press also counts while defib was not running.
     let mut last_message_id = "all".to_owned();
     loop {
-        wait_for_pending_ack(true).await;
+        wait_until_ack_pending_is(true).await;
         tokio::select! {
-            () = wait_for_pending_ack(false) => {}
+            () = wait_until_ack_pending_is(false) => {}
             () = subscribe(&receiver, &hub, &mut last_message_id) => {}
         }
     }

@@ -33,7 +33,7 @@ const HEALTHY_STATUS_FRAGMENT: &str = "\"verdict\":\"healthy\"";
 /// The engine evaluates a cluster less often once it has been healthy for a little less than this.
 pub(crate) const STEADY_STATE_DELAY: Duration = Duration::from_secs(40);
 /// The goal for each cluster.
-const CPU_PERCENT_PER_CLUSTER: f64 = 0.2;
+const MAX_CPU_PERCENT_PER_CLUSTER: f64 = 0.2;
 /// How long all clusters may take to reach the expected status after the start.
 const STARTUP_DEADLINE: Duration = Duration::from_secs(180);
 /// The timeout of a request to the daemon.
@@ -83,7 +83,7 @@ pub(crate) fn measure_fleet_cost(
     Ok(vec![
         false_findings_measurement(name("false findings since the start"), &raised),
         single_sample("start -> all reported healthy", "s", time_until_all_healthy.as_secs_f64(), 60.0),
-        single_sample("CPU", "% of a core", daemon_cpu, f64::from(clusters) * CPU_PERCENT_PER_CLUSTER)
+        single_sample("CPU", "% of a core", daemon_cpu, f64::from(clusters) * MAX_CPU_PERCENT_PER_CLUSTER)
             .with_note(format!("mock servers: {mock_cpu:.0}")),
         // 120 MB for 100 clusters, and 300 MB for 300.
         single_sample("resident memory", "MB", memory, 30.0 + 0.9 * f64::from(clusters)),

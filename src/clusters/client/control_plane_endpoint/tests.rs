@@ -172,7 +172,8 @@ async fn dns_name_that_resolves_to_a_node_counts_as_load_balancer() {
 async fn uses_first_address_that_accepts_a_connection() {
     let server = LoopbackServer::start_tcp(async |_| {}).await;
     let addresses = [defib_harness::reserve_unused_address(), server.address];
-    let stream = dial_first_reachable(&addresses, StallAwareInstant::now() + Duration::from_secs(20)).await.unwrap();
+    let stream =
+        dial_first_reachable(&addresses, StallExcludingInstant::now() + Duration::from_secs(20)).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), server.address);
 }
 
@@ -201,9 +202,9 @@ async fn tls_failure_at_the_endpoint_reveals_the_replaced_certificate_of_an_apis
     let endpoint = fixture.endpoint(&cluster);
     let apiserver = Arc::new(ApiServerClient::new(server.address, endpoint.credential.clone().unwrap()));
     let endpoint = endpoint.with_backends(vec![Arc::clone(&apiserver)]);
-    let request = || apiserver.get("/readyz", StallAwareInstant::now() + Duration::from_secs(20));
+    let request = || apiserver.get("/readyz", StallExcludingInstant::now() + Duration::from_secs(20));
 
-    let started = StallAwareInstant::now();
+    let started = StallExcludingInstant::now();
     let error = loop {
         if let Err(error) = request().await {
             break error;

@@ -1,12 +1,11 @@
 //! Calls that modify etcd's store, members or leader. Each is idempotent, except that a second leader move or promotion
 //! fails. `action_execution` decides when they are called.
 //!
-//! Deadlines are `StallAwareInstant`s, whose clock stops while defib itself is stalled. `ProbeError` is the error of
-//! any request to a node, not only of a probe.
+//! `ProbeError` is the error of any request to a node, not only of a probe.
 
 use std::time::Duration;
 
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
 use tonic::{Code, Status};
@@ -19,7 +18,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn compact(&self, deadline: StallAwareInstant) -> Result<i64, ProbeError> {
+    pub async fn compact(&self, deadline: StallExcludingInstant) -> Result<i64, ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut kv = client.kv_client();
             let newest =
@@ -39,7 +38,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn defragment(&self, deadline: StallAwareInstant) -> Result<(), ProbeError> {
+    pub async fn defragment(&self, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().defragment().await.map(drop).map_err(to_grpc_status)
         })
@@ -50,7 +49,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`], also if this member is not the leader.
-    pub async fn move_leader(&self, target_id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
+    pub async fn move_leader(&self, target_id: u64, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().move_leader(target_id).await.map(drop).map_err(to_grpc_status)
         })
@@ -62,7 +61,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn remove_member(&self, id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
+    pub async fn remove_member(&self, id: u64, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             match client.cluster_client().member_remove(id).await.map_err(to_grpc_status) {
                 Err(status) if status.code() == Code::NotFound => Ok(()),
@@ -76,7 +75,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`], also if the member is not a learner or has not caught up.
-    pub async fn promote_member(&self, id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
+    pub async fn promote_member(&self, id: u64, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             client.cluster_client().member_promote(id).await.map(drop).map_err(to_grpc_status)
         })
@@ -87,7 +86,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_corrupt_alarm(&self, id: u64, deadline: StallAwareInstant) -> Result<(), ProbeError> {
+    pub async fn disarm_corrupt_alarm(&self, id: u64, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut options = AlarmOptions::new();
             options.with_member(id);
@@ -105,7 +104,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_no_space_alarms(&self, deadline: StallAwareInstant) -> Result<usize, ProbeError> {
+    pub async fn disarm_no_space_alarms(&self, deadline: StallExcludingInstant) -> Result<usize, ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut maintenance = client.maintenance_client();
             let raised = maintenance.alarm(AlarmAction::Get, AlarmType::Nospace, None).await;
@@ -132,6 +131,6 @@ fn is_already_compacted(status: &Status) -> bool {
     status.code() == Code::OutOfRange && status.message().contains("compacted")
 }
 
-fn time_left(deadline: StallAwareInstant) -> Duration {
-    deadline.saturating_duration_since(StallAwareInstant::now())
+fn time_left(deadline: StallExcludingInstant) -> Duration {
+    deadline.saturating_duration_since(StallExcludingInstant::now())
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use tokio::sync::watch;
 
@@ -48,7 +48,7 @@ impl<Client: Clone + Send + Sync + 'static> SharedDial<Client> {
     /// [`ProbeError`]: why there is no connection, or which stage the dial had reached at `deadline`.
     pub(super) async fn join_or_start<F: Future<Output = Result<Client, ProbeError>> + Send + 'static>(
         &self,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         dial: impl FnOnce(Arc<watch::Sender<DialState<Client>>>) -> F,
     ) -> Result<Client, ProbeError> {
         let mut progress = {

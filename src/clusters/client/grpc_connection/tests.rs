@@ -131,7 +131,7 @@ async fn endless_bytes_end_at_the_deadline_or_before() {
         }
     })
     .await;
-    let start = StallAwareInstant::now();
+    let start = StallExcludingInstant::now();
     assert!(fixture.member(server.address).status(TIMEOUT).await.is_err());
     defib_harness::assert_time_limit_if_enabled(start.elapsed(), TIMEOUT + Duration::from_millis(400));
 }
@@ -203,13 +203,13 @@ async fn redials_closed_cached_connection() {
     let server = LoopbackServer::start_tls(fixture.acceptor(), async |stream| drop(stream)).await;
     let config = fixture.client_config();
     let connection = CachedGrpcConnection::new(server.address);
-    connection.connect_and_cache(Arc::clone(&config), StallAwareInstant::now() + TIMEOUT).await.unwrap();
+    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + TIMEOUT).await.unwrap();
     let address = server.address;
-    let deadline = StallAwareInstant::now() + Duration::from_secs(10);
+    let deadline = StallExcludingInstant::now() + Duration::from_secs(10);
     drop(server);
     // The port closes slightly later, and resets any client that connected in the meantime.
     while !TcpStream::connect(address).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-        assert!(StallAwareInstant::now() < deadline);
+        assert!(StallExcludingInstant::now() < deadline);
     }
     let response =
         connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |channel| async { etcd_status(channel).await });
@@ -237,9 +237,9 @@ async fn callers_share_one_dial_that_outlives_their_deadlines() {
     let call = || connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |_| ready(Ok(())));
     let timed_out = Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into());
     assert_eq!(tokio::join!(call(), call(), call()), (timed_out.clone(), timed_out.clone(), timed_out));
-    let deadline = StallAwareInstant::now() + Duration::from_secs(10);
+    let deadline = StallExcludingInstant::now() + Duration::from_secs(10);
     while call().await.is_err() {
-        assert!(StallAwareInstant::now() < deadline);
+        assert!(StallExcludingInstant::now() < deadline);
     }
     assert_eq!(dials.load(std::sync::atomic::Ordering::SeqCst), 1);
 }
@@ -257,7 +257,7 @@ async fn hung_cached_connection_does_not_hide_closed_port() {
     });
     let config = fixture.client_config();
     let connection = CachedGrpcConnection::new(address);
-    connection.connect_and_cache(Arc::clone(&config), StallAwareInstant::now() + TIMEOUT).await.unwrap();
+    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + TIMEOUT).await.unwrap();
     let response =
         connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |channel| async { etcd_status(channel).await });
     assert_eq!(response.await, Err(ProbeFailure::ConnectionRefused.into()));
@@ -299,7 +299,7 @@ async fn idle_disconnect_is_reported_immediately_and_once() {
     .await;
     let config = fixture.client_config();
     let (connection, mut disconnects) = with_disconnect_receiver(server.address);
-    connection.connect_and_cache(config, StallAwareInstant::now() + Duration::from_secs(5)).await.unwrap();
+    connection.connect_and_cache(config, StallExcludingInstant::now() + Duration::from_secs(5)).await.unwrap();
     assert!(disconnects.try_recv().is_err());
     end.send(true).unwrap();
     tokio::time::timeout(Duration::from_secs(5), disconnects.recv()).await.unwrap().unwrap();
@@ -317,7 +317,7 @@ async fn dropped_connection_reports_no_disconnect() {
     .await;
     let config = fixture.client_config();
     let (connection, mut disconnects) = with_disconnect_receiver(server.address);
-    connection.connect_and_cache(config, StallAwareInstant::now() + Duration::from_secs(5)).await.unwrap();
+    connection.connect_and_cache(config, StallExcludingInstant::now() + Duration::from_secs(5)).await.unwrap();
     drop(connection);
     let disconnects = tokio::time::timeout(Duration::from_secs(5), disconnects.recv()).await;
     assert!(disconnects.unwrap().is_none(), "the callback must be dropped without being called");

@@ -86,8 +86,8 @@ fn proxied_cluster_yaml(proxy_url: &str, port: u16) -> String {
     format!("server: 'https://{PROXIED_HOST}:{port}', certificate-authority: ca.crt, proxy-url: '{proxy_url}'")
 }
 
-fn deadline() -> StallAwareInstant {
-    StallAwareInstant::now() + Duration::from_secs(30)
+fn deadline() -> StallExcludingInstant {
+    StallExcludingInstant::now() + Duration::from_secs(30)
 }
 
 async fn get_version_status(client: &KubectlClient) -> Result<u16, ProbeError> {
@@ -387,7 +387,7 @@ async fn failing_proxy_is_never_the_clusters_failure() {
     }
     let silent = LoopbackServer::start_tcp(async |_stream| std::future::pending::<()>().await).await;
     let client = fixture.client(&proxied_cluster_yaml(&format!("http://{}", silent.address), 1), "token: a");
-    let result = client.certificate_chain(None, StallAwareInstant::now() + Duration::from_millis(100)).await;
+    let result = client.certificate_chain(None, StallExcludingInstant::now() + Duration::from_millis(100)).await;
     assert!(local_error_text(result.map(|_| 0)).contains("through proxy"));
 }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use defib_transport::server_route::{KubeconfigRoute, dial_address};
@@ -29,7 +29,7 @@ pub(in crate::client) async fn connect_via_kubeconfig(
     credential: &Arc<CredentialCache>,
     route: Arc<KubeconfigRoute>,
     node: Option<SocketAddr>,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
     let auth = credential.client_auth(deadline).await?;
     let notifier = DisconnectCallback::default().new_notifier();
@@ -50,11 +50,11 @@ impl ConnectionRouting {
     pub(super) async fn connect(
         self,
         auth: TlsConfigAndAuthHeader,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
         let route = &self.route;
-        let started_at = StallAwareInstant::now();
+        let started_at = StallExcludingInstant::now();
         let mut connection = match self.node {
             Some(address) => {
                 let stream = dial_address(address, Some(route), deadline).await?;

@@ -1,4 +1,4 @@
-//! Tests the API server client against faulty loopback servers. `StallAwareInstant`'s clock stops while defib stalls.
+//! Tests the API server client against faulty loopback servers.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -122,8 +122,8 @@ impl TlsFixture {
     }
 }
 
-fn long_deadline() -> StallAwareInstant {
-    StallAwareInstant::now() + LONG_TIMEOUT
+fn long_deadline() -> StallExcludingInstant {
+    StallExcludingInstant::now() + LONG_TIMEOUT
 }
 
 fn loopback_params() -> CertificateParams {
@@ -189,7 +189,7 @@ async fn assert_live_but_not_ready(client: &ApiServerClient, timeouts: ProbeTime
 }
 
 async fn expect_failure(client: &ApiServerClient, timeout: Duration) -> ProbeFailure {
-    match client.get("/readyz", StallAwareInstant::now() + timeout).await {
+    match client.get("/readyz", StallExcludingInstant::now() + timeout).await {
         Err(ProbeError::ServerFailed(failure)) => failure,
         unexpected => panic!("not a failure: {unexpected:?}"),
     }
@@ -277,7 +277,7 @@ async fn slow_response_times_out_at_deadline() {
     };
     let fixture = TlsFixture::new();
     let (address, _) = fixture.serve(drip).await;
-    let started_at = StallAwareInstant::now();
+    let started_at = StallExcludingInstant::now();
     assert_eq!(
         expect_failure(&fixture.client(address), SHORT_TIMEOUT).await,
         ProbeFailure::Timeout(TimeoutStage::Response)
@@ -397,7 +397,7 @@ async fn unreadable_credential_is_local_error_until_fixed() {
     let response = loop {
         match client.get("/livez", long_deadline()).await {
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(_)))
-                if StallAwareInstant::now() < deadline =>
+                if StallExcludingInstant::now() < deadline =>
             {
                 tokio::task::yield_now().await
             }
@@ -509,7 +509,7 @@ async fn vip_probe_uses_new_connection_and_identifies_server() {
 async fn vip_lost_during_request_is_reported_before_deadline() {
     let fixture = TlsFixture::new();
     let address = fixture.serve_one_connection(never_respond).await;
-    let started_at = StallAwareInstant::now();
+    let started_at = StallExcludingInstant::now();
     let timeouts = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
     let outcome = probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Failed(ProbeFailure::ConnectionRefused));
@@ -602,7 +602,7 @@ async fn hung_readyz_means_not_ready_and_hung_livez_fails_at_first_response_time
 
     let (address, _) = fixture.serve(never_respond).await;
     let timeouts = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
-    let started_at = StallAwareInstant::now();
+    let started_at = StallExcludingInstant::now();
     let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT / 2);
@@ -623,7 +623,7 @@ async fn server_that_hangs_during_etcd_wait_is_reported_before_deadline() {
     let fixture = TlsFixture::new();
     let first_response = Duration::from_millis(600);
     let (address, _) = fixture.serve(serve_livez_once).await;
-    let started_at = StallAwareInstant::now();
+    let started_at = StallExcludingInstant::now();
     let timeouts = ProbeTimeouts { first_response, total: ENDLESS_TIMEOUT };
     let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
@@ -674,7 +674,7 @@ async fn retries_closed_cached_connection_but_reports_timeout() {
     let mut cached = None;
     let response = fixture
         .client(address)
-        .get_with_connection(&mut cached, "/livez", StallAwareInstant::now() + SHORT_TIMEOUT)
+        .get_with_connection(&mut cached, "/livez", StallExcludingInstant::now() + SHORT_TIMEOUT)
         .await;
     assert_eq!(response, Err(ProbeFailure::Timeout(TimeoutStage::Response).into()));
     assert!(cached.is_none());

@@ -3,14 +3,14 @@
 //! An observation uses a separate connection. A mutating call repeats the check on the connection that carries the
 //! call: behind a load balancer or at a floating address, two connections may reach different machines.
 //!
-//! COSI is Talos's resource API. A `StallAwareInstant` is a time on a clock that stops while defib itself is stalled.
+//! COSI is Talos's resource API.
 
 use std::net::IpAddr;
 use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::certificate;
 
 use super::cosi_resources::{
@@ -32,7 +32,7 @@ impl TalosClient {
     /// # Errors
     /// [`CosiReadError`].
     pub async fn machine_identity(&self, timeout: Duration) -> Result<MachineIdentity, CosiReadError> {
-        let deadline = StallAwareInstant::now() + timeout;
+        let deadline = StallExcludingInstant::now() + timeout;
         let config = self.credential.client_config(deadline).await?;
         let (channel, server_certificate) = self.connection.connect_uncached(&config, deadline).await?;
         let transport = self.transport_for_channel(channel);
@@ -84,7 +84,7 @@ impl TalosClient {
     pub(super) async fn verify_hostname(
         &self,
         transport: &TalosTransport,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<(), TalosActionError> {
         let Some(expected) = &self.expected_hostname else { return Ok(()) };
         let query = timeout_at(deadline, fetch_resource_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID)).await;

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use credential::ProxmoxCredential;
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use endpoint::ProxmoxApiEndpoint;
@@ -102,7 +102,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn version(&self, deadline: StallAwareInstant) -> Result<ProxmoxVersion, ProbeError> {
+    pub async fn version(&self, deadline: StallExcludingInstant) -> Result<ProxmoxVersion, ProbeError> {
         self.get("version", None, deadline).await
     }
 
@@ -110,7 +110,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`] for the read token. An error for the write token is part of the result.
-    pub async fn token_permissions(&self, deadline: StallAwareInstant) -> Result<TokenPermissions, ProbeError> {
+    pub async fn token_permissions(&self, deadline: StallExcludingInstant) -> Result<TokenPermissions, ProbeError> {
         let path = "access/permissions";
         let read_token = self.get(path, None, deadline).await?;
         let Some(write_credential) = &self.write_credential else {
@@ -128,7 +128,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_resources(&self, deadline: StallAwareInstant) -> Result<ProxmoxResources, ProbeError> {
+    pub async fn cluster_resources(&self, deadline: StallExcludingInstant) -> Result<ProxmoxResources, ProbeError> {
         self.get("cluster/resources", None, deadline).await
     }
 
@@ -136,7 +136,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_status(&self, deadline: StallAwareInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
+    pub async fn cluster_status(&self, deadline: StallExcludingInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let (index, response) = self.get_with_failover(&auth, "cluster/status", None, deadline).await?;
         let cluster: ProxmoxClusterStatus = response.parse_data()?;
@@ -156,7 +156,11 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`]. A status from 595 to 599 means that another host reports it as not answering.
-    pub async fn host_status(&self, host: &str, deadline: StallAwareInstant) -> Result<ProxmoxHostStatus, ProbeError> {
+    pub async fn host_status(
+        &self,
+        host: &str,
+        deadline: StallExcludingInstant,
+    ) -> Result<ProxmoxHostStatus, ProbeError> {
         self.get(&format!("nodes/{}/status", percent_encode(host)), Some(host), deadline).await
     }
 
@@ -168,7 +172,7 @@ impl ProxmoxClient {
     pub async fn vm_status(
         &self,
         vm: VmRef<'_>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<ProxmoxVmStatus>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("status/current"), Some(vm.host), deadline).await)
     }
@@ -180,7 +184,7 @@ impl ProxmoxClient {
     pub async fn vm_config(
         &self,
         vm: VmRef<'_>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("config?current=1"), Some(vm.host), deadline).await)
     }
@@ -193,7 +197,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         id: u64,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         let path = format!("nodes/{}/lxc/{id}/config?current=1", percent_encode(host));
         absent_to_none(self.get(&path, Some(host), deadline).await)
@@ -207,7 +211,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         guest_id: Option<u64>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Vec<ProxmoxTask>, ProbeError> {
         self.get(&tasks_api_path(host, guest_id), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
     }
@@ -216,7 +220,11 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// As [`ProxmoxClient::host_status`].
-    pub async fn replicating_guest_ids(&self, host: &str, deadline: StallAwareInstant) -> Result<Vec<u64>, ProbeError> {
+    pub async fn replicating_guest_ids(
+        &self,
+        host: &str,
+        deadline: StallExcludingInstant,
+    ) -> Result<Vec<u64>, ProbeError> {
         let path = format!("nodes/{}/replication", percent_encode(host));
         self.get(&path, Some(host), deadline).await.map(|wire::ReplicatingGuests(guests)| guests)
     }
@@ -228,7 +236,7 @@ impl ProxmoxClient {
     pub async fn zfs_pool_being_scanned(
         &self,
         host: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<String>, ProbeError> {
         let path = format!("nodes/{}/disks/zfs", percent_encode(host));
         let wire::ZfsPoolNames(pools) = self.get_once(&path, host, deadline).await?;
@@ -248,7 +256,7 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let endpoints = self.endpoints_by_preference(Some(host));
@@ -260,7 +268,7 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: Option<&str>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let (_, response) = self.get_with_failover(&auth, path, host, deadline).await?;
@@ -274,7 +282,7 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         path: &str,
         host: Option<&str>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<(usize, ProxmoxResponse), ProbeError> {
         let endpoints = self.endpoints_by_preference(host);
         let mut failover_error = BestErrorAcrossEndpoints::default();
@@ -313,14 +321,14 @@ impl ProxmoxClient {
 }
 
 /// Returns the deadline of one attempt when `remaining` endpoints are left, including this one.
-fn failover_attempt_deadline(deadline: StallAwareInstant, remaining: usize) -> StallAwareInstant {
+fn failover_attempt_deadline(deadline: StallExcludingInstant, remaining: usize) -> StallExcludingInstant {
     if remaining > 1 { deadline_leaving_spare_time(deadline) } else { deadline }
 }
 
 /// Returns a deadline after five eighths of the remaining time. That is 5 s of a probe's 8 s: enough for the status of
 /// a VM whose QEMU hangs, which takes 3.15 s.
-fn deadline_leaving_spare_time(deadline: StallAwareInstant) -> StallAwareInstant {
-    let now = StallAwareInstant::now();
+fn deadline_leaving_spare_time(deadline: StallExcludingInstant) -> StallExcludingInstant {
+    let now = StallExcludingInstant::now();
     now + deadline.saturating_duration_since(now) * 5 / 8
 }
 

@@ -5,7 +5,7 @@
 //! defib's token may see all guests. While the host is busy, defib also queries its background work and the CPU
 //! pressure of its busiest guests, which Proxmox VE reports since version 9.
 //!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled. A `upid` is a Proxmox task ID.
+//! A `upid` is a Proxmox task ID.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use defib_engine::observation::{
     DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeFailure, StartedHostTask, UnknownStateCause,
     VmPermissions,
 };
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
@@ -66,9 +66,9 @@ impl ProxmoxVmHandle {
     pub(super) async fn probe_host_state(
         &self,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<HypervisorHost, ProbeError> {
-        let now = StallAwareInstant::now();
+        let now = StallExcludingInstant::now();
         // Reserve the last quarter of the time for dialing the host's own address.
         let dial_deadline = deadline;
         let deadline = now + deadline.saturating_duration_since(now) * 3 / 4;
@@ -132,7 +132,7 @@ impl ProxmoxVmHandle {
         inventory: &ProxmoxClusterInventory,
         name: &str,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<DetailedHostStatus, ProbeError> {
         let driver = &self.driver;
         let hosts = || driver.host_details.lock().unwrap_or_else(PoisonError::into_inner);
@@ -147,7 +147,7 @@ impl ProxmoxVmHandle {
             if !inventory.is_host_cpu_busy(name) {
                 return Default::default();
             }
-            let deadline = deadline.min(StallAwareInstant::now() + BUSY_QUERY_TIMEOUT);
+            let deadline = deadline.min(StallExcludingInstant::now() + BUSY_QUERY_TIMEOUT);
             tokio::join!(
                 driver.guest_cpu_pressure(inventory, name, deadline),
                 driver.replication_and_scrub_tasks(name, deadline)
@@ -178,7 +178,7 @@ impl ProxmoxVmHandle {
             cpu_pressure,
             defib_location: defib_location::locate_defib_on_host(inventory, name, &identities),
         };
-        hosts().insert(name.to_owned(), (StallAwareInstant::now(), detail.clone()));
+        hosts().insert(name.to_owned(), (StallExcludingInstant::now(), detail.clone()));
         Ok(detail)
     }
 }
@@ -190,7 +190,7 @@ impl ProxmoxDriver {
         &self,
         inventory: &ProxmoxClusterInventory,
         host: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> BTreeMap<u64, f64> {
         let mut pressure = BTreeMap::new();
         for (_, guest) in busiest_guests(inventory, host).iter().filter(|(_, guest)| guest.kind == ProxmoxGuestKind::Vm)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 
 use super::ProxmoxDriver;
@@ -28,19 +28,19 @@ const BUSY_CPU_THRESHOLD: f64 = 0.8;
 /// The last inventory, or the error from fetching it.
 #[derive(Debug)]
 pub(super) struct CachedProxmoxInventory {
-    requested_at: StallAwareInstant,
-    finished_at: StallAwareInstant,
+    requested_at: StallExcludingInstant,
+    finished_at: StallExcludingInstant,
     result: Result<Arc<ProxmoxClusterInventory>, ProbeError>,
 }
 
 /// The state of a Proxmox cluster's guests and hosts at one point in time.
 #[derive(Debug)]
 pub(super) struct ProxmoxClusterInventory {
-    requested_at: StallAwareInstant,
+    requested_at: StallExcludingInstant,
     pub(super) resources: ProxmoxResources,
     pub(super) cluster_status: ProxmoxClusterStatus,
     /// The uptime that each host and guest reported, and since when it has reported the same one.
-    uptimes: BTreeMap<String, (Duration, StallAwareInstant)>,
+    uptimes: BTreeMap<String, (Duration, StallExcludingInstant)>,
 }
 
 impl ProxmoxDriver {
@@ -48,9 +48,9 @@ impl ProxmoxDriver {
     pub(super) async fn current_inventory(
         &self,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Arc<ProxmoxClusterInventory>, ProbeError> {
-        let called_at = StallAwareInstant::now();
+        let called_at = StallExcludingInstant::now();
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut last = timeout_at(deadline, self.last_inventory.lock()).await.map_err(timed_out)?;
         let ttl = if bypass_cache { BYPASS_CACHE_INVENTORY_TTL } else { INVENTORY_CACHE_TTL };
@@ -66,7 +66,7 @@ impl ProxmoxDriver {
         }
         let previous_uptimes =
             last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|inventory| inventory.uptimes.clone());
-        let requested_at = StallAwareInstant::now();
+        let requested_at = StallExcludingInstant::now();
         let (resources, cluster_status) =
             tokio::join!(self.client.cluster_resources(deadline), self.client.cluster_status(deadline));
         let result = resources.and_then(|resources| {
@@ -84,7 +84,7 @@ impl ProxmoxDriver {
         });
         *last = Some(CachedProxmoxInventory {
             requested_at,
-            finished_at: StallAwareInstant::now(),
+            finished_at: StallExcludingInstant::now(),
             result: result.clone(),
         });
         result
@@ -95,8 +95,8 @@ impl ProxmoxClusterInventory {
     pub(super) fn new(
         resources: ProxmoxResources,
         cluster_status: ProxmoxClusterStatus,
-        requested_at: StallAwareInstant,
-        previous_uptimes: &BTreeMap<String, (Duration, StallAwareInstant)>,
+        requested_at: StallExcludingInstant,
+        previous_uptimes: &BTreeMap<String, (Duration, StallExcludingInstant)>,
     ) -> ProxmoxClusterInventory {
         let hosts = resources.hosts.iter().map(|host| (host_key(&host.name), host.uptime));
         let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));

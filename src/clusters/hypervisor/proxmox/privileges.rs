@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::api::{ProxmoxClient, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
@@ -18,7 +18,7 @@ pub(super) async fn find_missing_privileges(
     settings: &defib_config::HypervisorConfig,
     vm_ids: &[u64],
 ) -> Vec<String> {
-    let Ok(permissions) = client.token_permissions(StallAwareInstant::now() + PERMISSIONS_TIMEOUT).await else {
+    let Ok(permissions) = client.token_permissions(StallExcludingInstant::now() + PERMISSIONS_TIMEOUT).await else {
         return Vec::new();
     };
     let defib_config::HypervisorConfig { name, proxmox } = settings;

@@ -4,7 +4,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_engine::observation::HostTask;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::ProxmoxDriver;
 
@@ -18,7 +18,7 @@ const ZFS_QUERY_RETRY_DELAY: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 pub(super) struct CachedZfsScan {
     /// No request is sent until then.
-    valid_until: StallAwareInstant,
+    valid_until: StallExcludingInstant,
     pool_being_scanned: Option<String>,
 }
 
@@ -27,7 +27,7 @@ impl ProxmoxDriver {
     pub(super) async fn replication_and_scrub_tasks(
         &self,
         host: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> (Vec<HostTask>, Option<String>) {
         let (replicating, pool) = tokio::join!(
             self.client.replicating_guest_ids(host, deadline),
@@ -43,24 +43,24 @@ impl ProxmoxDriver {
         (tasks, pool)
     }
 
-    async fn cached_pool_being_scanned(&self, host: &str, deadline: StallAwareInstant) -> Option<String> {
+    async fn cached_pool_being_scanned(&self, host: &str, deadline: StallExcludingInstant) -> Option<String> {
         {
             let mut scans = self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(cached) = scans.get(host)
-                && StallAwareInstant::now() < cached.valid_until
+                && StallExcludingInstant::now() < cached.valid_until
             {
                 return cached.pool_being_scanned.clone();
             }
             // Insert before the request, so that several nodes on one host cause only one request.
             let placeholder = CachedZfsScan {
-                valid_until: StallAwareInstant::now() + ZFS_QUERY_RETRY_DELAY,
+                valid_until: StallExcludingInstant::now() + ZFS_QUERY_RETRY_DELAY,
                 pool_being_scanned: None,
             };
             scans.insert(host.to_owned(), placeholder);
         }
         let pool = self.client.zfs_pool_being_scanned(host, deadline).await.ok()?;
         let scan = CachedZfsScan {
-            valid_until: StallAwareInstant::now() + ZFS_SCAN_CACHE_TTL,
+            valid_until: StallExcludingInstant::now() + ZFS_SCAN_CACHE_TTL,
             pool_being_scanned: pool.clone(),
         };
         self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner).insert(host.to_owned(), scan);

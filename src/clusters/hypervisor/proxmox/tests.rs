@@ -94,7 +94,7 @@ fn vm_handle(stub: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> Prox
         etcd_clients: Vec::new(),
     };
     let handle = ProxmoxVmHandle { driver, vm_search_criteria, cache: Mutex::default() };
-    handle.lock_cache().last_known_node_uuid = uuid.map(|uuid| (StallAwareInstant::now(), uuid.to_owned()));
+    handle.lock_cache().last_known_node_uuid = uuid.map(|uuid| (StallExcludingInstant::now(), uuid.to_owned()));
     handle
 }
 
@@ -196,7 +196,7 @@ async fn vm_is_unlisted_only_if_token_sees_every_vm() {
         let handle = vm_handle(&stub, Some(101), None);
         assert!(probe_vm(&handle, BYPASS_CACHE).await.is_err(), "a VM that was never seen is unknown, not unlisted");
         handle.lock_cache().last_detailed_status =
-            Some((StallAwareInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
+            Some((StallExcludingInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
         assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.ok().map(|vm| vm.state), state);
     }
 }
@@ -348,10 +348,10 @@ async fn finds_vm_on_renamed_host() {
     assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.unwrap().host, "pve1");
     renamed.store(true, std::sync::atomic::Ordering::Relaxed);
     let host = async || probe_vm(&handle, BYPASS_CACHE).await.map(|vm| vm.host);
-    let deadline = StallAwareInstant::now() + TIMEOUT;
+    let deadline = StallExcludingInstant::now() + TIMEOUT;
     // The inventory is cached briefly.
     while host().await != Ok("rack-a".to_owned()) {
-        assert!(StallAwareInstant::now() < deadline, "{:?}", host().await);
+        assert!(StallExcludingInstant::now() < deadline, "{:?}", host().await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -394,7 +394,7 @@ fn metric_is_stale_while_uptime_does_not_increase() {
         serde_json::from_value(sample_resources(&json!({"status": "running", "cpu": 0.5}))).unwrap()
     };
     let cpu = |elapsed_s: u64, uptime_s: u64| {
-        let since = StallAwareInstant::now();
+        let since = StallExcludingInstant::now();
         let previous = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
         let inventory = ProxmoxClusterInventory::new(
             read(),

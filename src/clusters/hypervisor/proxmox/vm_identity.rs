@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use tokio::task::JoinSet;
 
@@ -28,7 +28,7 @@ const CONFIG_REFRESH_AFTER: Duration = Duration::from_secs(10 * 60);
 /// The parts of a VM's configuration that defib uses.
 #[derive(Clone, Debug)]
 pub(super) struct VmIdentity {
-    read_at: StallAwareInstant,
+    read_at: StallExcludingInstant,
     pub(super) uuid: Option<String>,
     /// The CPU weight. `None` for the default.
     pub(super) cpu_units: Option<u64>,
@@ -44,7 +44,7 @@ impl VmIdentity {
         let uuid = config.firmware_uuid.clone();
         let cpu_units = config.cpu_units;
         let runs_defib = defib_machine.matches_guest_config(config);
-        VmIdentity { read_at: StallAwareInstant::now(), uuid, cpu_units, runs_defib }
+        VmIdentity { read_at: StallExcludingInstant::now(), uuid, cpu_units, runs_defib }
     }
 }
 
@@ -53,7 +53,7 @@ impl ProxmoxDriver {
     pub(super) async fn load_vm_identities(
         &self,
         inventory: &ProxmoxClusterInventory,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VmIdentitiesById, ProbeError> {
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut identities = timeout_at(deadline, self.vm_identities.lock()).await.map_err(timed_out)?;
@@ -85,7 +85,7 @@ impl ProxmoxDriver {
                 }
                 // The VM is migrating.
                 Ok(None) => {}
-                Err(_) if StallAwareInstant::now() < deadline => {}
+                Err(_) if StallExcludingInstant::now() < deadline => {}
                 Err(_) => break,
             }
         }
@@ -93,7 +93,7 @@ impl ProxmoxDriver {
     }
 
     /// Caches a configuration that was reread.
-    pub(super) async fn update_vm_identity(&self, id: u64, config: &ProxmoxVmConfig, deadline: StallAwareInstant) {
+    pub(super) async fn update_vm_identity(&self, id: u64, config: &ProxmoxVmConfig, deadline: StallExcludingInstant) {
         if let Ok(mut identities) = timeout_at(deadline, self.vm_identities.lock()).await {
             identities.insert(
                 id,
@@ -109,7 +109,7 @@ impl ProxmoxVmHandle {
         &self,
         inventory: &ProxmoxClusterInventory,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<u64, ProbeError> {
         let uuid = self.node_uuid(bypass_cache, deadline).await;
         let identities = self.driver.load_vm_identities(inventory, deadline).await?;
@@ -142,7 +142,7 @@ impl ProxmoxVmHandle {
         uuid: &str,
         identities: &BTreeMap<u64, VmIdentity>,
         inventory: &ProxmoxClusterInventory,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<u64, ProbeError> {
         let found: Vec<u64> = identities
             .iter()
@@ -175,7 +175,7 @@ impl ProxmoxVmHandle {
     }
 
     /// Builds the error for a VM that is missing, or that defib's token may not see.
-    async fn not_found_error(&self, description: &str, deadline: StallAwareInstant) -> ProbeError {
+    async fn not_found_error(&self, description: &str, deadline: StallExcludingInstant) -> ProbeError {
         let driver = &self.driver;
         let missing = driver
             .client
@@ -192,7 +192,7 @@ impl ProxmoxVmHandle {
     }
 
     /// Returns the node's firmware UUID, falling back to the last known one.
-    async fn node_uuid(&self, bypass_cache: bool, deadline: StallAwareInstant) -> Option<String> {
+    async fn node_uuid(&self, bypass_cache: bool, deadline: StallExcludingInstant) -> Option<String> {
         let cached = self.lock_cache().last_known_node_uuid.clone();
         if !bypass_cache
             && let Some((read_at, uuid)) = &cached
@@ -200,7 +200,7 @@ impl ProxmoxVmHandle {
         {
             return Some(uuid.clone());
         }
-        let timeout = (deadline.saturating_duration_since(StallAwareInstant::now()) / 4).min(UUID_TIMEOUT);
+        let timeout = (deadline.saturating_duration_since(StallExcludingInstant::now()) / 4).min(UUID_TIMEOUT);
         let uuid_from_talos = match &self.vm_search_criteria.talos_client {
             Some(talos) => talos.system_uuid(timeout).await.ok(),
             None => None,
@@ -210,7 +210,7 @@ impl ProxmoxVmHandle {
             None => self.uuid_from_etcd(timeout).await,
         };
         if let Some(uuid) = &current {
-            self.lock_cache().last_known_node_uuid = Some((StallAwareInstant::now(), uuid.clone()));
+            self.lock_cache().last_known_node_uuid = Some((StallExcludingInstant::now(), uuid.clone()));
         }
         current.or(cached.map(|(_, uuid)| uuid))
     }

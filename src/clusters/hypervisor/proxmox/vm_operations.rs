@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use defib_engine::action::{CONTROL_PLANE_CPU_WEIGHT, VmOperation};
 use defib_engine::interface::record::StepOutcome;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::api::{ProxmoxClient, ProxmoxVmStatus, VmCommand, VmCommandError, VmCommandStatus, VmRef};
@@ -80,7 +80,7 @@ impl VmCommandTarget<'_> {
     }
 
     async fn status(&self) -> Result<ProxmoxVmStatus, StepOutcome> {
-        self.require_present(self.client.vm_status(self.vm, StallAwareInstant::now() + self.timeout).await)
+        self.require_present(self.client.vm_status(self.vm, StallExcludingInstant::now() + self.timeout).await)
     }
 
     /// Resets only a running VM, because a paused one would stay paused afterwards.
@@ -104,7 +104,7 @@ impl VmCommandTarget<'_> {
 
     /// Raises the VM's CPU weight. The result includes the old value and the command that restores it.
     async fn raise_cpu_weight(&self) -> Result<String, StepOutcome> {
-        let config = self.client.vm_config(self.vm, StallAwareInstant::now() + self.timeout).await;
+        let config = self.client.vm_config(self.vm, StallExcludingInstant::now() + self.timeout).await;
         let id = self.vm.id;
         let config = self.require_present(config)?;
         if config.cpu_units.is_some_and(|units| units >= CONTROL_PLANE_CPU_WEIGHT) {

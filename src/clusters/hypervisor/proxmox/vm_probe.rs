@@ -4,7 +4,7 @@
 //! task's type and guest. *CPU units* are Proxmox's name for the cgroup CPU weight.
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::api::{self, ProxmoxTask, ProxmoxTaskId, ProxmoxVmConfig, ProxmoxVmStatus, VmRef};
@@ -36,7 +36,7 @@ impl ProxmoxVmHandle {
     pub(super) async fn probe_vm_state(
         &self,
         bypass_cache: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VirtualMachine, ProbeError> {
         let inventory = self.driver.current_inventory(bypass_cache, deadline).await?;
         if let Some(gone) = self.unlisted_vm(&inventory, deadline).await {
@@ -57,7 +57,7 @@ impl ProxmoxVmHandle {
     async fn unlisted_vm(
         &self,
         inventory: &ProxmoxClusterInventory,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Option<VirtualMachine> {
         let (_, last) = self.lock_cache().last_detailed_status.clone()?;
         if inventory.find_vm(last.id).is_some() {
@@ -106,7 +106,7 @@ impl ProxmoxVmHandle {
         &self,
         inventory: &ProxmoxClusterInventory,
         id: u64,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VirtualMachine, ProbeError> {
         let host_in = |inventory: &ProxmoxClusterInventory| inventory.find_vm(id).map(|guest| guest.host.clone());
         let Some(host) = host_in(inventory) else { return Err(self.no_host_error(id)) };
@@ -139,7 +139,7 @@ impl ProxmoxVmHandle {
         if vm.state == VmState::Running {
             cache.last_running_host = Some(host);
         }
-        cache.last_detailed_status = Some((StallAwareInstant::now(), vm.clone()));
+        cache.last_detailed_status = Some((StallExcludingInstant::now(), vm.clone()));
         Ok(vm)
     }
 
@@ -157,7 +157,7 @@ impl ProxmoxVmHandle {
 
     /// Returns whether defib can know what stopped the VM, which requires that its token may see all tasks of the host.
     /// A missing task is conclusive only on the host where the VM last ran.
-    async fn can_know_stop_cause(&self, vm: &VirtualMachine, deadline: StallAwareInstant) -> bool {
+    async fn can_know_stop_cause(&self, vm: &VirtualMachine, deadline: StallExcludingInstant) -> bool {
         let ran_here = self.lock_cache().last_running_host.as_ref() == Some(&vm.host);
         if vm.stopped_by == Some(VmStopInitiator::GuestOrCrash) && !ran_here {
             return false;
@@ -179,7 +179,7 @@ impl ProxmoxVmHandle {
         &self,
         id: u64,
         host: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<VmDetail>, ProbeError> {
         let client = &self.driver.client;
         let vm = VmRef { host, id };

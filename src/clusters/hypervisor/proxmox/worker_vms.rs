@@ -1,7 +1,7 @@
 //! Finds the virtual machine of a worker. Its host and state come from the cached inventory.
 
 use defib_engine::observation::WorkerVm;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::ProxmoxDriver;
 use super::api::{self, VmRef};
@@ -16,7 +16,7 @@ impl ProxmoxDriver {
         name: &str,
         uuid: Option<&str>,
         with_details: bool,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Option<WorkerVm> {
         let bypass_cache = false;
         let inventory = self.current_inventory(bypass_cache, deadline).await.ok()?;
@@ -50,7 +50,7 @@ impl ProxmoxDriver {
         inventory: &'a ProxmoxClusterInventory,
         name: &str,
         uuid: Option<&str>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Option<&'a api::ProxmoxGuest> {
         let single = |mut found: Vec<&'a api::ProxmoxGuest>| if found.len() == 1 { found.pop() } else { None };
         let identities = self.load_vm_identities(inventory, deadline).await.unwrap_or_default();

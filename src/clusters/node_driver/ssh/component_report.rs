@@ -10,7 +10,7 @@ use defib_engine::observation::{ComponentReport, ConfigSummary};
 use defib_engine::platform::Platform;
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::log_summary::NodeClock;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::{SshDriver, responses};
@@ -28,7 +28,7 @@ fn programs_on(platform: Platform) -> impl Iterator<Item = NodeProgram> {
 impl SshDriver {
     pub(super) async fn fetch_component_report(
         &self,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ComponentReport, ProbeError> {
         let output = self.query(&self.slow_query_session, "configs", deadline).await?;
         let utc_offset_ms = responses::utc_offset_ms(&output).unwrap_or(0);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use tokio::sync::Mutex;
 
@@ -55,7 +55,7 @@ impl PersistentSshSession {
     pub(super) async fn request(
         &self,
         request: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
     ) -> Result<String, ProbeError> {
         self.stream(request, deadline, connect, |_| {}).await
@@ -65,7 +65,7 @@ impl PersistentSshSession {
     pub(super) async fn stream(
         &self,
         request: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
         connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
         on_line: impl Fn(&str),
     ) -> Result<String, ProbeError> {

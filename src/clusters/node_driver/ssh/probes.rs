@@ -10,7 +10,7 @@ use defib_engine::observation::{
 use defib_engine::platform::Platform;
 use defib_engine::platform::systemd::ETCD_POD_ID;
 use defib_node_logs::parsers::{apiserver_exit_reason, fatal_line, image_pull};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::persistent_session::PersistentSshSession;
@@ -36,7 +36,7 @@ impl SshDriver {
         &self,
         session: &PersistentSshSession,
         request: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<String, ProbeError> {
         session.request(request, deadline, || self.start_session(SshRole::Reader)).await
     }
@@ -44,7 +44,7 @@ impl SshDriver {
     pub(super) async fn fetch_probe_data(
         &self,
         kind: ProbeKind,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ProbeData, ProbeError> {
         let query_state = |request| self.query(&self.fast_query_session, request, deadline);
         Ok(match kind {
@@ -83,7 +83,7 @@ impl SshDriver {
         })
     }
 
-    async fn fetch_services(&self, deadline: StallAwareInstant) -> Result<NodeServices, ProbeError> {
+    async fn fetch_services(&self, deadline: StallExcludingInstant) -> Result<NodeServices, ProbeError> {
         let output = self.query(&self.fast_query_session, "services", deadline).await?;
         let mut listed = units::parse_services(&output, self.platform)?;
         // An API server node must have its distribution's kubelet unit.
@@ -110,7 +110,7 @@ impl SshDriver {
         }
     }
 
-    async fn fetch_kubelet_log(&self, deadline: StallAwareInstant) -> Result<KubeletLog, ProbeError> {
+    async fn fetch_kubelet_log(&self, deadline: StallExcludingInstant) -> Result<KubeletLog, ProbeError> {
         let output = self.query(&self.slow_query_session, &self.kubelet_log_request(), deadline).await?;
         let last_container_exit = self.fetch_apiserver_exit(deadline).await;
         let log = KubeletLog { last_container_exit, ..responses::parse_kubelet_log(&output)? };
@@ -119,7 +119,7 @@ impl SshDriver {
     }
 
     /// Returns `None` unless the newest API server container has exited and its log is readable.
-    async fn fetch_apiserver_exit(&self, deadline: StallAwareInstant) -> Option<ContainerExit> {
+    async fn fetch_apiserver_exit(&self, deadline: StallExcludingInstant) -> Option<ContainerExit> {
         let [state_request, log_request] =
             ["last-container", "pod-log"].map(|verb| format!("{verb} {APISERVER_POD_NAME}"));
         let state = self.query(&self.slow_query_session, &state_request, deadline).await.ok()?;
@@ -132,7 +132,7 @@ impl SshDriver {
 
     /// A restarted kubelet soon removes the pod logs, so those are read first.
     pub(super) async fn fetch_evidence(&self) -> String {
-        let deadline = StallAwareInstant::now() + EVIDENCE_TIMEOUT;
+        let deadline = StallExcludingInstant::now() + EVIDENCE_TIMEOUT;
         let kubelet_log = self.kubelet_log_request();
         let requests = [
             "pod-log kube-apiserver",

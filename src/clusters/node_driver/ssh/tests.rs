@@ -38,7 +38,7 @@ async fn read(
     request: &str,
     timeout: Duration,
 ) -> Result<String, ProbeError> {
-    session.request(request, StallAwareInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
+    session.request(request, StallExcludingInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use defib_engine::observation::ProbeKind;
 use defib_engine::platform::systemd;
 use defib_node_logs::parsers::{reports_container_event, reports_kernel_fault};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::persistent_session::STUCK_REQUEST_AGE;
 use super::units::{CURL_HTTP_ERROR, CURL_TIMEOUT};
@@ -33,7 +33,7 @@ impl SshDriver {
         let session = self.fast_query_session.new_session_to_same_node();
         loop {
             let next_request = tokio::time::sleep(MIN_REQUEST_INTERVAL);
-            let deadline = StallAwareInstant::now() + STUCK_REQUEST_AGE;
+            let deadline = StallExcludingInstant::now() + STUCK_REQUEST_AGE;
             let on_line = |line: &str| parse_watch_line(line).into_iter().for_each(&on_event);
             if let Err(error) = session.stream("watch", deadline, || self.start_session(SshRole::Reader), on_line).await
             {

@@ -9,7 +9,7 @@ use defib_engine::observation::NodeProgram::{
 };
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::log_summary::NodeClock;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use crate::client::talos::TalosClient;
@@ -25,7 +25,7 @@ pub(super) async fn fetch_component_report(
     now_ms: i64,
     timeout: Duration,
 ) -> Result<ComponentReport, ProbeError> {
-    let started = StallAwareInstant::now();
+    let started = StallExcludingInstant::now();
     let has_time_left = || started.elapsed() + REQUEST_TIMEOUT < timeout;
     let mut logs = Vec::new();
     let append = |[kernel, talos]: &mut [String; 2], line: &str| {

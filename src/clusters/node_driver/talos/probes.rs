@@ -12,7 +12,7 @@ use defib_engine::observation::{
     TimeoutStage, UnknownStateCause, apiserver_runs_without_port_conflict,
 };
 use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::component_report::fetch_component_report;
@@ -57,7 +57,7 @@ async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, timeout: Durati
         ProbeKind::KernelLog => fetch_kernel_log(client, timeout).await.map(ProbeData::KernelLog),
         ProbeKind::EtcdStatus => client.etcd_status(timeout).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
         ProbeKind::EtcdReadLinearizable => {
-            let sent_at = StallAwareInstant::now();
+            let sent_at = StallExcludingInstant::now();
             client.check_etcd_quorum(timeout).await.map_err(to_etcd_error)?;
             Ok(ProbeData::EtcdRead { latency: sent_at.elapsed() })
         }
@@ -94,10 +94,10 @@ async fn fetch_kubelet_log(client: &TalosClient, timeout: Duration) -> Result<Ku
 
 async fn fetch_kernel_log(client: &TalosClient, timeout: Duration) -> Result<KernelLog, ProbeError> {
     let sent_unix_ms = current_unix_ms();
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     let parsers = client.fold_kernel_log(KernelLogParsers::push_line, timeout).await?;
     // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
-    let remaining = deadline.saturating_duration_since(StallAwareInstant::now());
+    let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
     let pods = if parsers.oom_kills.has_kills_naming_only_a_cgroup() {
         client.kube_system_containers(remaining).await?
     } else {
@@ -113,7 +113,7 @@ async fn last_apiserver_exit(
     now_unix_ms: i64,
     timeout: Duration,
 ) -> Option<(String, ContainerExit)> {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     let containers = client.kube_system_containers(timeout).await.ok()?;
     if apiserver_runs_without_port_conflict(&containers) {
         return None;
@@ -122,7 +122,7 @@ async fn last_apiserver_exit(
         containers.iter().filter(|container| container.name == APISERVER_POD_NAME && !container.is_running);
     let mut exits = Vec::new();
     for exited in exited_apiservers.take(MAX_EXITED_CONTAINERS) {
-        let remaining = deadline.saturating_duration_since(StallAwareInstant::now());
+        let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
         let log = client.container_log(exited, EXIT_LOG_LINES, remaining).await.ok();
         if let Some(log) = log
             && let Some(exit) = apiserver_exit_reason::parse_container_exit(&log, now_unix_ms)

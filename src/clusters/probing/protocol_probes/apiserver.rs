@@ -12,12 +12,11 @@
 //! No request queues behind the late response, and an unhealthy server gets one extra handshake per probe. The way in
 //! which that connection fails shows whether the machine is down, the process is down, or the process hangs.
 //!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled. `timeouts.first_response` limits the
-//! wait for any response, and `timeouts.total` limits the whole probe.
+//! `timeouts.first_response` limits the wait for any response, and `timeouts.total` limits the whole probe.
 
 use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{StallAwareInstant, sleep, sleep_until};
+use defib_system::timeout_clock::{StallExcludingInstant, sleep, sleep_until};
 use defib_transport::ProbeError;
 
 use crate::client::kubernetes::{ApiServerClient, ApiServerConnection, ApiServerResponse, PresentedCertificate};
@@ -51,7 +50,7 @@ pub(crate) fn has_readyz_timed_out(status: &ApiserverStatus) -> bool {
 }
 
 async fn fetch_version(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Result<String, ProbeError> {
-    let response = client.get("/version", StallAwareInstant::now() + timeouts.total).await?;
+    let response = client.get("/version", StallExcludingInstant::now() + timeouts.total).await?;
     if response.status == 200 { parse_version(&response.body) } else { Err(response.into_failure().into()) }
 }
 
@@ -64,7 +63,7 @@ fn parse_version(body: &str) -> Result<String, ProbeError> {
 }
 
 async fn check_health(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Result<ApiserverStatus, ProbeError> {
-    let started = StallAwareInstant::now();
+    let started = StallExcludingInstant::now();
     let first_response_deadline = started + timeouts.first_response;
     let deadline = started + timeouts.total;
     let readyz = client.get(READYZ_PATH, deadline);
@@ -79,7 +78,7 @@ async fn check_health(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Resu
         response = &mut readyz => {
             let mut status = parse_readyz(response?, started)?;
             if !status.is_ready {
-                let livez_deadline = (StallAwareInstant::now() + timeouts.first_response).min(deadline);
+                let livez_deadline = (StallExcludingInstant::now() + timeouts.first_response).min(deadline);
                 status.is_live = match client.get(LIVEZ_PATH, livez_deadline).await {
                     Ok(response) => parse_livez(response)?.is_live,
                     // The server answered a moment ago, so it is not dead. But nothing shows that it is healthy.
@@ -100,7 +99,7 @@ async fn check_health(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Resu
     let livez_failure = async {
         loop {
             sleep(timeouts.first_response).await;
-            let livez_deadline = StallAwareInstant::now() + timeouts.first_response;
+            let livez_deadline = StallExcludingInstant::now() + timeouts.first_response;
             if livez_deadline >= deadline {
                 return std::future::pending().await;
             }
@@ -135,13 +134,13 @@ async fn check_health(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Resu
 async fn request_livez(
     client: &ApiServerClient,
     second_connection: &mut Option<ApiServerConnection>,
-    livez_deadline: StallAwareInstant,
+    livez_deadline: StallExcludingInstant,
 ) -> Result<ApiserverStatus, ProbeError> {
     parse_livez(client.get_with_connection(second_connection, LIVEZ_PATH, livez_deadline).await?)
 }
 
 /// Converts a `/readyz` response. Sets `is_live` only if the server is ready.
-fn parse_readyz(response: ApiServerResponse, started: StallAwareInstant) -> Result<ApiserverStatus, ProbeError> {
+fn parse_readyz(response: ApiServerResponse, started: StallExcludingInstant) -> Result<ApiserverStatus, ProbeError> {
     let readyz_latency = started.elapsed();
     let (is_ready, response) = health_status(response)?;
     let PresentedCertificate { sha256: certificate_sha256, not_after: certificate_not_after } =

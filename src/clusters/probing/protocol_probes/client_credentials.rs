@@ -1,6 +1,4 @@
 //! Checks defib's client certificates for one cluster: their expiry, their roles, and why one is unusable.
-//!
-//! Deadlines use [`StallAwareInstant`], whose clock stops while defib itself is stalled.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,7 +7,7 @@ use std::time::Duration;
 use defib_config::NodePorts;
 use defib_engine::observation::{CredentialInfo, ProbeData, ProbeOutcome};
 use defib_engine::platform::talos;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::certificate::to_unix_ms;
 use defib_transport::credential_cache::{CredentialCache, CredentialStatus};
 
@@ -32,7 +30,7 @@ pub struct ClusterCredentials {
 
 /// Reads all credentials concurrently. A hung disk is reported as a credential problem, not as a probe failure.
 pub async fn probe_credentials(credentials: &ClusterCredentials, timeout: Duration) -> ProbeOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     let inspect = async |name: &str, cache: &Option<Arc<CredentialCache>>, port: u16| match cache {
         Some(cache) => Some(CredentialInfo {
             server_port: Some(port),

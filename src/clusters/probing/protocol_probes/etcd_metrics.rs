@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{EtcdMetrics, HistogramSample, ProbeData, ProbeFailure, ProbeOutcome};
 use defib_formats::prometheus_text::PrometheusSample;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use crate::client::metrics_scrape::EtcdMetricsClient;
 
@@ -47,7 +47,7 @@ const METRIC_NAMES: [&str; 23] = [
 pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, timeout: Duration) -> ProbeOutcome {
     let mut metrics = EtcdMetrics::default();
     let scraped = client
-        .scrape(&METRIC_NAMES, StallAwareInstant::now() + timeout, |sample| record_sample(&mut metrics, &sample))
+        .scrape(&METRIC_NAMES, StallExcludingInstant::now() + timeout, |sample| record_sample(&mut metrics, &sample))
         .await;
     match scraped {
         Err(error) => error.into(),

@@ -1,19 +1,17 @@
 //! Checks defib's own connectivity with a TCP connection to a connectivity test address outside every cluster
 //! (`canaries` in the configuration).
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeOutcome};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
 /// Connects to `address`. A refused connection counts as success, because a host sent the refusal.
 pub async fn probe_own_network(address: &SocketAddr, timeout: Duration) -> ProbeOutcome {
-    match dial(*address, StallAwareInstant::now() + timeout).await {
+    match dial(*address, StallExcludingInstant::now() + timeout).await {
         Ok(_) | Err(ProbeError::ServerFailed(ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)) => {
             ProbeOutcome::Succeeded(ProbeData::NetworkCheck)
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeOutcome, ServerCertificate, TlsServer};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::server_route::KubeconfigRoute;
 use defib_transport::{ProbeError, certificate};
 
@@ -28,7 +28,7 @@ pub struct NodeTlsEndpoints {
 
 /// Probes all servers concurrently. Returns the first failure if none presents a certificate.
 pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, timeout: Duration) -> ProbeOutcome {
-    let deadline = StallAwareInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     let fetch = |server, port| fetch_certificate(servers, server, port, deadline);
     let (apiserver, etcd, peers, talos) = tokio::join!(
         fetch(TlsServer::Apiserver, servers.apiserver_port),
@@ -55,7 +55,7 @@ async fn fetch_certificate(
     node: &NodeTlsEndpoints,
     server: TlsServer,
     port: Option<u16>,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<Option<ServerCertificate>, ProbeError> {
     let Some(port) = port else { return Ok(None) };
     let address = SocketAddr::new(node.address, port);

@@ -2,20 +2,18 @@
 //!
 //! The connection is closed immediately, without TLS: etcd logs a warning for every handshake without a client
 //! certificate, but none for a plain connection.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeOutcome, UnknownStateCause};
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::server_route::{KubeconfigRoute, dial_address};
 
 /// Returns `Unknown` for an open port, which says nothing about the health of the server behind it.
 /// `route` holds the server and proxy of the kubeconfig, if defib uses one.
 pub async fn probe_tcp_port(address: &SocketAddr, route: Option<&KubeconfigRoute>, timeout: Duration) -> ProbeOutcome {
-    match dial_address(*address, route, StallAwareInstant::now() + timeout).await {
+    match dial_address(*address, route, StallExcludingInstant::now() + timeout).await {
         Ok(_) => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),
         Err(error) => error.into(),
     }

@@ -3,11 +3,9 @@
 //! Each stage is timed separately. The certificate identifies the node that responded, because each node has its own.
 //! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile, so while the response is pending, the VIP is
 //! checked for accepting connections at its normal probe interval.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
-use defib_system::timeout_clock::{StallAwareInstant, sleep};
+use defib_system::timeout_clock::{StallExcludingInstant, sleep};
 use defib_transport::ProbeError;
 
 use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
@@ -35,20 +33,20 @@ async fn probe_vip(
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
 ) -> Result<VipStatus, ProbeError> {
-    let deadline = StallAwareInstant::now() + timeouts.total;
-    client.resolve_address(StallAwareInstant::now() + timeouts.total / 2).await;
+    let deadline = StallExcludingInstant::now() + timeouts.total;
+    client.resolve_address(StallExcludingInstant::now() + timeouts.total / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
-    let connect_deadline = || deadline.min(StallAwareInstant::now() + timeouts.first_response);
+    let connect_deadline = || deadline.min(StallExcludingInstant::now() + timeouts.first_response);
     let mut connection = client.connect(connect_deadline()).await?;
     let reached_other_apiserver = client.new_connection_reaches_other_apiserver(&connection, connect_deadline()).await;
-    let mut requested_at = StallAwareInstant::now();
+    let mut requested_at = StallExcludingInstant::now();
     let mut response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
     match &response {
         Ok(_) if reached_other_apiserver => client.mark_as_load_balancer(),
         // The address has moved to another node meanwhile.
         Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) if reached_other_apiserver => {
             connection = client.connect(connect_deadline()).await?;
-            requested_at = StallAwareInstant::now();
+            requested_at = StallExcludingInstant::now();
             response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
         }
         _ => {}
@@ -73,7 +71,7 @@ async fn request_readyz(
     connection: &mut ApiServerConnection,
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<ApiServerResponse, ProbeError> {
     tokio::select! {
         biased;
@@ -87,11 +85,11 @@ async fn wait_for_vip_loss(
     client: &ControlPlaneEndpoint,
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> ProbeFailure {
     loop {
         sleep(kind.interval()).await;
-        let connect_by = StallAwareInstant::now() + timeouts.first_response;
+        let connect_by = StallExcludingInstant::now() + timeouts.first_response;
         if connect_by >= deadline {
             return std::future::pending().await;
         }

@@ -1,6 +1,4 @@
 //! Queries one worker's Talos API, within a call budget that all workers of a cluster share.
-//!
-//! A `StallAwareInstant` is a time on a clock that stops while defib itself is stalled.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -49,9 +47,9 @@ pub(super) fn worker_query_backoff(unanswered: u32) -> Duration {
 pub(super) async fn query_worker_machine(
     talos: &TalosClient,
     node_name: &str,
-    deadline: timeout_clock::StallAwareInstant,
+    deadline: timeout_clock::StallExcludingInstant,
 ) -> Option<WorkerTalosReport> {
-    let remaining = || deadline.saturating_duration_since(timeout_clock::StallAwareInstant::now());
+    let remaining = || deadline.saturating_duration_since(timeout_clock::StallExcludingInstant::now());
     let (memory_total_bytes, memory_available_bytes) = talos.total_and_available_memory(remaining()).await.ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // Until the boot time is known, the uptime is the time since 1970, so that it does not look like a recent reboot.

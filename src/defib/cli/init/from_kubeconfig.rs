@@ -17,7 +17,7 @@ use defib_clusters::credential_setup::verification::{RBAC_PROTECTED_API_PATH, ve
 use defib_clusters::discovery::{
     DiscoveredCluster, EndpointKind, EndpointOnlyReason, ProxyKind, daemon_incompatibility_reason, render_cluster_entry,
 };
-use defib_system::timeout_clock::StallAwareInstant;
+use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::super::confirmation::{ask_to_continue, can_prompt};
 use super::super::credentials::certificate_request::{
@@ -130,7 +130,7 @@ fn require_known_nodes(cluster: &DiscoveredCluster, command_prefix: &str) -> Res
 async fn omit_unverifiable_vip(client: &KubectlClient, cluster: &mut DiscoveredCluster) {
     if cluster.endpoint.is_vip()
         && client.tls_server_name().is_some()
-        && !client.has_certificate_for_host(StallAwareInstant::now() + HANDSHAKE_TIMEOUT).await
+        && !client.has_certificate_for_host(StallExcludingInstant::now() + HANDSHAKE_TIMEOUT).await
     {
         cluster.endpoint.kind = EndpointKind::Unknown;
         print_error(&format!(

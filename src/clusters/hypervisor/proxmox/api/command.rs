@@ -6,14 +6,12 @@
 //! that result. If defib finds nothing, the result is unknown and the command may have been executed.
 //!
 //! Does not check whether the command helped. A VM may still be paused after a successful reset.
-//!
-//! Deadlines use [`StallAwareInstant`], whose clock stops while defib itself is stalled.
 
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{StallAwareInstant, sleep_until};
+use defib_system::timeout_clock::{StallExcludingInstant, sleep_until};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use hyper::Method;
@@ -122,7 +120,7 @@ impl ProxmoxClient {
         send_before: Instant,
         timeout: Duration,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        let now = StallAwareInstant::now();
+        let now = StallExcludingInstant::now();
         let deadline = now + timeout;
         let connect_deadline = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let write_credential = self
@@ -161,8 +159,8 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         send_before: Instant,
-        connect_deadline: StallAwareInstant,
-        deadline: StallAwareInstant,
+        connect_deadline: StallExcludingInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
         let (method, path, form) = command.request_parts(vm);
         let endpoints = self.endpoints_by_preference(Some(vm.host));
@@ -202,7 +200,7 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Vec<ProxmoxTaskId>, ProbeError> {
         let (_, response) =
             self.get_with_failover(auth, &tasks_api_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
@@ -220,9 +218,9 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         earlier_tasks: &[ProxmoxTaskId],
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while StallAwareInstant::now() < deadline {
+        while StallExcludingInstant::now() < deadline {
             let tasks = self.list_own_tasks(auth, vm, command, deadline).await.unwrap_or_default();
             if let Some(task) = tasks.iter().find(|task| !earlier_tasks.contains(task)) {
                 return self.await_task(auth, task, deadline).await;
@@ -237,10 +235,10 @@ impl ProxmoxClient {
         &self,
         auth: &TlsConfigAndAuthHeader,
         upid: &ProxmoxTaskId,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         let path = format!("nodes/{}/tasks/{}/status", percent_encode(&upid.host), percent_encode(&upid.to_string()));
-        while StallAwareInstant::now() < deadline {
+        while StallExcludingInstant::now() < deadline {
             let response = self.get_with_failover(auth, &path, Some(&upid.host), deadline).await;
             if let Ok(task) = response.and_then(|(_, response)| response.parse_data::<ProxmoxTask>())
                 && let Some(succeeded) = task.succeeded()
@@ -265,9 +263,9 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         cpu_units: u64,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while StallAwareInstant::now() < deadline {
+        while StallExcludingInstant::now() < deadline {
             let response =
                 self.get_with_failover(auth, &vm.api_path("config?current=1"), Some(vm.host), deadline).await;
             let config = response.and_then(|(_, response)| response.parse_data::<ProxmoxVmConfig>());
@@ -280,8 +278,8 @@ impl ProxmoxClient {
     }
 }
 
-async fn wait_for_next_poll(deadline: StallAwareInstant) {
-    sleep_until(deadline.min(StallAwareInstant::now() + TASK_POLL_INTERVAL)).await;
+async fn wait_for_next_poll(deadline: StallExcludingInstant) {
+    sleep_until(deadline.min(StallExcludingInstant::now() + TASK_POLL_INTERVAL)).await;
 }
 
 /// Returns the error for a task that failed with this exit status.

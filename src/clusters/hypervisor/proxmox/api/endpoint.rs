@@ -1,14 +1,12 @@
 //! One API endpoint: a host of the Proxmox cluster, by name or by address.
 //!
 //! An outage may include DNS, so the last resolved addresses are cached and used while the name does not resolve.
-//!
-//! `StallAwareInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use defib_transport::dns::{dial_first_reachable, resolve_host};
@@ -50,7 +48,7 @@ struct ProxmoxEndpointState {
     /// The Proxmox name of the host behind the endpoint.
     host: Option<String>,
     /// When the endpoint last failed to respond.
-    unresponsive_at: Option<StallAwareInstant>,
+    unresponsive_at: Option<StallExcludingInstant>,
 }
 
 impl ProxmoxApiEndpoint {
@@ -95,16 +93,16 @@ impl ProxmoxApiEndpoint {
         &self,
         auth: &TlsConfigAndAuthHeader,
         path: &str,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ProxmoxResponse, ProbeError> {
-        let started_at = StallAwareInstant::now();
+        let started_at = StallExcludingInstant::now();
         let request = self.build_request(auth, Method::GET, path, "")?;
         let connected = self.connect(auth, deadline).await;
         // A local error, or an already expired deadline, says nothing about the endpoint.
         match &connected {
             Ok(_) => self.lock_state().unresponsive_at = None,
             Err(ProbeError::ServerFailed(_)) if deadline > started_at => {
-                self.lock_state().unresponsive_at = Some(StallAwareInstant::now())
+                self.lock_state().unresponsive_at = Some(StallExcludingInstant::now())
             }
             Err(_) => {}
         }
@@ -145,7 +143,7 @@ impl ProxmoxApiEndpoint {
     pub(super) async fn connect(
         &self,
         auth: &TlsConfigAndAuthHeader,
-        deadline: StallAwareInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<TlsStream<TcpStream>, ProbeError> {
         let stream = dial_first_reachable(&self.resolve(deadline).await?, deadline).await?;
         let name = ServerName::try_from(self.settings.host.clone()).map_err(ProbeError::from_local_error)?;
@@ -153,8 +151,8 @@ impl ProxmoxApiEndpoint {
         handshake_queue::run_concurrency_limited_handshake(deadline, handshake, || ()).await
     }
 
-    async fn resolve(&self, deadline: StallAwareInstant) -> Result<Vec<SocketAddr>, ProbeError> {
-        let resolve_deadline = deadline.min(StallAwareInstant::now() + RESOLVE_TIMEOUT);
+    async fn resolve(&self, deadline: StallExcludingInstant) -> Result<Vec<SocketAddr>, ProbeError> {
+        let resolve_deadline = deadline.min(StallExcludingInstant::now() + RESOLVE_TIMEOUT);
         let found = timeout_at(resolve_deadline, resolve_host(&self.settings.host, self.settings.port)).await;
         let mut state = self.lock_state();
         if let Ok(Ok(found)) = found {

@@ -2,14 +2,12 @@
 //!
 //! Proxmox puts the reason for an error in the status line; the body repeats it only since PVE 8.4. After an error,
 //! Proxmox closes the connection without a TLS `close_notify`, so defib uses as much of that body as arrived.
-//!
-//! A `StallAwareInstant` is a time on a clock that stops while defib itself is stalled.
 
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::timeout_clock::{StallAwareInstant, timeout_at};
+use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::http_request::{classify_hyper_error, send_single_request};
 use http_body_util::{BodyExt, Full};
@@ -54,7 +52,7 @@ struct ProxmoxEnvelope<T> {
 pub(super) async fn send_request(
     stream: TlsStream<TcpStream>,
     request: Request<Full<Bytes>>,
-    deadline: StallAwareInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<ProxmoxResponse, ProbeError> {
     let result = timeout_at(deadline, send_single_request(stream, request, read_response)).await;
     result.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))

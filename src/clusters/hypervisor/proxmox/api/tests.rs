@@ -311,8 +311,8 @@ async fn moved_vm_is_none_and_reason_may_be_non_ascii() {
 /// Proxmox delays its answer to a wrong token by this time.
 const AUTH_FAILURE_DELAY: Duration = Duration::from_secs(3);
 
-fn deadline() -> StallAwareInstant {
-    StallAwareInstant::now() + LONG_TIMEOUT
+fn deadline() -> StallExcludingInstant {
+    StallExcludingInstant::now() + LONG_TIMEOUT
 }
 
 /// A fake Proxmox on loopback. A closure answers each request, or returns `None` to close the connection.
@@ -468,7 +468,7 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
     }
 
     let hangs = ProxmoxStub::new(|_| Some(HANG.to_owned())).await;
-    let error = hangs.client().version(StallAwareInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
+    let error = hangs.client().version(StallExcludingInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response)));
     // Accepts connections but never responds.
     let unresponsive = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
@@ -477,7 +477,7 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
         endpoints: vec![endpoint_at(unresponsive.local_addr().unwrap())],
         ..stub.config()
     };
-    let error = ProxmoxClient::new(&config).version(StallAwareInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
+    let error = ProxmoxClient::new(&config).version(StallExcludingInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
 }
 
