@@ -66,9 +66,9 @@ fn diagnose_and_repair() -> Result<(), String> {
     }
     let automatic = starts.iter().filter(|start| **start == RepairStartMode::Automatic).count();
     let summary = format!(
-        "defib ends {automatic} of the {} public outages automatically, and {} with at most one confirmation",
+        "Of {} publicly reported outages, defib resolves {automatic} automatically and {} more after one confirmation",
         listed.len(),
-        starts.len()
+        starts.len() - automatic
     );
     println!("{summary}");
     for page in ["README.md", "docs/diagnosis.md"] {
