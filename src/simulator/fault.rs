@@ -250,7 +250,7 @@ impl FaultKind {
             FaultKind::PartitionPeers => "the node is partitioned from its peers",
             FaultKind::HangVipAgent => "the VIP manager hangs",
             FaultKind::RejectCredentials => "the node rejects defib's credentials",
-            FaultKind::MachineUpgrade => "an operator upgrades the node, which stops its services and reboots it",
+            FaultKind::MachineUpgrade => "an operator upgrades the node; its services stop and it reboots",
             FaultKind::BlackholeApiserver => {
                 "a middlebox accepts defib's connections to the API server but drops the traffic"
             }

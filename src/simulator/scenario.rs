@@ -196,7 +196,7 @@ fn vip_lost() -> Scenario {
         node_count_on_first_hypervisor_host: None,
         events: vec![
             inject_at(0, kind, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
-            clear_at(300, kind, ALL_NODES, "any kube-vip instances that are still hung recover"),
+            clear_at(300, kind, ALL_NODES, "fault removed; kube-vip is responding again"),
         ],
         recovery_start_event_index: 0,
         expected_findings: &["vip-lost"],

@@ -99,8 +99,8 @@ pub(super) struct AckArgs {
     /// Node that the playbook ran on
     #[arg(long, value_name = "NODE", required_unless_present = "journal")]
     node: Option<String>,
-    /// Re-enable repairs after defib's journal was lost or restored from an older copy. defib forgets the pauses,
-    /// repair failures and rate limit counts that were lost with it
+    /// Re-enable repairs after defib's journal was lost or restored from an older copy. Pauses, repair failures and
+    /// rate limit counters from the lost entries no longer apply
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
     /// Cluster name (required if multiple clusters are configured)

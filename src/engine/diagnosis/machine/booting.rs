@@ -12,7 +12,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-booting",
     description: "Talos is booting, rebooting or upgrading the node, and etcd or the kubelet has not started yet. \
                   Also opens if Talos or SSH, etcd and the API server all refuse connections",
-    title: "the services on {node} are waiting for a boot or reboot to finish",
+    title: "{node} is still booting or rebooting",
     troubleshooting_steps: &[
         "A boot usually takes up to 2 minutes. If it takes longer, check what Talos is waiting for: `talosctl -n \
          {address} dmesg`.",
@@ -22,10 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[
-        RuleTag::RequiresNodeAccess,
-        RuleTag::PluralTitle("the services on {node} are waiting for boots or reboots to finish"),
-    ],
+    tags: &[RuleTag::RequiresNodeAccess, RuleTag::PluralTitle("{node} are still booting or rebooting")],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // A short boot needs no finding of its own.
     debounce_timing: DebounceTiming::open_after_ms(30_000),

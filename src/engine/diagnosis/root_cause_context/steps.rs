@@ -54,8 +54,8 @@ const TALOS_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}: `ta
 const STUCK_START_STEP: &str = "If the logs show peer timeouts or TLS errors, fix the peer addresses, port 2380 or \
     the certificates. For a cluster ID mismatch or damaged data, replace the member. If etcd is still loading its \
     database, wait and do not restart it.";
-const STUCK_READYZ_CHECK_STEP: &str = "Fix what the failing check waits for, such as a webhook, an aggregated API, a \
-    KMS plugin, or an object that cannot be decrypted or decoded. If a webhook blocks the start, disable the admission \
+const STUCK_READYZ_CHECK_STEP: &str = "Fix whatever is blocking the check, such as a webhook, an aggregated API, a KMS \
+    plugin, or an object that cannot be decrypted or decoded. If a webhook blocks startup, disable the admission \
     webhook plugins on one API server and remove that webhook.";
 const SERVER_ERROR_STEP: &str = "If the logs show errors from the datastore, a webhook or an aggregated API, fix that \
     dependency. If they do not show the failed requests, the error comes from a proxy or from another process on this \

@@ -88,7 +88,7 @@ fn collapsed_sections(report: &IncidentReport, incidents: &[IncidentListEntry]) 
                 }
             }
             @if !other_incidents.is_empty() {
-                @let heading = html! { "Other incidents in " (report.cluster) };
+                @let heading = html! { "Other incidents in cluster " (report.cluster) };
                 section { (collapsed_details("others", &heading, &incident_links(&other_incidents))) }
             }
         }

@@ -49,7 +49,7 @@ const GRAPHS: [(Metric, &str, MetricUnit); 8] = [
     (Metric::FsyncP99Ms, "WAL fsync p99", MetricUnit::Milliseconds),
     (Metric::CommitP99Ms, "Backend commit p99", MetricUnit::Milliseconds),
     (Metric::ReadyzLatencyMs, "API latency (/readyz)", MetricUnit::Milliseconds),
-    (Metric::RecentElections, "Elections in 15 min", MetricUnit::Count),
+    (Metric::RecentElections, "Elections per 15 min", MetricUnit::Count),
     (Metric::DbSizeBytes, "etcd database size", MetricUnit::Bytes),
     (Metric::MemoryUsagePercent, "Memory usage", MetricUnit::Percent),
     (Metric::CpuUsagePercent, "CPU usage", MetricUnit::Percent),
