@@ -309,7 +309,7 @@ groups:
       - alert: ControlPlaneMachineBooting
         expr: defib:incident{root="machine-booting"}
         annotations:
-          summary: '{{ $labels.cluster }}: the services on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are waiting for a boot or reboot to finish'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is still booting or rebooting'
           description: |-
             On Talos:
             A boot usually takes up to 2 minutes. If it takes longer, check what Talos is waiting for: `talosctl -n ADDRESS dmesg`.
