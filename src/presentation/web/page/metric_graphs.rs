@@ -47,7 +47,7 @@ pub(in super::super) enum LegendStatistic {
 
 const GRAPHS: [(Metric, &str, MetricUnit); 8] = [
     (Metric::FsyncP99Ms, "WAL fsync p99", MetricUnit::Milliseconds),
-    (Metric::CommitP99Ms, "Backend commit p99", MetricUnit::Milliseconds),
+    (Metric::CommitP99Ms, "DB commit p99", MetricUnit::Milliseconds),
     (Metric::ReadyzLatencyMs, "API latency (/readyz)", MetricUnit::Milliseconds),
     (Metric::RecentElections, "Elections per 15 min", MetricUnit::Count),
     (Metric::DbSizeBytes, "etcd database size", MetricUnit::Bytes),
