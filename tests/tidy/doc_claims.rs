@@ -43,9 +43,7 @@ fn every_path_in_the_docs_exists() -> Result<(), String> {
 #[test]
 fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
     let page = super::read_file(&super::repo_root().join("docs/repairs.md"))?;
-    for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
-        .map_err(|problems| problems.to_string())?
-    {
+    for playbook in super::load_builtin_playbooks()? {
         // `arm` is the config key that allows playbooks to run. `arm-unproven` allows those without a lab test.
         let key = if playbook.is_manual_only() {
             "| none; requires `defib recover`"
@@ -65,8 +63,7 @@ fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
 
 #[test]
 fn readme_counts_the_tested_playbooks() -> Result<(), String> {
-    let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
-        .map_err(|problems| problems.to_string())?;
+    let playbooks = super::load_builtin_playbooks()?;
     let mut tested = 0;
     let mut unproven = 0;
     for playbook in &playbooks {

@@ -22,7 +22,9 @@ mod serialized_key_stability;
 use std::path::{Path, PathBuf};
 
 use architecture::SourceFile;
+use defib_config::playbook::{BUILTIN_PLAYBOOKS, load_playbooks};
 use defib_engine::diagnosis;
+use defib_engine::playbook::Playbook;
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 
 const SAFETY_DESIGN_DOC: &str = "docs/development/safety-design.md";
@@ -34,7 +36,7 @@ fn every_engine_output_has_a_scenario() -> Result<(), String> {
     assert!(missing.is_empty(), "no scenario shows\n{}", missing.join("\n"));
     let required = scenario_coverage::required_outputs()?;
     assert!(
-        required.len() > 2 * (diagnosis::ALL_RULES.len() + defib_config::playbook::BUILTIN_PLAYBOOKS.len()),
+        required.len() > 2 * (diagnosis::ALL_RULES.len() + BUILTIN_PLAYBOOKS.len()),
         "only {} outputs are required",
         required.len()
     );
@@ -78,8 +80,7 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
 #[test]
 fn lab_tested_playbooks_name_existing_tests() -> Result<(), String> {
     let e2e_source = read_file(&repo_root().join("tests/e2e/main.rs"))?;
-    let builtin_playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
-        .map_err(|problems| problems.to_string())?;
+    let builtin_playbooks = load_builtin_playbooks()?;
     let lab_test_names: Vec<&str> = builtin_playbooks
         .iter()
         .filter_map(|playbook| match playbook.test_evidence {
@@ -183,4 +184,8 @@ fn read_rust_sources() -> Result<Vec<SourceFile>, String> {
         Ok(SourceFile { path: relative, text: read_file(path)? })
     };
     paths.iter().map(source).collect()
+}
+
+fn load_builtin_playbooks() -> Result<Vec<Playbook>, String> {
+    load_playbooks(BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())
 }

@@ -21,8 +21,7 @@ use defib_engine::time::HumanDuration;
 
 /// Returns each page's file name in `docs/reference` and its text.
 pub(crate) fn generate_pages() -> Result<Vec<(&'static str, String)>, String> {
-    let builtins = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
-        .map_err(|problems| problems.to_string())?;
+    let builtins = super::load_builtin_playbooks()?;
     Ok(vec![
         ("findings.md", build_page("Findings", write_findings)),
         ("probes.md", build_page("Probes", write_probes)),

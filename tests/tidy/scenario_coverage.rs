@@ -68,9 +68,7 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
         }
         require(format!("check {check} that blocks"), BLOCKED_LABEL, vec![format!(": {check}: ")]);
     }
-    for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
-        .map_err(|problems| problems.to_string())?
-    {
+    for playbook in super::load_builtin_playbooks()? {
         let name = &playbook.name;
         require(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
         if playbook.is_manual_only() {
