@@ -47,7 +47,8 @@ proptest! {
         }
         for (index, holder) in holders.iter().enumerate() {
             let vip = VipStatus { certificate_sha256: NODES[*holder].to_owned(), ..VipStatus::default() };
-            observe(&mut history, index as u64 * STEP_MS, ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, ProbeData::Vip(vip));
+            let target = ProbeTarget::Vip("prod".to_owned());
+            observe(&mut history, index as u64 * STEP_MS, target, ProbeKind::Vip, ProbeData::Vip(vip));
         }
         let counted = history.vip_moves_since(MonotonicTime(window_start as u64 * STEP_MS)).count();
         prop_assert_eq!(counted, count_pairs(&holders, window_start, |before, now| before != now));
