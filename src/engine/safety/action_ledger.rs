@@ -260,10 +260,13 @@ pub const INEFFECTIVE_RUN_BACKOFF: Duration = Duration::from_secs(3_600);
 pub(crate) const UNVERIFIED_DISRUPTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 impl ActionLedger {
+    fn entries_in(&self, cluster: &str) -> impl Iterator<Item = &LedgerEntry> {
+        self.entries.iter().filter(move |entry| entry.reservation.cluster == cluster)
+    }
+
     fn entries_for(&self, cluster: &str, node: &str, playbook: &str) -> impl Iterator<Item = &LedgerEntry> {
-        self.entries.iter().filter(move |LedgerEntry { reservation, .. }| {
-            reservation.cluster == cluster && reservation.node == node && reservation.playbook == playbook
-        })
+        self.entries_in(cluster)
+            .filter(move |entry| entry.reservation.node == node && entry.reservation.playbook == playbook)
     }
 
     /// How long ago a playbook's newest run on a node was reserved; `None`: there is no run that is still remembered.
@@ -499,10 +502,7 @@ impl ActionLedger {
         limits: &PlaybookLimits,
         now: ClockReading,
     ) -> Vec<PlaybookRateLimitUsage> {
-        let entries = self
-            .entries
-            .iter()
-            .filter(|entry| entry.reservation.cluster == *cluster && entry.reservation.playbook == playbook);
+        let entries = self.entries_in(cluster).filter(|entry| entry.reservation.playbook == playbook);
         let to_usage =
             |subject: FindingSubject, window: SlidingWindow, needs_ack_after_repeated_runs| PlaybookRateLimitUsage {
                 playbook: playbook.to_owned(),

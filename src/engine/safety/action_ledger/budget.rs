@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use super::{
-    ActionLedger, LedgerEntry, MAX_REPEATED_RUNS, MIN_DISRUPTION_INTERVAL, REPEATED_RUN_WINDOW, RateLimitDecision,
-    RateLimitRequest, RepairStatus, SlidingWindow, StepReservation,
+    ActionLedger, MAX_REPEATED_RUNS, MIN_DISRUPTION_INTERVAL, REPEATED_RUN_WINDOW, RateLimitDecision, RateLimitRequest,
+    RepairStatus, SlidingWindow, StepReservation,
 };
 use crate::action::{Action, ActionRiskLevel};
 use crate::reason::{MessageValue, ReasonMessage, reason};
@@ -153,10 +153,6 @@ impl ActionLedger {
             .map(|entry| entry.age.as_of(now))
             .min()?;
         remaining_wait(MIN_DISRUPTION_INTERVAL, last_disruption_age)
-    }
-
-    fn entries_in<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = &'a LedgerEntry> {
-        self.entries.iter().filter(move |entry| entry.reservation.cluster == cluster)
     }
 }
 
