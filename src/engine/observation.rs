@@ -24,6 +24,7 @@ mod node_leases;
 mod oom_kills;
 mod probe_kind;
 mod probe_samples;
+mod required_probe;
 mod tls;
 mod workers;
 
@@ -48,6 +49,7 @@ pub use probe_samples::{
     CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage,
     HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, SwapStatus,
 };
+pub use required_probe::{RequiredProbes, TargetInCluster};
 pub use tls::TlsFault;
 pub use workers::{WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm};
 

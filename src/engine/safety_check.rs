@@ -57,7 +57,7 @@ use std::time::Duration;
 
 use crate::interface::command::ManualRunOptions;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{FromProbeData, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{FromProbeData, NodeName, ProbeKind, RequiredProbes, TargetInCluster, VirtualMachine};
 use crate::platform::Disruption;
 use crate::playbook::Playbook;
 use crate::reason::{ReasonMessage, reason};
@@ -178,7 +178,7 @@ pub struct SafetyCheck {
     /// Whether the check takes a duration argument.
     pub takes_duration_argument: bool,
     /// Returns the probes that the check reads. They are repeated before a step.
-    pub required_probes: fn(&SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)>,
+    pub required_probes: for<'a> fn(&SafetyCheckContext<'a>) -> RequiredProbes<'a>,
     /// Returns the reason for passing, or the blocker.
     pub evaluate: fn(&SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker>,
 }
@@ -233,7 +233,7 @@ pub struct SafetyCheckContext<'a> {
     /// The check's duration argument, if it takes one.
     pub check_duration_argument: Duration,
     /// The probes that must be fresh ([`SafetyCheckContext::collect_required_probes`]).
-    pub required_probes: &'a [(ProbeTarget, ProbeKind)],
+    pub required_probes: &'a [(TargetInCluster<'a>, ProbeKind)],
 }
 
 /// Identifies a run in progress in messages.
@@ -244,7 +244,7 @@ pub struct OtherActiveRun<'a> {
     pub node: &'a NodeName,
 }
 
-impl SafetyCheckContext<'_> {
+impl<'a> SafetyCheckContext<'a> {
     /// Returns what the playbook's steps disrupt on this cluster's platform.
     pub fn playbook_disruption(&self) -> Disruption {
         let mut total = Disruption::default();
@@ -278,29 +278,25 @@ impl SafetyCheckContext<'_> {
     }
 
     /// Returns all nodes except the target node.
-    fn peers(&self) -> impl Iterator<Item = &NodeName> {
+    fn peers(&self) -> impl Iterator<Item = &'a NodeName> {
         self.view.nodes().iter().filter(|node| *node != self.target_node)
     }
 
-    fn probes_on(&self, node: &NodeName, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
-        kinds.iter().map(|&kind| (self.view.node_probe_target(node), kind)).collect()
+    pub(crate) fn probes_on_target(&self, kinds: &[ProbeKind]) -> RequiredProbes<'a> {
+        probes_on(self.target_node, kinds)
     }
 
-    pub(crate) fn probes_on_target(&self, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
-        self.probes_on(self.target_node, kinds)
+    fn probes_on_peers(&self, kinds: &[ProbeKind]) -> RequiredProbes<'a> {
+        self.peers().flat_map(|node| probes_on(node, kinds)).collect()
     }
 
-    fn probes_on_peers(&self, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
-        self.peers().flat_map(|node| self.probes_on(node, kinds)).collect()
-    }
-
-    fn probes_on_all_nodes(&self, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
-        let on_all_nodes = |&kind| self.view.nodes().iter().map(move |node| (self.view.node_probe_target(node), kind));
+    fn probes_on_all_nodes(&self, kinds: &[ProbeKind]) -> RequiredProbes<'a> {
+        let on_all_nodes = |&kind| self.view.nodes().iter().map(move |node| (TargetInCluster::Node(node), kind));
         kinds.iter().flat_map(on_all_nodes).collect()
     }
 
-    fn probes_on_vip(&self) -> Vec<(ProbeTarget, ProbeKind)> {
-        vec![(ProbeTarget::Vip(self.view.cluster.clone()), ProbeKind::Vip)]
+    fn probes_on_vip(&self) -> RequiredProbes<'a> {
+        vec![(TargetInCluster::Vip, ProbeKind::Vip)]
     }
 
     /// Returns the unblock condition for a check that waits on this probe: a fresh result, or a configured source if
@@ -314,14 +310,14 @@ impl SafetyCheckContext<'_> {
     }
 
     /// Returns every check with its duration argument: the mandatory ones, then the playbook's own.
-    pub fn checks(&self) -> impl Iterator<Item = (&'static SafetyCheck, Duration)> + use<'_> {
+    pub fn checks(&self) -> impl Iterator<Item = (&'static SafetyCheck, Duration)> + use<'a> {
         let mandatory = self.enabled_checks.enabled_checks().map(|check| (check, Duration::ZERO));
         let opt_in = self.playbook.required_checks.iter();
         mandatory.chain(opt_in.map(|required| (required.check, required.duration.unwrap_or_default())))
     }
 
     /// Returns the probes that must be fresh: those of the finding and of every check.
-    pub fn collect_required_probes(&self) -> Vec<(ProbeTarget, ProbeKind)> {
+    pub fn collect_required_probes(&self) -> RequiredProbes<'a> {
         let finding_probes = self.playbook.trigger.rule.required_probes(&self.view, self.target_node).into_iter();
         let check_probes = self.checks().flat_map(|(check, _)| (check.required_probes)(self));
         let mut probes: Vec<_> = finding_probes.chain(check_probes).collect();
@@ -361,8 +357,12 @@ impl SafetyCheckContext<'_> {
     }
 }
 
+fn probes_on<'a>(node: &'a NodeName, kinds: &[ProbeKind]) -> RequiredProbes<'a> {
+    kinds.iter().map(|&kind| (TargetInCluster::Node(node), kind)).collect()
+}
+
 /// For checks that read no probe.
-fn no_required_probes(_: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn no_required_probes<'a>(_: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     Vec::new()
 }
 

@@ -207,7 +207,7 @@ impl ClusterEngine {
             check_duration_argument: Duration::ZERO,
             required_probes: &[],
         };
-        let mut probes = ctx.collect_required_probes();
+        let probes = ctx.collect_required_probes();
         let mut check_results = SafetyCheckContext { required_probes: &probes, ..ctx }.evaluate_all_checks();
         if ctx.has_reserved_rate_limit {
             // A run is not blocked by its own reservation, but it is by an unresponsive journal.
@@ -217,12 +217,12 @@ impl ClusterEngine {
             });
         }
         self.add_automatic_run_blockers(&mut check_results, &ctx, playbook);
-        probes.retain(|(_, kind)| self.settings.enabled_probes.contains(kind));
+        let enabled_probes = probes.iter().filter(|(_, kind)| self.settings.enabled_probes.contains(kind));
         PlaybookEvaluation {
             playbook: Arc::clone(playbook),
             node: node.clone(),
             check_results,
-            required_probes: probes,
+            required_probes: enabled_probes.map(|(target, kind)| (target.to_probe_target(&self.id), *kind)).collect(),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::diagnosis::vip::holder_apiserver_not_ready;
 use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{JournalRecord, RunOutcome};
-use crate::observation::{ApiserverStatus, MachineMetrics, NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{ApiserverStatus, MachineMetrics, NodeName, ProbeKind, ProbeTarget, TargetInCluster};
 use crate::playbook::verification_wording;
 use crate::safety::action_ledger::RepairStatus;
 use crate::state::view::{ClusterView, ProbeLookup};
@@ -55,12 +55,13 @@ impl ClusterEngine {
             .iter()
             .flat_map(|rule| rule.required_probes(&view, &run.target_node));
         let renewal_kinds = RENEWAL_PROBE_KINDS.into_iter().filter(|_| run.playbook.renews_certificates());
-        let renewal_probes = renewal_kinds.map(|kind| (view.node_probe_target(&run.target_node), kind));
+        let renewal_probes = renewal_kinds.map(|kind| (TargetInCluster::Node(&run.target_node), kind));
         // defib stops reading the kubelet log when the container runs, which can be before the next read.
         let is_paused =
             |kind| kind == ProbeKind::KubeletLog && view.is_kubelet_log_probe_paused(&run.target_node) == Some(true);
         let is_scheduled = |kind| self.settings.enabled_probes.contains(&kind) && !is_paused(kind);
-        probes.chain(renewal_probes).filter(|(_, kind)| is_scheduled(*kind)).collect()
+        let scheduled = probes.chain(renewal_probes).filter(|(_, kind)| is_scheduled(*kind));
+        scheduled.map(|(target, kind)| (target.to_probe_target(&self.id), kind)).collect()
     }
 
     /// If the run restored its node's API server but the VIP is on another unhealthy node, returns that node and since

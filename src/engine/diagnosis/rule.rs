@@ -5,7 +5,7 @@ use super::causal_map::{Component, FailureMode};
 use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
 use crate::finding::threshold::{Threshold, ThresholdOverrides};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
-use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeKind, RequiredProbes};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -178,14 +178,14 @@ impl DiagnosisRule {
     }
 
     /// Returns the probes that the rule reads for this node: those of the node, of the cluster, or of every node.
-    pub fn required_probes(&self, view: &ClusterView<'_>, node: &NodeName) -> Vec<(ProbeTarget, ProbeKind)> {
+    pub fn required_probes<'a>(&self, view: &ClusterView<'a>, node: &'a NodeName) -> RequiredProbes<'a> {
         let nodes = match self.scope() {
             RuleScope::Node => std::slice::from_ref(node),
             RuleScope::Cluster => view.nodes(),
         };
         // The addresses that test defib's own connectivity belong to no cluster, so they have no target here.
         let probes_of =
-            |&kind: &ProbeKind| kind.targets(view.cluster, nodes).into_iter().map(move |target| (target, kind));
+            |&kind: &ProbeKind| kind.targets_in_cluster(nodes).into_iter().map(move |target| (target, kind));
         self.probe_kinds.iter().flat_map(probes_of).collect()
     }
 }

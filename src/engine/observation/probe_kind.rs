@@ -13,7 +13,7 @@ use super::{
     DefibSubsystemHealth, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog,
     LeaderElectionLeases, LifecycleStage, MachineIdentity, MachineMetrics, NewWorkloads, NodeLeases, NodeName,
     NodeServices, PodContainer, ProbeAccessRoute, ProbeTarget, ReceivedLogsSummary, ServerCertificate, SnapshotStatus,
-    VipStatus, VirtualMachine, WorkerPool,
+    TargetInCluster, VipStatus, VirtualMachine, WorkerPool,
 };
 
 /// One kind of probe.
@@ -566,12 +566,17 @@ impl ProbeKind {
 
     /// The targets of this kind in a cluster with these nodes. Connectivity test addresses belong to no cluster.
     pub fn targets(self, cluster: &ClusterId, nodes: &[NodeName]) -> Vec<ProbeTarget> {
+        self.targets_in_cluster(nodes).into_iter().map(|target| target.to_probe_target(cluster)).collect()
+    }
+
+    /// Like [`Self::targets`], with borrowed names.
+    pub(crate) fn targets_in_cluster(self, nodes: &[NodeName]) -> Vec<TargetInCluster<'_>> {
         match self.spec().scope {
             ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost => {
-                nodes.iter().map(|node| ProbeTarget::Node(cluster.clone(), node.clone())).collect()
+                nodes.iter().map(TargetInCluster::Node).collect()
             }
-            ProbeScope::Vip => vec![ProbeTarget::Vip(cluster.clone())],
-            ProbeScope::Cluster => vec![ProbeTarget::WholeCluster(cluster.clone())],
+            ProbeScope::Vip => vec![TargetInCluster::Vip],
+            ProbeScope::Cluster => vec![TargetInCluster::WholeCluster],
             ProbeScope::DefibNetwork => Vec::new(),
         }
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::action::Action;
 use crate::diagnosis::machine::kubelet_left_stopped;
-use crate::observation::{LifecycleStage, ProbeKind, ProbeTarget};
+use crate::observation::{LifecycleStage, ProbeKind, RequiredProbes};
 use crate::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety::action_ledger::{FINISH_RESTART_PLAYBOOK_PREFIX, InterruptedRestart, MAX_RATE_LIMIT_WINDOW};
@@ -50,7 +50,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
         next_playbook_on_failure: None,
         test_evidence: PlaybookTestEvidence::LabTested {
             test_name: "drill::client_disconnect",
-            test_run_summary: "10 times in every test run",
+            test_run_summary: "in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
         source_yaml: String::new(),
@@ -70,7 +70,7 @@ static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[ProbeKind::NodeServices, ProbeKind::MachineMetrics, ProbeKind::LifecycleStage])
 }
 

@@ -1,7 +1,7 @@
 //! Opt-in safety check: etcd is fully healthy. A member that is still joining as a learner does not count.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -12,7 +12,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_all_nodes(&[ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMembers])
 }
 

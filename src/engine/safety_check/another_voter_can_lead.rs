@@ -7,7 +7,7 @@ use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis;
 use crate::diagnosis::etcd::corrupt;
 use crate::finding::{FindingSubject, RuleVerdict};
-use crate::observation::{EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ClusterView;
 
@@ -27,7 +27,7 @@ pub(super) const MAX_LAG_ENTRIES: u64 = 1_000;
 /// Findings that disqualify a member as the new leader.
 const DISQUALIFYING_FINDINGS: [&str; 4] = ["etcd-slow-disk", "etcd-starved", "host-starved", "machine-memory-short"];
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     let kinds =
         [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
     ctx.probes_on_all_nodes(&kinds)

@@ -9,7 +9,8 @@ use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::tls_endpoints;
 use crate::observation::{
-    ApiserverStatus, CertificateFile, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, TlsServer, VipStatus,
+    ApiserverStatus, CertificateFile, NodeName, ProbeData, ProbeFailure, ProbeKind, RequiredProbes, TlsServer,
+    VipStatus,
 };
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
@@ -31,7 +32,7 @@ fn disrupts_apiserver_or_vip(ctx: &SafetyCheckContext<'_>) -> bool {
     disruption.stops_apiserver || disruption.releases_vip
 }
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly || !disrupts_apiserver_or_vip(ctx) {
         return Vec::new();
     }

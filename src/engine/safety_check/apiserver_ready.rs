@@ -1,7 +1,7 @@
 //! Opt-in safety check: the node's own API server is ready. The fault is then at the VIP, not on the node.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
-use crate::observation::{ApiserverStatus, ProbeKind, ProbeTarget};
+use crate::observation::{ApiserverStatus, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -14,7 +14,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const PROBE: ProbeKind = ProbeKind::Apiserver;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[PROBE])
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::certificate_file_expiring::{CA_OR_CUSTOM_CERT_RULE, describe_expiry};
-use crate::observation::{CertificateFile, EtcdStatus, MachineMetrics, ProbeKind, ProbeTarget};
+use crate::observation::{CertificateFile, EtcdStatus, MachineMetrics, ProbeKind, RequiredProbes};
 use crate::platform::Platform;
 use crate::reason::{ReasonMessage, reason};
 
@@ -27,7 +27,7 @@ const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(60);
 /// them, the next could break another.
 const URGENT_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[ProbeKind::CertificateFiles, ProbeKind::MachineMetrics])
 }
 

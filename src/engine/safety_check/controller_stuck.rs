@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::Action;
-use crate::observation::{LeaderElectionLeases, PodContainer, ProbeKind, ProbeTarget};
+use crate::observation::{LeaderElectionLeases, PodContainer, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ProbeLookup;
 
@@ -23,7 +23,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 /// Eight times the default lease duration, within which a working instance takes over.
 const MIN_TIME_WITHOUT_LEASE: Duration = Duration::from_secs(120);
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd])
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, RestartableContainer};
 use crate::diagnosis::apiserver::cannot_use_etcd;
-use crate::observation::{ApiserverStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{ApiserverStatus, NodeName, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
 use crate::state::view::ClusterView;
@@ -39,7 +39,7 @@ pub(super) fn repairs_stale_etcd_connection(ctx: &SafetyCheckContext<'_>) -> boo
         && evaluate(ctx).is_ok()
 }
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_all_nodes(&[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable])
 }
 

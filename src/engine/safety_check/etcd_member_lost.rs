@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ClusterView;
 
@@ -20,7 +20,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const PROBES: [ProbeKind; 2] = [ProbeKind::EtcdStatus, ProbeKind::EtcdMembers];
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_all_nodes(&PROBES)
 }
 

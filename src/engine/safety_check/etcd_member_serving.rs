@@ -1,7 +1,7 @@
 //! Opt-in safety check: the node's own etcd member serves reads, because the node's API server uses no other member.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -14,7 +14,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const PROBE: ProbeKind = ProbeKind::EtcdReadLinearizable;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[PROBE])
 }
 

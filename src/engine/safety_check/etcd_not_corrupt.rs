@@ -7,7 +7,7 @@
 use super::no_corruption_or_full_storage::check_no_etcd_alarm;
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::diagnosis::etcd::corrupt;
-use crate::observation::{EtcdStatus, ProbeKind, ProbeTarget};
+use crate::observation::{EtcdStatus, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -20,7 +20,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const PROBE: ProbeKind = ProbeKind::EtcdStatus;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_all_nodes(&[PROBE])
 }
 

@@ -19,7 +19,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let mut count = 0_usize;
     let mut oldest = std::time::Duration::ZERO;
     for (target, kind) in ctx.required_probes {
-        match ctx.view.lookup_probe(target, *kind) {
+        match ctx.view.lookup_probe(*target, *kind) {
             // No source is configured for this probe. The safety check that needs the probe reports this.
             ProbeLookup::NotConfigured => {}
             ProbeLookup::Fresh(observation) => {

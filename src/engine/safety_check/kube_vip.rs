@@ -7,7 +7,7 @@
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::RestartableContainer;
 use crate::interface::settings::VipProvider;
-use crate::observation::{PodContainer, ProbeKind, ProbeTarget};
+use crate::observation::{PodContainer, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static KUBE_VIP_RUNNING_CHECK: SafetyCheck = SafetyCheck {
@@ -28,7 +28,7 @@ pub(crate) static KUBE_VIP_ABSENT_CHECK: SafetyCheck = SafetyCheck {
 
 const PROBE: ProbeKind = ProbeKind::NodeContainers;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[PROBE])
 }
 

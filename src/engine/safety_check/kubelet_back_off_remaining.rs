@@ -4,7 +4,7 @@
 //! The value names in `reason!` are stable JSON keys: `asked` is the duration that the playbook requires.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{NodeServices, ProbeKind, ProbeTarget};
+use crate::observation::{NodeServices, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -16,7 +16,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog])
 }
 

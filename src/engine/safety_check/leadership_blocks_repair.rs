@@ -1,7 +1,7 @@
 //! Opt-in safety check: another playbook would run on the node if the node were not the etcd leader.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety::blocker::{LEADER_TRANSFER_CHECK_NAME, RATE_LIMIT_CHECK_NAME};
 
@@ -22,7 +22,7 @@ fn repair_contexts<'a>(ctx: SafetyCheckContext<'a>) -> impl Iterator<Item = Safe
     })
 }
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     let repair_probes = repair_contexts(*ctx).flat_map(|repair| repair.collect_required_probes());
     ctx.probes_on_all_nodes(&[ProbeKind::EtcdStatus]).into_iter().chain(repair_probes).collect()
 }

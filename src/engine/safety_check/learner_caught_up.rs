@@ -3,7 +3,7 @@
 
 use super::another_voter_can_lead::{MAX_LAG_ENTRIES, is_leader};
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{EtcdStatus, ProbeKind, ProbeTarget};
+use crate::observation::{EtcdStatus, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -15,7 +15,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_all_nodes(&[ProbeKind::EtcdStatus])
 }
 

@@ -3,7 +3,7 @@
 use super::another_voter_can_lead::is_leader;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, learner_caught_up};
 use crate::diagnosis::etcd::voter_state::proof_etcd_is_not_running;
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget, is_same_hostname};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, RequiredProbes, is_same_hostname};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ClusterView;
 
@@ -16,7 +16,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_all_nodes(&[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers, ProbeKind::NodeServices])
 }
 

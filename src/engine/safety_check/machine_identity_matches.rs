@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel};
-use crate::observation::{EtcdStatus, MachineIdentity, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{EtcdStatus, MachineIdentity, ProbeKind, RequiredProbes, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -36,7 +36,7 @@ const PROBE: ProbeKind = ProbeKind::MachineIdentity;
 /// A machine that responded at an address within this window may respond there again.
 const IDENTITY_MISMATCH_WINDOW: Duration = Duration::from_secs(5 * 60);
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Vec::new();
     }

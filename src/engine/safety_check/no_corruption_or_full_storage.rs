@@ -5,7 +5,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::{disk_full, disk_space_low};
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -20,7 +20,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::EtcdStatus;
 const ALARMS_AND_FINDINGS: [(&str, &str); 2] = [("CORRUPT", "etcd-corrupt"), ("NOSPACE", "etcd-no-space")];
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     [ctx.probes_on_all_nodes(&[PROBE]), ctx.probes_on_target(&[ProbeKind::MachineMetrics])].concat()
 }
 

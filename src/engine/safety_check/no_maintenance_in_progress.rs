@@ -20,8 +20,8 @@ use std::time::Duration;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_vm_maintenance};
 use crate::action::{Action, ActionRiskLevel, VmOperation};
 use crate::observation::{
-    LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, ProbeTarget, ServiceState,
-    VirtualMachine, VmState,
+    LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, RequiredProbes, ServiceState,
+    TargetInCluster, VirtualMachine, VmState,
 };
 use crate::reason::{ReasonMessage, reason};
 use crate::state::store::CLUSTER_API_STATE_TTL;
@@ -49,7 +49,7 @@ const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 /// After a change of etcd's member list, defib waits this long for the cluster to settle.
 const MEMBERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     let risk_level = ctx.playbook.risk_level();
     if risk_level == ActionRiskLevel::ReadOnly {
         return Vec::new();
@@ -72,11 +72,11 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 }
 
 /// Returns the given probes of one node, and its Cluster API probe.
-fn node_probes(ctx: &SafetyCheckContext<'_>, node: &NodeName, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
-    let mut probes = ctx.probes_on(node, kinds);
+fn node_probes<'a>(ctx: &SafetyCheckContext<'a>, node: &'a NodeName, kinds: &[ProbeKind]) -> RequiredProbes<'a> {
+    let mut probes = super::probes_on(node, kinds);
     // Do not delay a repair for a management cluster that is already unresponsive.
     if cluster_api_responds(ctx, node) {
-        probes.push((ctx.view.node_probe_target(node), ProbeKind::ClusterApi));
+        probes.push((TargetInCluster::Node(node), ProbeKind::ClusterApi));
     }
     probes
 }

@@ -5,7 +5,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::apiserver::is_vip_ready;
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ProbeLookup;
 
@@ -20,7 +20,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const PROBE: ProbeKind = ProbeKind::Apiserver;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     [ctx.probes_on_all_nodes(&[PROBE]), ctx.probes_on_vip()].concat()
 }
 

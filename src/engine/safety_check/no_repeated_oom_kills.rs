@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::oom_analysis::{self, ETCD_PROCESS_NAME, MIB};
-use crate::observation::{APISERVER_POD_NAME, MachineMetrics, OomKill, ProbeKind, ProbeTarget};
+use crate::observation::{APISERVER_POD_NAME, MachineMetrics, OomKill, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -33,7 +33,7 @@ const KILL_THRESHOLD: usize = 2;
 const RECENT_WINDOW: Duration = Duration::from_secs(600);
 
 /// The kernel log probe must have a recent result, even if that result is a failure.
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[PROBE])
 }
 

@@ -44,7 +44,7 @@ use crate::diagnosis::machine::{
 use crate::finding::StackLayer;
 use crate::observation::{
     CertificateFile, ContainerExit, ExitCause, HypervisorHost, NodeName, NodeServices, ProbeFailure, ProbeKind,
-    ProbeTarget, ServiceState, VirtualMachine,
+    RequiredProbes, ServiceState, VirtualMachine,
 };
 use crate::platform::Platform;
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
@@ -70,7 +70,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     let mut kinds = Vec::new();
     if ctx.playbook.steps.iter().any(causes_disk_io) {
         kinds.push(ProbeKind::KernelLog);

@@ -3,7 +3,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::cpu_starved_by_host::{self, cpu_starvation};
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -17,7 +17,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const PROBE: ProbeKind = ProbeKind::MachineMetrics;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[PROBE, ProbeKind::HypervisorVm])
 }
 

@@ -1,7 +1,7 @@
 //! Opt-in safety check: the API server container that runs belongs to another pod than the one that cannot start.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{APISERVER_POD_NAME, PodContainer, ProbeKind, ProbeTarget};
+use crate::observation::{APISERVER_POD_NAME, PodContainer, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -13,7 +13,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     [ctx.probes_on_target(&[ProbeKind::NodeContainers]), ctx.probes_on_vip()].concat()
 }
 

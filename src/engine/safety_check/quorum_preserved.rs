@@ -21,7 +21,7 @@ use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::etcd::{no_failure_tolerance, quorum_lost, voter_state};
-use crate::observation::{CertificateFile, EtcdMembers, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{CertificateFile, EtcdMembers, NodeServices, ProbeKind, RequiredProbes, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -43,7 +43,7 @@ enum VoterCount {
     Listed(usize),
 }
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     if ctx.playbook.is_read_only() || ctx.playbook.only_raises_cpu_weight() {
         return Vec::new();
     }

@@ -3,7 +3,7 @@
 //! The `NodeServices` probe tests that, because it lists the node's services over the same connection.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -14,7 +14,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[ProbeKind::NodeServices])
 }
 

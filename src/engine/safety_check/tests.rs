@@ -8,7 +8,8 @@ use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     APISERVER_POD_NAME, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog,
     LifecycleStage, MachineIdentity, MachineMetrics, NodeServices, Observation, OomKill, PodContainer,
-    ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, TimeoutStage, TlsFault, VirtualMachine, VmState,
+    ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, ProbeTarget, TimeoutStage, TlsFault, VirtualMachine,
+    VmState,
 };
 use crate::playbook::PlaybookTrigger;
 use crate::safety::action_ledger::{RepairStatus, StepReservation};
@@ -76,7 +77,7 @@ fn run_check(check: &SafetyCheck, ctx: &SafetyCheckContext<'_>) -> Result<String
 fn preflight_repeats_every_probe_a_requirement_reads() {
     let probes_of = |name: &str| -> Vec<String> {
         let check = find_opt_in_safety_check(name).unwrap();
-        let describe = |(target, kind): (ProbeTarget, ProbeKind)| {
+        let describe = |(target, kind): (TargetInCluster<'_>, ProbeKind)| {
             format!("{} {}", target.node().map_or("vip", String::as_str), kind.name())
         };
         with_cp2_context(&ObservationStore::default(), |ctx| {
@@ -153,9 +154,11 @@ fn unfixable_fault_guard_requires_logs() {
             ..reboot_playbook()
         };
         let required = |ctx: &SafetyCheckContext<'_>| {
-            (no_unfixable_fault::CHECK.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*ctx })
+            let probes =
+                (no_unfixable_fault::CHECK.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*ctx });
+            probes.into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
         };
-        with_cp2_context(&store, required).into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
+        with_cp2_context(&store, required)
     };
     let other_finding = crate::diagnosis::ALL_RULES[0];
     let apiserver = &crate::diagnosis::apiserver::down::RULE;
@@ -237,10 +240,10 @@ fn missing_source_is_reported_as_unblock_condition() {
 fn confirmation_and_availability_guards_probe_only_for_disruptive_steps() {
     let probes_of = |check: &SafetyCheck, steps: Vec<Action>| {
         let playbook = Playbook { steps, ..reboot_playbook() };
-        let required_probes =
-            |ctx: &SafetyCheckContext<'_>| (check.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*ctx });
-        let required_probes = with_cp2_context(&ObservationStore::default(), required_probes).into_iter();
-        required_probes.map(|(target, kind)| (target.node().cloned(), kind)).collect::<BTreeSet<_>>()
+        with_cp2_context(&ObservationStore::default(), |ctx| {
+            let probes = (check.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*ctx });
+            probes.into_iter().map(|(target, kind)| (target.node().cloned(), kind)).collect::<BTreeSet<_>>()
+        })
     };
     let probe = |node: &str, kind| (Some(node.to_owned()), kind);
     let confirmation_probes = probes_of(&two_sources_confirm_fault::CHECK, reboot_playbook().steps);

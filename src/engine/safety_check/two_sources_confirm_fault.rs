@@ -29,7 +29,7 @@ use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel};
 use crate::diagnosis::vip::holder_unreachable_from_defib::unresponsive_vip_holder;
 use crate::finding::StackLayer;
-use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, RequiredProbes, VirtualMachine};
 use crate::reason::{MessageValue, ReasonMessage, reason};
 use crate::safety::blocker::FAULT_CONFIRMATION_CHECK_NAME;
 use crate::state::view::ProbeLookup;
@@ -55,7 +55,7 @@ fn needs_two_sources(ctx: &SafetyCheckContext<'_>) -> bool {
     ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine || restarts_etcd_member(ctx)
 }
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     if !needs_two_sources(ctx) {
         return Vec::new();
     }

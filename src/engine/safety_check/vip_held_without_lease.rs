@@ -5,7 +5,7 @@
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::apiserver::mirror_pods::node_state_from_api;
 use crate::interface::settings::VipProvider;
-use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeKind, RequiredProbes, TargetInCluster};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -17,8 +17,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let lease = (ProbeTarget::WholeCluster(ctx.view.cluster.clone()), ProbeKind::ControlPlaneObjects);
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
+    let lease = (TargetInCluster::WholeCluster, ProbeKind::ControlPlaneObjects);
     [ctx.probes_on_all_nodes(&[ProbeKind::MachineIdentity, ProbeKind::Apiserver]), vec![lease]].concat()
 }
 

@@ -4,7 +4,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::interface::settings::VipProvider;
-use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, ServiceRole, TimeoutStage};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, RequiredProbes, ServiceRole, TimeoutStage};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ProbeLookup;
 
@@ -25,7 +25,7 @@ pub(crate) static KEEPALIVED_CHECK: SafetyCheck = SafetyCheck {
     evaluate: evaluate_keepalived,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     let on_all_nodes = ctx.probes_on_all_nodes(&[ProbeKind::MachineIdentity, ProbeKind::Apiserver]);
     [ctx.probes_on_vip(), ctx.probes_on_target(&[ProbeKind::NodeServices]), on_all_nodes].concat()
 }

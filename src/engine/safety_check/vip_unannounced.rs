@@ -2,7 +2,7 @@
 //! have missed the last failover.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -13,7 +13,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     [ctx.probes_on_all_nodes(&[ProbeKind::MachineIdentity]), ctx.probes_on_vip()].concat()
 }
 

@@ -12,7 +12,7 @@ use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::CONTROL_PLANE_CPU_WEIGHT;
 use crate::diagnosis::machine::cpu_starved_by_host::{self, CPU_PRESSURE_CLEAR_THRESHOLD};
 use crate::finding::{FindingSubject, RuleVerdict};
-use crate::observation::{ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{ProbeKind, RequiredProbes, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -27,7 +27,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     cpu_starved_by_host::RULE.required_probes(&ctx.view, ctx.target_node)
 }
 

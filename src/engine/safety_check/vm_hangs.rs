@@ -10,7 +10,7 @@
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::host::high_resource_usage;
 use crate::diagnosis::machine::cpu_starved_by_host::{self, CPU_PRESSURE_CLEAR_THRESHOLD};
-use crate::observation::{HypervisorHost, ProbeKind, ProbeTarget, VirtualMachine, VmState};
+use crate::observation::{HypervisorHost, ProbeKind, RequiredProbes, VirtualMachine, VmState};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -25,7 +25,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 const VM_PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
-fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     let etcd_probes = ctx.probes_on_all_nodes(&[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics]);
     [ctx.probes_on_target(&[VM_PROBE, ProbeKind::HypervisorHost]), etcd_probes].concat()
 }

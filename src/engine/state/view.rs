@@ -19,8 +19,8 @@ use crate::observation::{
     ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
     EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog, LifecycleStage,
     MachineMetrics, NodeName, NodeService, NodeServices, Observation, OomKill, PodStartFailure, ProbeData,
-    ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ServiceRole, SnapshotStatus, VirtualMachine, VmState,
-    WorkerPool, apiserver_runs_without_port_conflict, is_apiserver_running,
+    ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ServiceRole, SnapshotStatus, TargetInCluster, VirtualMachine,
+    VmState, WorkerPool, apiserver_runs_without_port_conflict, is_apiserver_running,
 };
 use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
@@ -109,8 +109,13 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Looks up the latest result of one probe kind for a target.
-    pub fn lookup_probe(&self, target: &ProbeTarget, kind: ProbeKind) -> ProbeLookup<'a> {
-        self.evaluate_lookup(target.node(), kind, self.observations.latest_observation(target, kind))
+    pub fn lookup_probe(&self, target: TargetInCluster<'_>, kind: ProbeKind) -> ProbeLookup<'a> {
+        let latest = match target {
+            TargetInCluster::Node(node) => self.observations.latest_by_node.get(node),
+            TargetInCluster::Vip => Some(&self.observations.latest_for_vip),
+            TargetInCluster::WholeCluster => Some(&self.observations.latest_for_cluster),
+        };
+        self.evaluate_lookup(target.node(), kind, latest.and_then(|kinds| kinds.get(&kind)))
     }
 
     /// Looks up the latest result of the request to the VIP.

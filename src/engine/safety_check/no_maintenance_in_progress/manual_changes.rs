@@ -5,12 +5,12 @@
 
 use super::{CHECK, promotes_or_removes_learner};
 use crate::interface::command::ChecksRelaxedForOperator;
-use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState};
+use crate::observation::{LifecycleStage, NodeName, NodeServices, ProbeKind, RequiredProbes, ServiceState};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety_check::{Blocker, SafetyCheckContext, UnblockCondition};
 use crate::state::view::ClusterView;
 
-pub(super) fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+pub(super) fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     if !ctx.view.uses_ssh() {
         return Vec::new();
     }
