@@ -22,6 +22,8 @@ pub(crate) mod tls_endpoints;
 pub(crate) mod vip;
 mod workers;
 
+use std::sync::LazyLock;
+
 pub use causal_map::{Component, FailureMode};
 pub use placeholders::TemplateVars;
 pub(crate) use platform_steps::observed_node_conditions;
@@ -185,7 +187,14 @@ pub const MACHINE_BOOTING_FINDING: &str = machine::booting::RULE.name;
 
 /// Looks up a rule by its public name.
 pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
-    ALL_RULES.iter().copied().find(|rule| rule.name == name)
+    // Sorted by length first, so that few comparisons read the names.
+    static SORTED_RULES: LazyLock<Vec<&DiagnosisRule>> = LazyLock::new(|| {
+        let mut rules = ALL_RULES.to_vec();
+        rules.sort_by_key(|rule| (rule.name.len(), rule.name));
+        rules
+    });
+    let index = SORTED_RULES.binary_search_by_key(&(name.len(), name), |rule| (rule.name.len(), rule.name)).ok()?;
+    SORTED_RULES.get(index).copied()
 }
 
 /// Whether the finding with this public name has [`RuleTag::PreventsObservingCluster`].

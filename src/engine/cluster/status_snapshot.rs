@@ -143,7 +143,9 @@ impl ClusterEngine {
         let uses = |playbook: &Arc<Playbook>| {
             self.past_runs.action_ledger.limit_usages(id, nodes, &playbook.name, &playbook.limits, now)
         };
-        limited.flat_map(uses).collect()
+        let usage: Vec<_> = limited.flat_map(uses).collect();
+        // The metrics are updated only if the pointer differs.
+        if *usage == *self.status.rate_limit_usage { Arc::clone(&self.status.rate_limit_usage) } else { usage.into() }
     }
 }
 

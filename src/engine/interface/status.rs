@@ -379,6 +379,9 @@ impl ClusterStatus {
     /// Returns the most severe incident. Prefers one with an outage, then one with a currently observed finding, then
     /// the one whose findings reach the highest layer, then the oldest.
     pub fn worst_incident(&self) -> Option<&Incident> {
+        if let [only] = self.open_incidents.as_slice() {
+            return Some(only);
+        }
         let severity = |incident: &Incident| {
             let findings =
                 || self.currently_occurring_findings().filter(|finding| incident.open_findings.contains(&finding.key));

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use defib_engine::finding::StackLayer;
 use defib_engine::interface::status::ClusterStatus;
+use defib_engine::reason::ReasonMessage;
 use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::safety::pause::PauseKind;
 use defib_engine::time::{ClockReading, MonotonicTime};
@@ -177,8 +178,17 @@ fn blockers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
             UnblockCondition::AtTime(_) => None,
             condition => Some(condition),
         };
-        (&plan.playbook, &plan.node, blocker.check_name, condition, without_numbers(&blocker.reason.to_string()))
+        (&plan.playbook, &plan.node, blocker.check_name, condition, ReasonWithoutNumbers(&blocker.reason))
     })
+}
+
+/// Compares the texts of reasons without their numbers. Most reasons are unchanged, and are not rendered.
+struct ReasonWithoutNumbers<'a>(&'a ReasonMessage);
+
+impl PartialEq for ReasonWithoutNumbers<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0 || without_numbers(&self.0.to_string()) == without_numbers(&other.0.to_string())
+    }
 }
 
 /// Removes each word that has a digit, such as a count or a duration.
