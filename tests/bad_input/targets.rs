@@ -212,8 +212,8 @@ fn fuzz_recording(bytes: &[u8]) {
     let mut with_checksums = Vec::new();
     for line in bytes.split(|byte| *byte == b'\n') {
         let text = line.splitn(2, |byte| *byte == b' ').nth(1).unwrap_or(line);
-        digest(&SHA256, text).as_ref().iter().take(8).for_each(|byte| write!(with_checksums, "{byte:02x}").unwrap());
-        with_checksums.push(b' ');
+        let checksum = u64::from_be_bytes(*digest(&SHA256, text).as_ref().first_chunk().unwrap());
+        write!(with_checksums, "{checksum:016x} ").unwrap();
         with_checksums.extend_from_slice(text);
         with_checksums.push(b'\n');
     }

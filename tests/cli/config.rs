@@ -73,8 +73,8 @@ fn config_path_precedence_is_flag_then_env_then_current_dir() {
     }
 }
 
-/// Parses YAML as editors do (1.2, where `off` and 02:00 are strings) and validates it against a schema. Prints one
-/// line per violation.
+/// Parses YAML as editors do (1.2, where `off` and 02:00 are strings) and validates each text against a schema.
+/// Prints one line per violation, with the index of its text.
 const VALIDATOR_SCRIPT: &str = r"
 import json, re, sys, yaml
 from jsonschema import Draft202012Validator as Validator
@@ -85,8 +85,9 @@ for tag, form, begins in [('int', r'[-+]?[0-9]+', '-+0123456789'), ('float', r'[
     Core.add_implicit_resolver('tag:yaml.org,2002:' + tag, re.compile('^(?:' + form + ')$'), list(begins))
 schema = json.load(open(sys.argv[1]))
 Validator.check_schema(schema)
-for error in Validator(schema).iter_errors(yaml.load(open(sys.argv[2]), Core)):
-    print(error.json_path, error.message)
+for index, text in enumerate(sys.argv[2:]):
+    for error in Validator(schema).iter_errors(yaml.load(text, Core)):
+        print(index, error.json_path, error.message)
 ";
 
 #[test]
@@ -96,19 +97,8 @@ fn external_validator_accepts_the_example_and_rejects_errors() {
     assert_eq!(code, 0);
     let Some(python) = defib_harness::find_python_or_skip("jsonschema, yaml") else { return };
     env.write_file("schema.json", &schema);
-    let validate = |text: &str| {
-        env.write_file("input.yaml", text);
-        let mut python = Command::new(python);
-        python
-            .args(["-c", VALIDATOR_SCRIPT])
-            .arg(env.path_in_temp_dir("schema.json"))
-            .arg(env.path_in_temp_dir("input.yaml"));
-        run_to_completion(&mut python)
-    };
     let example = read_file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/defib.example.yaml"));
-    let (code, violations, stderr) = validate(&example);
-    assert_eq!((code, violations.as_str()), (0, ""), "{stderr}");
-    for (from, to, location) in [
+    let mistakes = [
         ("\nmode: observe", "\nmode: atc", "$.mode"),
         ("\njournal:", "\njurnal:", "jurnal"),
         ("keep: 14", "keep: 0", "$.clusters[0].snapshots.keep"),
@@ -117,10 +107,15 @@ fn external_validator_accepts_the_example_and_rejects_errors() {
         ("fsync-from: 50ms, opens", "fsync-form: 50ms, opens", "fsync-form"),
         ("per-node: 3 per 24h", "per-node: seldom", "$.disruptive"),
         ("- { name: cp1, address: 192.0.2.1 }", "- { name: cp1 }", "$.clusters[0].nodes[0]"),
-    ] {
-        assert!(example.contains(from), "{from}");
-        let (_, violations, _) = validate(&example.replacen(from, to, 1));
-        assert!(violations.lines().count() >= 1 && violations.contains(location), "{to}: {violations}");
+    ];
+    let mut validator = Command::new(python);
+    validator.args(["-c", VALIDATOR_SCRIPT]).arg(env.path_in_temp_dir("schema.json"));
+    validator.args(mistakes.map(|(from, to, _)| example.replacen(from, to, 1))).arg(&example);
+    let (code, violations, stderr) = run_to_completion(&mut validator);
+    let violations_of = |index: usize| violations.lines().filter(move |line| line.starts_with(&format!("{index} ")));
+    assert_eq!((code, violations_of(mistakes.len()).next()), (0, None), "{stderr}");
+    for (index, (_, to, location)) in mistakes.into_iter().enumerate() {
+        assert!(violations_of(index).any(|line| line.contains(location)), "{to}: {violations}");
     }
 }
 

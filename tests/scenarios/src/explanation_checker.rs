@@ -65,18 +65,26 @@ struct FindingHistory {
     had_cause_in_other_component: bool,
 }
 
+impl FindingHistory {
+    /// Whether `possible_causes` must be recorded now.
+    fn is_snapshot_due(&self, now_ms: i64) -> bool {
+        self.possible_causes.is_none() && now_ms > self.onset_ms + MAX_DETECTION_LAG_MS
+    }
+}
+
 impl ExplanationChecker {
     /// Checks the next status.
     ///
     /// # Errors
     /// Returns the first contradiction.
     pub fn check(&mut self, status: &ClusterStatus) -> Result<(), ExplanationViolation> {
-        let awaits_snapshot = self.histories.values().any(|history| history.possible_causes.is_none());
-        if !awaits_snapshot && self.checked_findings == status.findings {
+        let now_ms = i64::try_from(status.evaluated_at.monotonic.0).unwrap_or(i64::MAX);
+        let is_snapshot_due = self.histories.values().any(|history| history.is_snapshot_due(now_ms));
+        if !is_snapshot_due && self.checked_findings == status.findings {
             return Ok(());
         }
         self.checked_findings.clone_from(&status.findings);
-        self.update_histories(status);
+        self.update_histories(status, now_ms);
         let result = status.currently_occurring_findings().try_for_each(|finding| self.check_finding(status, finding));
         for finding in &status.findings {
             if self.histories.get(&finding.key).is_some_and(|history| !history.had_cause_in_other_component)
@@ -92,8 +100,7 @@ impl ExplanationChecker {
         result
     }
 
-    fn update_histories(&mut self, status: &ClusterStatus) {
-        let now_ms = i64::try_from(status.evaluated_at.monotonic.0).unwrap_or(i64::MAX);
+    fn update_histories(&mut self, status: &ClusterStatus, now_ms: i64) {
         self.histories.retain(|key, history| {
             status.findings.iter().any(|finding| finding.started_at == history.started_at && finding.key == *key)
         });
@@ -104,7 +111,7 @@ impl ExplanationChecker {
                 possible_causes: None,
                 had_cause_in_other_component: false,
             });
-            if history.possible_causes.is_none() && now_ms > history.onset_ms + MAX_DETECTION_LAG_MS {
+            if history.is_snapshot_due(now_ms) {
                 let unknown = status.unevaluated_findings.iter().map(|unknown| &unknown.key);
                 let open = status.findings.iter().map(|open| &open.key);
                 history.possible_causes = Some(unknown.chain(open).chain(&status.pending_findings).cloned().collect());
