@@ -9,9 +9,11 @@ use defib_harness::{TEST_RESULTS_FILE_ENV_VAR, TestOutcome, TestResult};
 
 use crate::suite::TestSuite;
 
-/// A test that runs longer is killed and fails. The slowest tests take less than two minutes.
+/// A test that runs longer is killed and fails.
 const TEST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Most tests end within milliseconds. A longer one is polled less often.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Only the end of a test's output is kept.
 const MAX_OUTPUT_BYTES: u64 = 1024 * 1024;
 
@@ -43,7 +45,7 @@ fn wait_or_kill(mut child: Child) -> io::Result<Option<ExitStatus>> {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((started.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
     child.kill()?;
     child.wait()?;

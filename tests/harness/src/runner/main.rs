@@ -24,6 +24,8 @@ use summary::TestSummary;
 
 /// Most tests wait for a process or a timer, so more than one runs on each core.
 const JOBS_PER_CORE: usize = 3;
+/// A second test uses the cores that the first leaves idle during its sequential parts.
+const CPU_BOUND_JOBS: usize = 2;
 /// A test that passes is printed only if it takes this long.
 const SLOW_TEST_THRESHOLD: Duration = Duration::from_secs(5);
 
@@ -78,6 +80,7 @@ fn run() -> Result<TestSummary, RunnerError> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if are_timing_assertions_enabled() { 1 } else { cores * JOBS_PER_CORE };
     let mut results = run_pool(scheduled_as(SuiteScheduling::Parallel), jobs);
+    results.extend(run_pool(scheduled_as(SuiteScheduling::CpuBound), CPU_BOUND_JOBS));
     results.extend(run_pool(scheduled_as(SuiteScheduling::Exclusive), 1));
     for (suite, names) in scheduled_as(SuiteScheduling::RunsAsOneProcess) {
         println!("== {} ({})", suite.name, names.len());

@@ -24,7 +24,9 @@ pub(crate) enum SuiteTier {
 pub(crate) enum SuiteScheduling {
     /// The tests mostly wait, so several run at once, each in its own process.
     Parallel,
-    /// Each test uses all cores, so no other test runs beside it.
+    /// The tests use all cores and no real clock, so they run only beside each other.
+    CpuBound,
+    /// No other test runs beside one of these.
     Exclusive,
     /// The suite runs alone, as one process, and reports its own results.
     RunsAsOneProcess,
@@ -32,9 +34,9 @@ pub(crate) enum SuiteScheduling {
 
 /// The suites that are not [`SuiteTier::Unprivileged`] and [`SuiteScheduling::Parallel`].
 const SPECIAL_SUITES: [(&str, SuiteTier, SuiteScheduling); 7] = [
-    ("scenarios", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
-    ("cases", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
-    ("simulation", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
+    ("scenarios", SuiteTier::Unprivileged, SuiteScheduling::CpuBound),
+    ("cases", SuiteTier::Unprivileged, SuiteScheduling::CpuBound),
+    ("simulation", SuiteTier::Unprivileged, SuiteScheduling::CpuBound),
     ("proxmox", SuiteTier::Lab, SuiteScheduling::Parallel),
     ("commands", SuiteTier::Lab, SuiteScheduling::Parallel),
     ("overload", SuiteTier::Lab, SuiteScheduling::Exclusive),
