@@ -60,7 +60,7 @@ play: build-tools ## run one case file and print its events and status screen (C
 	@target/debug/defib-play "$${CASE:-}"
 
 diagnose: build-tools ## run public and generated outages and report how many defib diagnoses and ends (CASES=PATH for one file or directory)
-	@EVERY_CREDENTIAL_SET=1 $(TEST) --quiet --test cases diagnose -- --nocapture
+	@ALL_COMBINATIONS=1 $(TEST) --quiet --test cases diagnose -- --nocapture
 	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation root_causes::
 
 check: policy lint doc ## run the quick checks (format, licenses, lints, docs, unit tests, scenarios); no root or Go required

@@ -31,10 +31,14 @@ const ALL_CREDENTIALS: [&str; 3] = ["kubernetes", "etcd", "talos"];
 /// The partial sets of credentials that the README describes.
 const DEFAULT_CREDENTIAL_SETS: [&str; 4] = ["kubernetes etcd talos", "kubernetes etcd", "kubernetes", "talos"];
 
-/// Whether cases are played with this partial set of credentials. `EVERY_CREDENTIAL_SET=1` asks for all of them.
+/// Whether each case is played with every set of credentials and every unrelated fault, as in `make diagnose`.
+fn should_play_all_combinations() -> bool {
+    std::env::var_os("ALL_COMBINATIONS").is_some_and(|value| value == "1")
+}
+
+/// Whether cases are played with this partial set of credentials.
 fn should_test_credential_set(credentials: &str) -> bool {
-    DEFAULT_CREDENTIAL_SETS.contains(&credentials)
-        || std::env::var_os("EVERY_CREDENTIAL_SET").is_some_and(|value| value == "1")
+    DEFAULT_CREDENTIAL_SETS.contains(&credentials) || should_play_all_combinations()
 }
 
 /// One case file.
@@ -119,6 +123,7 @@ impl KnownFailures {
         let not_yet_failed = listed.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let not_yet_failed = not_yet_failed
             .filter(|name| name.split_once(" with ").is_none_or(|(_, set)| should_test_credential_set(set)))
+            .filter(|name| !unrelated_fault_cases::is_left_out(name))
             .map(str::to_owned);
         Ok(KnownFailures { not_yet_failed: not_yet_failed.collect(), listed, unexpected_failures: Vec::new() })
     }
@@ -231,14 +236,14 @@ fn diagnose() -> Result<(), String> {
     };
     grade_cases(&cases, &mut score, &mut known_failures)?;
     let wrong = if is_full_run {
-        let chains = causal_chains::CAUSAL_CHAIN_GENERATORS.map(|(generator, time_between_faults, cause_first)| {
-            (generator, causal_chains::generate_causal_chains(time_between_faults, cause_first))
-        });
-        for (generator, generated) in chains.into_iter().chain([(
-            unrelated_fault_cases::GENERATOR_NAME,
-            unrelated_fault_cases::generate_cases(&cases, &known_failures.listed),
-        )]) {
+        for (generator, time_between_faults, cause_first) in causal_chains::CAUSAL_CHAIN_GENERATORS {
+            let generated = causal_chains::generate_causal_chains(time_between_faults, cause_first);
             score.record_generator(generator, generated.len(), grade_generated(&generated, &mut known_failures)?);
+        }
+        let generated = unrelated_fault_cases::generate_cases(&cases, &known_failures.listed);
+        let correct = grade_generated(&generated, &mut known_failures)?;
+        if should_play_all_combinations() {
+            score.record_generator(unrelated_fault_cases::GENERATOR_NAME, generated.len(), correct);
         }
         println!("\n{score}");
         known_failures.finish()?
