@@ -51,10 +51,21 @@ fn assert_replays(recordings: &Path, action: &serde_json::Value) {
     assert_eq!(actions, std::slice::from_ref(action), "{files:?}");
 }
 
-/// Six kubelet restarts lose their gRPC client, each at a different time and in a different way.
+/// A defib process is killed during a kubelet restart. A second one must leave that kubelet stopped, and the first must
+/// start it after its own restart.
 pub(crate) fn client_disconnect(_: &E2eContext) {
+    run_client_disconnect_rounds("5", "5");
+}
+
+/// Six kubelet restarts lose their gRPC client, each at a different time and in a different way.
+pub(crate) fn every_kind_of_client_disconnect(_: &E2eContext) {
+    run_client_disconnect_rounds("1", "6");
+}
+
+fn run_client_disconnect_rounds(first: &str, last: &str) {
     let output = Command::new(defib_lab::find_defib_lab_executable().unwrap())
-        .args(["lost-caller", "--rounds", "6", "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")])
+        .args(["lost-caller", "--from-round", first, "--rounds", last])
+        .args(["--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")])
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();

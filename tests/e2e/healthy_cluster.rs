@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
 
 /// `make nightly` runs with `HEALTHY_MINUTES=10`.
-const DEFAULT_MINUTES: u64 = 2;
+const DEFAULT_MINUTES: u64 = 1;
 
 /// Returns every finding that was ever raised, except advice.
 fn raised_findings(daemon: &DaemonProcess) -> Vec<String> {

@@ -44,13 +44,22 @@ pub(crate) fn sets_up_and_diagnoses() {
         let mut daemon = setup::start_healthy_daemon(cluster);
         setup::renew_credential(cluster);
         etcd_credential::set_up(cluster);
+        install_repair_and_uninstall(cluster);
+        faults::two_nodes_powered_off(cluster);
+        assert!(daemon.terminate().success());
+    });
+}
+
+pub(crate) fn diagnoses_stopped_services() {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        setup::init_creates_read_only_credential(cluster);
+        let mut daemon = setup::start_healthy_daemon(cluster);
+        etcd_credential::set_up(cluster);
         faults::kubelet_and_containerd_stopped(cluster);
         faults::suggested_pod_commands_work(cluster);
         faults::controller_managers_crash(cluster);
         etcd_credential::await_recovery(cluster);
         faults::haproxy_or_keepalived_stopped(cluster);
-        install_repair_and_uninstall(cluster);
-        faults::two_nodes_powered_off(cluster);
         assert!(daemon.terminate().success());
     });
 }

@@ -79,9 +79,11 @@ const MOSTLY_IDLE: &[TestCase] = &[("drill::apiserver_crash_loop_back_off", dril
 /// because a safety check blocks reboots within five minutes of another machine's boot, and all machines boot when the
 /// lab starts.
 const DESTRUCTIVE: &[TestCase] = &[
-    ("drill::client_disconnect", drill::client_disconnect),
+    ("drill::every_kind_of_client_disconnect", drill::every_kind_of_client_disconnect),
     ("workers::detects_half_of_workers_lost", workers::detects_half_of_workers_lost),
     ("etcd_member_replacement::replaces_corrupt_member", etcd_member_replacement::replaces_corrupt_member),
+    ("drill::client_disconnect", drill::client_disconnect),
+    ("workers::counts_many_workers", workers::counts_many_workers),
     ("reboot::reboots_via_rpc", reboot::reboots_via_rpc),
     ("talos_client::disconnect_leaves_kubelet_stopped", talos_client::disconnect_leaves_kubelet_stopped),
     ("talos_client::reports_etcd_failures_through_talos", talos_client::reports_etcd_failures_through_talos),
@@ -138,8 +140,11 @@ const EXCLUSIVE: &[TestCase] = &[
 /// Cases that occupy the machine for minutes. `make nightly` runs them, with `--ignored`.
 const NIGHTLY: &[&str] = &[
     "drill::cpu_starvation_and_frozen_machine",
+    "drill::every_kind_of_client_disconnect",
+    "workers::detects_half_of_workers_lost",
     "defib_cpu_starvation::raises_no_false_findings",
     "etcd_snapshot::saves_copy_for_talos_restore",
+    "talos::releases_vip_and_quotes_logs",
     "talos::run_long_outage_tests",
     "repair_series::restarts_stuck_kubelet",
     "repair_series::reboots_node_with_stuck_kubelet",
@@ -149,6 +154,7 @@ const NIGHTLY: &[&str] = &[
     "repair_series::restarts_hung_kube_vip",
     "repair_series::replaces_removed_member",
     "repair_series::moves_stalling_leader",
+    "kubeadm::diagnoses_stopped_services",
     "kubeadm::diagnoses_slow_node_faults",
     "kubeadm::diagnoses_etcd_and_certificate_faults",
     "kubeadm::diagnoses_over_ssh",
@@ -190,6 +196,7 @@ const WITH_WORKERS: &[TestCase] =
 /// On real Talos nodes, which take minutes to come up. Each case has its own cluster.
 const ON_TALOS: &[TestCase] = &[
     ("talos::repairs_real_nodes", talos::repairs_real_nodes),
+    ("talos::releases_vip_and_quotes_logs", talos::releases_vip_and_quotes_logs),
     ("talos::run_long_outage_tests", talos::run_long_outage_tests),
 ];
 
@@ -197,6 +204,7 @@ const ON_TALOS: &[TestCase] = &[
 const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ("drill::oom_outage", drill::oom_outage),
     ("kubeadm::sets_up_and_diagnoses", kubeadm::sets_up_and_diagnoses),
+    ("kubeadm::diagnoses_stopped_services", kubeadm::diagnoses_stopped_services),
     ("kubeadm::diagnoses_slow_node_faults", kubeadm::diagnoses_slow_node_faults),
     ("kubeadm::diagnoses_etcd_and_certificate_faults", kubeadm::diagnoses_etcd_and_certificate_faults),
     ("kubeadm::diagnoses_over_ssh", kubeadm::diagnoses_over_ssh),
@@ -255,10 +263,10 @@ fn main() {
     let labs = LabPool::new(threads);
     let trials = [
         (MOSTLY_IDLE, CaseKind::Destructive),
+        // At the end, this long case would leave the other labs idle.
+        (ON_DISK, CaseKind::NeedsDisk),
         (READ_ONLY, CaseKind::ReadOnly),
         (DESTRUCTIVE, CaseKind::Destructive),
-        // Another lab runs the last of the other cases meanwhile.
-        (ON_DISK, CaseKind::NeedsDisk),
         // Exclusive cases come last, because labs are idle while one of them waits for its turn.
         (EXCLUSIVE, CaseKind::Exclusive),
         (WITH_WORKERS, CaseKind::NeedsWorkers),

@@ -24,6 +24,21 @@ const MAX_CALLS_PER_MINUTE: usize = 20;
 const LOG_RECEIVER_EDIT: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050\" }\nclusters:");
 
 pub(crate) fn repairs_real_nodes(e2e: &E2eContext) {
+    monitor_healthy_nodes(e2e);
+    check_worker_queries(e2e);
+    printed_commands::run_on_talos(e2e);
+    talos_client::watch_reports_exited_container(e2e);
+    playbooks::start_kubelet_with_talosconfig_only(e2e);
+}
+
+pub(crate) fn releases_vip_and_quotes_logs(e2e: &E2eContext) {
+    monitor_healthy_nodes(e2e);
+    check_vip_leaves_dead_apiserver(e2e);
+    check_log_quote_and_new_flag(e2e);
+}
+
+/// Leaves the nodes sending their logs to the defib host.
+fn monitor_healthy_nodes(e2e: &E2eContext) {
     let expected_rows = [("machine", "✓ ok"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
     let config = e2e.write_config("real-talos", &[LOG_RECEIVER_EDIT]);
     apply_log_patch(e2e, &config);
@@ -37,12 +52,6 @@ pub(crate) fn repairs_real_nodes(e2e: &E2eContext) {
             .any(|calls| calls <= MAX_CALLS_PER_MINUTE)
     });
     assert!(daemon.terminate().success());
-    check_worker_queries(e2e);
-    printed_commands::run_on_talos(e2e);
-    talos_client::watch_reports_exited_container(e2e);
-    check_vip_leaves_dead_apiserver(e2e);
-    playbooks::start_kubelet_with_talosconfig_only(e2e);
-    check_log_quote_and_new_flag(e2e);
 }
 
 /// No rule reads the controller manager's log. Leaves the controller managers broken.

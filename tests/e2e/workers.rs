@@ -85,6 +85,27 @@ impl Drop for FakeWorkers<'_> {
     }
 }
 
+/// The daemon reads all pages of the workers' leases from etcd, and a one-shot check lists the workers in the API.
+pub(crate) fn counts_many_workers(e2e: &E2eContext) {
+    let workers = FakeWorkers::new(e2e);
+    let config = e2e.write_config("count-workers", &[]);
+    let mut daemon = e2e.spawn_daemon(&config);
+    workers.renew_leases_until("registered", "all workers report", || {
+        e2e.run_status_json(&config)["workers"]["reporting"] == WORKER_COUNT
+    });
+    assert!(daemon.terminate().success());
+
+    // A one-shot check cannot see leases being renewed. It needs permission to list nodes.
+    let (_, report) = e2e.run_check_json(&config);
+    assert_eq!(report["workers"], Value::Null);
+    workers.run_kubectl("create clusterrole defib --verb=list --resource=nodes");
+    workers.run_kubectl("create clusterrolebinding defib --clusterrole=defib --user=defib");
+    wait_until("a one-time check lists the workers", TIMEOUT, || {
+        let (_, report) = e2e.run_check_json(&config);
+        report["workers"]["reporting"] == WORKER_COUNT
+    });
+}
+
 /// The workers that stop sort last in etcd. Nothing marks them NotReady here, so only their leases show the loss.
 pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
     let workers = FakeWorkers::new(e2e);
@@ -107,16 +128,6 @@ pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
     });
     assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());
-
-    // A one-shot check cannot see leases being renewed. It needs permission to list nodes.
-    let (_, report) = e2e.run_check_json(&config);
-    assert_eq!(report["workers"], Value::Null);
-    workers.run_kubectl("create clusterrole defib --verb=list --resource=nodes");
-    workers.run_kubectl("create clusterrolebinding defib --clusterrole=defib --user=defib");
-    wait_until("a one-time check lists the workers", TIMEOUT, || {
-        let (_, report) = e2e.run_check_json(&config);
-        report["workers"]["reporting"] == WORKER_COUNT
-    });
 }
 
 /// The Proxmox host starves one worker, then kills both. defib may start VMs, but never those of workers.

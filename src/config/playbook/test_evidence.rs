@@ -42,8 +42,8 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     (
         "release-vip",
         PlaybookTestEvidence::LabTested {
-            test_name: "talos::repairs_real_nodes",
-            test_run_summary: "in every `make test-lab` run, on real Talos",
+            test_name: "talos::releases_vip_and_quotes_logs",
+            test_run_summary: "in every `make nightly` run, on real Talos",
             is_tested_on_kubeadm: false,
         },
     ),

@@ -259,9 +259,12 @@ struct RepeatArgs {
 
 #[derive(Args)]
 struct ClientDisconnectDrillArgs {
-    /// Number of rounds (about 30 seconds each)
+    /// Number of the last round (about 30 seconds each)
     #[arg(long, value_name = "N", default_value_t = 10)]
     rounds: u64,
+    /// Start at this round, for example to repeat one that failed
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    from_round: u64,
     /// Path to the defib binary (defaults to DEFIB_BIN, then to the defib next to this binary)
     #[arg(long, value_name = "PATH")]
     defib: Option<PathBuf>,
@@ -521,8 +524,9 @@ fn run_repeat(args: RepeatArgs, json: bool) -> Result<ExitCode, CliError> {
 }
 
 fn run_client_disconnect(args: ClientDisconnectDrillArgs, json: bool) -> Result<ExitCode, CliError> {
-    let ClientDisconnectDrillArgs { rounds, defib, keep } = args;
-    let options = drill::ClientDisconnectOptions { round_count: rounds, defib_binary: defib, artifacts_dir: keep };
+    let ClientDisconnectDrillArgs { rounds, from_round, defib, keep } = args;
+    let options =
+        drill::ClientDisconnectOptions { rounds: from_round..=rounds, defib_binary: defib, artifacts_dir: keep };
     let result =
         drill::run_client_disconnect_drill(&options, if json { print_progress } else { |line| println!("{line}") })?;
     print_result(json, &result, &result.summary());

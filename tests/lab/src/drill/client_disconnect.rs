@@ -11,6 +11,7 @@
 //! stopped. In one of those two, defib's own restart request was lost beforehand. Every round has a fresh journal.
 //! Other drills evaluate availability.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -61,8 +62,8 @@ const RESTART_JOURNALED_TIMEOUT: Duration = Duration::from_secs(60);
 /// Options of the drill.
 #[derive(Clone, Debug)]
 pub struct ClientDisconnectOptions {
-    /// How many rounds.
-    pub round_count: u64,
+    /// The numbers of the rounds, from 1. A round's number determines its kind, node and delay.
+    pub rounds: RangeInclusive<u64>,
     /// The defib to test. See [`super::DrillOptions::defib_binary`].
     pub defib_binary: Option<PathBuf>,
     /// A directory for the timeline and the lab's logs.
@@ -159,7 +160,7 @@ fn run_rounds(
 ) -> Result<ClientDisconnectReport, DrillError> {
     let context = DrillContext::new(lab, Some(binary), std::sync::Arc::clone(timeline))?;
     let mut rounds = Vec::new();
-    for number in 1..=options.round_count {
+    for number in options.rounds.clone() {
         context.readyz_probes.wait_for_target_states(
             "every API server and the VIP to be ready",
             READY_TIMEOUT,
@@ -171,7 +172,7 @@ fn run_rounds(
             report(timeline.text().get(round_start..).unwrap_or_default());
         }
         let round = result?;
-        report(&format_round(&round, options.round_count));
+        report(&format_round(&round, *options.rounds.end()));
         let is_kubelet_stopped = round.kubelet_recovery_ms.is_none();
         rounds.push(round);
         // The round has failed, and the next round needs a healthy cluster.
@@ -179,7 +180,8 @@ fn run_rounds(
             break;
         }
     }
-    Ok(ClientDisconnectReport { has_passed: rounds.iter().all(|round| round.violations.is_empty()), rounds })
+    let has_passed = !rounds.is_empty() && rounds.iter().all(|round| round.violations.is_empty());
+    Ok(ClientDisconnectReport { has_passed, rounds })
 }
 
 /// A defib instance with its own journal and configuration.
