@@ -108,6 +108,9 @@ fn external_validator_accepts_the_example_and_rejects_errors() {
         ("per-node: 3 per 24h", "per-node: seldom", "$.disruptive"),
         ("- { name: cp1, address: 192.0.2.1 }", "- { name: cp1 }", "$.clusters[0].nodes[0]"),
     ];
+    for (from, ..) in mistakes {
+        assert!(example.contains(from), "{from}");
+    }
     let mut validator = Command::new(python);
     validator.args(["-c", VALIDATOR_SCRIPT]).arg(env.path_in_temp_dir("schema.json"));
     validator.args(mistakes.map(|(from, to, _)| example.replacen(from, to, 1))).arg(&example);

@@ -9,7 +9,7 @@ use defib_lab::{LabComponent, LabFault, LabNode};
 use serde_json::{Value, json};
 
 use crate::proxmox;
-use crate::support::{E2eContext, TestConfig, wait_until};
+use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
 
 /// A lease must stall for 45 s, is read every 10 s, and the finding waits for 15 s; plus a margin for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -85,14 +85,22 @@ impl Drop for FakeWorkers<'_> {
     }
 }
 
+fn all_workers_report(e2e: &E2eContext, config: &TestConfig) -> bool {
+    e2e.run_status_json(config)["workers"]["reporting"] == WORKER_COUNT
+}
+
+/// Creates the workers and starts a daemon. Returns when the daemon has seen every lease being renewed.
+fn monitor_fake_workers<'a>(e2e: &'a E2eContext, config_name: &str) -> (FakeWorkers<'a>, TestConfig, DaemonProcess) {
+    let workers = FakeWorkers::new(e2e);
+    let config = e2e.write_config(config_name, &[]);
+    let daemon = e2e.spawn_daemon(&config);
+    workers.renew_leases_until("registered", "all workers report", || all_workers_report(e2e, &config));
+    (workers, config, daemon)
+}
+
 /// The daemon reads all pages of the workers' leases from etcd, and a one-shot check lists the workers in the API.
 pub(crate) fn counts_many_workers(e2e: &E2eContext) {
-    let workers = FakeWorkers::new(e2e);
-    let config = e2e.write_config("count-workers", &[]);
-    let mut daemon = e2e.spawn_daemon(&config);
-    workers.renew_leases_until("registered", "all workers report", || {
-        e2e.run_status_json(&config)["workers"]["reporting"] == WORKER_COUNT
-    });
+    let (workers, config, mut daemon) = monitor_fake_workers(e2e, "count-workers");
     assert!(daemon.terminate().success());
 
     // A one-shot check cannot see leases being renewed. It needs permission to list nodes.
@@ -108,11 +116,7 @@ pub(crate) fn counts_many_workers(e2e: &E2eContext) {
 
 /// The workers that stop sort last in etcd. Nothing marks them NotReady here, so only their leases show the loss.
 pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
-    let workers = FakeWorkers::new(e2e);
-    let config = e2e.write_config("many-workers", &[]);
-    let mut daemon = e2e.spawn_daemon(&config);
-    let reporting = |count: u64| e2e.run_status_json(&config)["workers"]["reporting"] == count;
-    workers.renew_leases_until("registered", "all workers report", || reporting(WORKER_COUNT));
+    let (workers, config, mut daemon) = monitor_fake_workers(e2e, "many-workers");
     let nodes_lost_evidence = || finding_evidence(e2e, &config, "nodes-lost");
     workers.renew_leases_until("registered=first", "half are lost", || nodes_lost_evidence().starts_with("100 of 200"));
     let names = "many-101, many-102, many-103, many-104, many-105 and 95 more";
@@ -124,7 +128,7 @@ pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
         )
     );
     workers.renew_leases_until("registered", "all are back", || {
-        reporting(WORKER_COUNT) && nodes_lost_evidence().is_empty()
+        all_workers_report(e2e, &config) && nodes_lost_evidence().is_empty()
     });
     assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());

@@ -110,12 +110,11 @@ impl<'a> ClusterView<'a> {
 
     /// Looks up the latest result of one probe kind for a target.
     pub fn lookup_probe(&self, target: TargetInCluster<'_>, kind: ProbeKind) -> ProbeLookup<'a> {
-        let latest = match target {
-            TargetInCluster::Node(node) => self.observations.latest_by_node.get(node),
-            TargetInCluster::Vip => Some(&self.observations.latest_for_vip),
-            TargetInCluster::WholeCluster => Some(&self.observations.latest_for_cluster),
-        };
-        self.evaluate_lookup(target.node(), kind, latest.and_then(|kinds| kinds.get(&kind)))
+        match target {
+            TargetInCluster::Node(node) => self.lookup_node_probe(node, kind),
+            TargetInCluster::Vip => self.lookup_vip_probe(),
+            TargetInCluster::WholeCluster => self.lookup_cluster_probe(kind),
+        }
     }
 
     /// Looks up the latest result of the request to the VIP.

@@ -525,6 +525,9 @@ fn run_repeat(args: RepeatArgs, json: bool) -> Result<ExitCode, CliError> {
 
 fn run_client_disconnect(args: ClientDisconnectDrillArgs, json: bool) -> Result<ExitCode, CliError> {
     let ClientDisconnectDrillArgs { rounds, from_round, defib, keep } = args;
+    if from_round > rounds {
+        clap::Error::raw(clap::error::ErrorKind::ValueValidation, "--from-round must not exceed --rounds\n").exit();
+    }
     let options =
         drill::ClientDisconnectOptions { rounds: from_round..=rounds, defib_binary: defib, artifacts_dir: keep };
     let result =
