@@ -115,8 +115,9 @@ impl PlaybookWithSource {
     }
 }
 
+/// Returns whether the playbook is built in, or is an unmodified copy from this or an earlier release.
 fn is_builtin(playbook: &Playbook) -> bool {
-    builtin_playbook_yaml(&playbook.name) == Some(&playbook.source_yaml)
+    test_evidence::is_unmodified_builtin(&playbook.name, &playbook.source_yaml)
 }
 
 /// Loads the built-in playbooks (name, text) and those in the directory. A file replaces the built-in playbook of the

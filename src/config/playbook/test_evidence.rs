@@ -27,7 +27,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "restart-kubelet",
         PlaybookTestEvidence::LabTested {
             test_name: "drill::apiserver_crash_loop_back_off",
-            test_run_summary: "in every `make test-lab` run; passed 10 consecutive runs",
+            test_run_summary: "on real components, in every `make test-lab` run; passed 10 consecutive runs",
             is_tested_on_kubeadm: true,
         },
     ),
@@ -35,7 +35,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "restart-apiserver",
         PlaybookTestEvidence::LabTested {
             test_name: "playbooks::restarts_hung_apiserver",
-            test_run_summary: "in every `make test-lab` run",
+            test_run_summary: "on real components, in every `make test-lab` run",
             is_tested_on_kubeadm: true,
         },
     ),
@@ -43,7 +43,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "release-vip",
         PlaybookTestEvidence::LabTested {
             test_name: "talos::releases_vip_and_quotes_logs",
-            test_run_summary: "in every `make nightly` run, on real Talos",
+            test_run_summary: "on a real Talos cluster, in every `make nightly` run",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -51,7 +51,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "reclaim-space",
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_quota::reclaims_space",
-            test_run_summary: "in every `make test-lab` run",
+            test_run_summary: "on real components, in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -59,7 +59,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "replace-corrupt-member",
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_member_replacement::replaces_corrupt_member",
-            test_run_summary: "in every `make test-lab` run",
+            test_run_summary: "on real components, in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -91,7 +91,8 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         "reset-frozen-vm",
         PlaybookTestEvidence::LabTested {
             test_name: "drill::cpu_starvation_and_frozen_machine",
-            test_run_summary: "in every `make nightly` run, with a mock Proxmox VE API; passed 10 consecutive runs",
+            test_run_summary: "on real components except for a mock Proxmox VE API, in every `make nightly` run; \
+                               passed 10 consecutive runs",
             is_tested_on_kubeadm: false,
         },
     ),
@@ -120,7 +121,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
 const fn tested_with_mock_talos(test_name: &'static str) -> PlaybookTestEvidence {
     PlaybookTestEvidence::LabTested {
         test_name,
-        test_run_summary: "in every `make nightly` run, with a mock Talos API",
+        test_run_summary: "on real components except for a mock Talos API, in every `make nightly` run",
         is_tested_on_kubeadm: false,
     }
 }
@@ -128,28 +129,33 @@ const fn tested_with_mock_talos(test_name: &'static str) -> PlaybookTestEvidence
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {
     PlaybookTestEvidence::LabTested {
         test_name,
-        test_run_summary: "in every `make nightly` run, on a real kubeadm cluster",
+        test_run_summary: "on a real kubeadm cluster, in every `make nightly` run",
         is_tested_on_kubeadm: true,
     }
 }
 
 /// In these tests the nodes' real components run in process groups, not in VMs.
-const TEST_RUN_SUMMARY_MOCK_PROXMOX: &str = "in every `make test-lab` run, with a mock Proxmox VE API";
+const TEST_RUN_SUMMARY_MOCK_PROXMOX: &str =
+    "on real components except for a mock Proxmox VE API, in every `make test-lab` run";
 
 /// Returns the lab test evidence if `text` matches the built-in playbook, ignoring comments.
 pub(super) fn find_playbook_test_evidence(playbook: &Playbook, text: &str) -> PlaybookTestEvidence {
     let name = playbook.name.as_str();
     let lab_evidence =
         LAB_TESTED_PLAYBOOKS.iter().find(|(tested_name, _)| *tested_name == name).map(|(_, evidence)| *evidence);
-    let is_copy_of = |original: &str| normalized_tokens(original).eq(normalized_tokens(text));
-    let is_unmodified = builtin_playbook_yaml(name).is_some_and(|builtin| {
-        let mut changes = CHANGES_SINCE_RELEASE.iter().filter(|change| change.playbook == name);
-        is_copy_of(builtin) || changes.any(|change| is_copy_of(&builtin.replace(change.current, change.released)))
-    });
     match lab_evidence {
-        Some(evidence) if is_unmodified => evidence,
+        Some(evidence) if is_unmodified_builtin(name, text) => evidence,
         _ => playbook.test_evidence,
     }
+}
+
+/// Returns whether `text` is the built-in playbook `name` of this or an earlier release, ignoring comments.
+pub(super) fn is_unmodified_builtin(name: &str, text: &str) -> bool {
+    let is_copy_of = |original: &str| original == text || normalized_tokens(original).eq(normalized_tokens(text));
+    builtin_playbook_yaml(name).is_some_and(|builtin| {
+        let mut changes = CHANGES_SINCE_RELEASE.iter().filter(|change| change.playbook == name);
+        is_copy_of(builtin) || changes.any(|change| is_copy_of(&builtin.replace(change.current, change.released)))
+    })
 }
 
 /// Returns the tokens without comments, and with a renamed key under its new name. An old copy therefore compares

@@ -350,6 +350,17 @@ fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
 }
 
 #[test]
+fn copy_with_other_comments_is_superseded_like_the_builtin() {
+    let custom = with_replaced("name: restart-kubelet", "name: mine");
+    let copy = format!("# A comment of an earlier release.\n{}", builtin_playbook_yaml("restart-kubelet").unwrap());
+    let builtins = BUILTIN_PLAYBOOKS.iter().copied().filter(|(name, _)| *name != "restart-kubelet");
+    let texts: Vec<_> = builtins.chain([("restart-kubelet", copy.as_str()), ("mine", custom.as_str())]).collect();
+    let playbooks = load_playbooks(&texts, None).unwrap();
+    let copied = playbooks.iter().find(|playbook| playbook.name == "restart-kubelet").unwrap();
+    assert_eq!(find_overriding_custom_playbook(&playbooks, copied).unwrap().name, "mine");
+}
+
+#[test]
 fn playbook_must_require_the_checks_of_its_action() {
     let mut count = 0;
     for (name, text) in BUILTIN_PLAYBOOKS {
