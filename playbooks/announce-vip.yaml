@@ -1,9 +1,10 @@
 # Send gratuitous ARP if the VIP is unreachable although a node holds it.
 #
 # Use when: the VIP has been unreachable for 20s, although exactly one node has
-# the address and its API server is ready. A router that missed the announcement
-# of a failover keeps sending to the previous node until its ARP entry expires,
-# which can take hours. Requires SSH, an IPv4 VIP and `arping` on the node.
+# the address and its API server is ready. A router that missed the failover
+# announcement keeps sending traffic to the previous node until its ARP entry
+# expires, which can take hours. Requires SSH, an IPv4 VIP and `arping` on the
+# node.
 #
 # Why it is safe: the node announces only an address that it already holds.
 # Nothing is restarted or reconfigured, so there is nothing to undo.

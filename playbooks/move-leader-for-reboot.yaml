@@ -4,9 +4,9 @@
 # The reboot is a separate run, which waits for the node's cooldown and must
 # pass every safety check again. Requires an `etcd` credential.
 #
-# Why it is safe: every voting member serves, and the new leader is healthy and
-# up to date. Nothing is restarted, and no write is lost. No undo is needed,
-# because any voting member can be the leader.
+# Why it is safe: all voting members are healthy, and the new leader is up to
+# date. Nothing is restarted, and no write is lost. No undo is needed, because
+# any voting member can be the leader.
 name: move-leader-for-reboot
 when: { finding: runtime-unhealthy, for: 5m }
 require: [ leadership-blocks-repair, another-voter-fit, all-voters-serving,

@@ -5,9 +5,9 @@
 # The renewal is a separate run, which waits for the node's cooldown and must
 # pass every safety check again. Requires an `etcd` credential.
 #
-# Why it is safe: every voting member serves, and the new leader is healthy and
-# up to date. Nothing is restarted, and no write is lost. No undo is needed,
-# because any voting member can be the leader.
+# Why it is safe: all voting members are healthy, and the new leader is up to
+# date. Nothing is restarted, and no write is lost. No undo is needed, because
+# any voting member can be the leader.
 name: move-leader-for-renewal
 when: { finding: certificate-file-expiring, for: 30s }
 require: [ leadership-blocks-repair, another-voter-fit, all-voters-serving,

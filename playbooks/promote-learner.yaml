@@ -5,9 +5,9 @@
 # promotion, the node's API server cannot work. Do not allow this playbook if
 # you keep a learner as a standby. Requires an `etcd` credential.
 #
-# Why it is safe: the learner has all the data and every voting member serves,
-# so etcd keeps quorum. Nothing is restarted. etcd cannot demote a member, so
-# the only way to undo the promotion is to remove the member.
+# Why it is safe: the learner has all the data and all voting members are
+# healthy, so etcd keeps quorum. Nothing is restarted. etcd cannot demote a
+# member, so the only way to undo the promotion is to remove the member.
 name: promote-learner
 when: { finding: etcd-learner-stuck, for: 15m }
 require: [ learner-caught-up, all-voters-serving, etcd-not-corrupt ]

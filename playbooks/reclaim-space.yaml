@@ -3,9 +3,9 @@
 # Use when: etcd rejects all writes because old revisions and free pages fill
 # the database, for example after heavy churn or because compaction stopped.
 # defib saves a snapshot next to the journal, compacts to the latest revision
-# and defragments every member. It disarms the alarm only if this freed at least
-# 20% of the database (see the etcd maintenance guide). If live data fills the
-# database, the alarm stays active and the run reports that. In that case,
+# and defragments every member. It disarms the alarm only if the database
+# shrinks by at least 20% (see the etcd maintenance guide). If live data fills
+# the database, the alarm stays active and the run reports that. In that case,
 # delete data or raise the quota.
 #
 # Why it is safe: no live data is deleted, and the old revisions are kept in the

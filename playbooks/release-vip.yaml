@@ -9,7 +9,7 @@
 # Talos can miss a restart that coincides with its own poll of the kubelet,
 # which runs every 15s. The node then keeps the VIP. If its API server stays
 # down, defib restarts the kubelet again after the cooldown. Talos 1.13.9 missed
-# 1 of 10 restarts that were timed to hit the poll, and the repetition worked.
+# 1 of 10 restarts that were timed to hit the poll, and the retry worked.
 #
 # Why it is safe: another API server is ready to take over, and no etcd member
 # is affected. Running containers are not affected, except that some kubelet

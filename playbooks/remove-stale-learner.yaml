@@ -3,12 +3,13 @@
 # Use when: a learner is left over from an earlier attempt to join, or is behind
 # and has applied nothing for 15 minutes. etcd rejects another member at the
 # same address. A Talos node that is waiting to join then joins automatically.
-# Join any other node again manually. Requires an `etcd` credential.
+# On other distributions, rejoin the node manually. Requires an `etcd`
+# credential.
 #
-# Why it is safe: a learner does not count toward quorum, and every voting
-# member serves. Just before the removal, the leader must confirm that the
-# member is still a learner. No data is erased. The removal cannot be undone, so
-# an operator must start the playbook with `defib recover`.
+# Why it is safe: a learner does not count toward quorum, and all voting members
+# are healthy. Just before the removal, the leader must confirm that the member
+# is still a learner. No data is erased. The removal cannot be undone, so an
+# operator must start the playbook with `defib recover`.
 name: remove-stale-learner
 when: { finding: etcd-learner-stuck, for: 15m }
 require: [ learner-stalled: 15m, all-voters-serving, operator-confirmed ]

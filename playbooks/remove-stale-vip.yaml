@@ -2,12 +2,12 @@
 #
 # Use when: connections to the VIP have alternated between nodes for 15s.
 # kube-vip can leave the address behind when it loses its lease during a network
-# failure (kube-vip issue 996). Requires SSH, an IPv4 VIP with the prefix length
-# 32, and permission to read the lease.
+# failure (kube-vip issue 996). Requires SSH, an IPv4 VIP with a /32 prefix, and
+# permission to read the lease.
 #
 # Why it is safe: another node holds both the lease and the address, and its API
 # server is ready. Clients that were connected to the stale holder must
-# reconnect. The node refuses to remove its own address. There is no undo,
+# reconnect. The node's own IP address is never removed. There is no undo,
 # because kube-vip adds the address again whenever the node gets the lease.
 name: remove-stale-vip
 when: { finding: vip-split, for: 15s }

@@ -1,8 +1,8 @@
 # Reset a VM that is completely frozen.
 #
-# Use when: the VM has accepted TCP connections for three minutes, but no
-# process has responded, including Talos and the kubelet. Its etcd member serves
-# no clients and sends nothing to its peers. Proxmox reports that QEMU is
+# Use when: the VM accepts TCP connections, but no process has responded for
+# three minutes, including Talos and the kubelet. Its etcd member serves no
+# clients and sends nothing to its peers. Proxmox reports that QEMU is
 # responding, that the vCPUs are either idle or fully busy, and that the host
 # has spare CPU. In a real outage, a node stayed frozen like this for hours. A
 # watchdog would have reset it; this playbook is for nodes without one. Requires

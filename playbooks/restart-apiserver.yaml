@@ -2,9 +2,9 @@
 #
 # Use when: the API server accepts connections but has not responded for 30s,
 # even to /livez with the etcd check excluded. An API server that returns HTTP
-# 500 is not hung, so its problem is elsewhere. Up to Talos 1.13, the static pod
-# has no liveness probe, so nothing else restarts it. On Talos 1.14 and later
-# with a KubeAPIServerConfig, the kubelet restarts it after 80s.
+# 500 does not count as hung. On Talos 1.13 and earlier, the static pod has no
+# liveness probe, so nothing else restarts a hung API server. On Talos 1.14 and
+# later with a KubeAPIServerConfig, the kubelet restarts it after 80s.
 #
 # Why it is safe: no etcd member is affected, and this API server is not serving
 # any requests. The kubelet starts a new container immediately. The playbook

@@ -1,13 +1,13 @@
 # Restart an unresponsive containerd on a kubeadm node.
 #
 # Use when: containerd has been unhealthy for two minutes, so pods cannot start
-# or stop. systemd restarts a containerd that exits, but not one that hangs.
+# or stop. systemd restarts containerd if it exits, but not if it hangs.
 # Requires SSH.
 #
 # Why it is safe: running containers, including etcd and the API server, survive
-# the restart. The node refuses the restart unless the unit has
-# KillMode=process, which guarantees that. The playbook does not run if the node
-# is starved of CPU, or if an administrator stopped containerd.
+# the restart. To guarantee this, the node rejects the restart unless the unit
+# has KillMode=process. The playbook does not run if the node is starved of CPU,
+# or if an administrator stopped containerd.
 name: restart-containerd
 when: { finding: runtime-unhealthy, for: 2m }
 require: [ not-starved ]

@@ -1,13 +1,14 @@
-# Restart an HAProxy that runs but does not respond.
+# Restart HAProxy if it is running but unresponsive.
 #
-# Use when: the VIP has accepted connections without responding for 15s,
-# although the API server on the node that holds the VIP is ready. systemd
-# restarts an HAProxy that exits, but not one that hangs. Requires SSH.
+# Use when: the VIP accepts connections but has not responded for 15s, although
+# the API server on the node that holds the VIP is ready. systemd restarts
+# HAProxy if it exits, but not if it hangs. Requires SSH.
 #
 # Why it is safe: the control plane endpoint is already down, and neither etcd
 # nor any API server is affected. The restart closes all of HAProxy's
-# connections, including those of its other frontends. An HAProxy that has
-# reached `maxconn` also stops responding, and a restart helps only briefly.
+# connections, including those of its other frontends. HAProxy also stops
+# responding when it reaches `maxconn`. In that case, a restart helps only
+# briefly.
 name: restart-haproxy
 when: { finding: load-balancer-down, for: 15s }
 require: [ apiserver-ready, haproxy-stuck ]

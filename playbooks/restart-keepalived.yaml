@@ -1,4 +1,4 @@
-# Restart keepalived if it runs but no node holds the VIP.
+# Restart keepalived if it is running but no node holds the VIP.
 #
 # Use when: the VIP has been unreachable for 30s, no node has the address, and
 # the node's API server is ready. keepalived normally elects a holder within

@@ -1,10 +1,11 @@
 # Restart k3s or RKE2 on a node whose etcd member is unresponsive.
 #
 # Use when: the member accepts connections but has not responded for 60s, and
-# the other members have lost contact with it. k3s runs etcd in its own process.
-# RKE2 runs etcd in a container, so the playbook applies there only while the
-# kubelet or the container runtime is down. It then kills etcd first, because
-# RKE2 cannot start while the old etcd hangs (RKE2 issue 11056). Requires SSH.
+# the other members have lost contact with it. On k3s, etcd is embedded in the
+# k3s process. On RKE2, etcd runs in a container, so the playbook applies only
+# while the kubelet or the container runtime is down. In that case, defib kills
+# etcd first, because RKE2 cannot start while the old etcd hangs (RKE2 issue
+# 11056). Requires SSH.
 #
 # Why it is safe: etcd keeps quorum without this member, the member keeps its
 # data, and workload pods keep running. Two independent sources must report the

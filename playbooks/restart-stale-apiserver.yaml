@@ -2,12 +2,12 @@
 #
 # Use when: etcd was rolled back, for example to a snapshot, and the API server
 # still serves the newer data from its watch cache. Every health check passes,
-# but controllers fail on their writes (Kubernetes issue 95958). The playbook
-# does not restart controllers or kubelets, which have caches of their own.
+# but writes from controllers fail (Kubernetes issue 95958). The playbook does
+# not restart controllers or kubelets, which have caches of their own.
 #
-# Why it is safe: every etcd member serves again, and none is affected. defib
-# restarts one API server at a time, and only while another one is ready. A
-# restart cannot be undone.
+# Why it is safe: every etcd member is healthy again, and none is affected.
+# defib restarts one API server at a time, and only while another one is ready.
+# A restart cannot be undone.
 name: restart-stale-apiserver
 when: { finding: apiserver-older-than-etcd, for: 30s }
 require: [ container-restartable, etcd-member-serving, all-voters-serving,

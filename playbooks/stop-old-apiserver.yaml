@@ -1,4 +1,4 @@
-# Stop an old API server container that keeps the new one from using its port.
+# Stop an old API server container that still holds the API server port.
 #
 # Use when: the API server's manifest changed, but the old container kept
 # running, so the new one exits with `address already in use`. The new one
@@ -6,8 +6,8 @@
 #
 # Why it is safe: another API server is ready, the VIP does not depend on this
 # one, and no etcd member is affected. The old container cannot be brought back,
-# and the new configuration has never served, so an operator must start the
-# playbook with `defib recover`.
+# and the new configuration is untested, so an operator must start the playbook
+# with `defib recover`.
 name: stop-old-apiserver
 when: { finding: apiserver-port-taken, for: 2m }
 require: [ old-apiserver-running, operator-confirmed, another-apiserver-ready,

@@ -52,7 +52,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.cluster }}: a defib repair did not fix the problem"
-          description: "Run `defib explain` to see what defib tried and what is blocking it now."
+          description: "Run `defib explain` to see what defib tried and whether further repairs are blocked."
           runbook_url: http://127.0.0.1:9870/
 
       - alert: HypervisorHostCpuHigh
@@ -123,7 +123,7 @@ groups:
       - alert: ControlPlaneHostUnreachable
         expr: defib:incident{root="host-unreachable"}
         annotations:
-          summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unreachable'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s Proxmox host is unreachable'
           description: |-
             Check power and network connectivity on the Proxmox host, using its console or BMC.
           runbook_url: http://127.0.0.1:9870/findings#host-unreachable
@@ -139,18 +139,18 @@ groups:
       - alert: ControlPlaneHostOvercommitted
         expr: defib:incident{root="host-overcommitted"}
         annotations:
-          summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is overcommitted'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s Proxmox host is overcommitted'
           description: |-
-            When the load is low, migrate a VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`. Or reduce the vCPUs or memory of some VMs.
+            When the load is low, migrate a VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`. Alternatively, reduce the vCPUs or memory of some VMs.
           runbook_url: http://127.0.0.1:9870/findings#host-overcommitted
 
       - alert: ControlPlaneHostBusy
         expr: defib:incident{root="host-busy"}
         annotations:
-          summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is under high load'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s Proxmox host is under high load'
           description: |-
             Throttle the noisiest neighbor VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
-            Once the load drops, migrate that VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`.
+            Once the load drops, migrate the noisy VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`.
           runbook_url: http://127.0.0.1:9870/findings#host-busy
 
       - alert: ControlPlaneVmHaError
@@ -167,7 +167,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM was destroyed'
           description: |-
-            Check the Proxmox task log to see who destroyed the VM. If it was a controller, stop that controller first, because it may destroy more VMs.
+            Check the Proxmox task log to see who destroyed the VM. If a controller did, stop it before it destroys more VMs.
             Do not try to start the VM. Remove NODE from the etcd cluster and add a new control plane node.
           runbook_url: http://127.0.0.1:9870/findings#vm-destroyed
 
@@ -176,8 +176,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}''s VM is stopped'
           description: |-
-            Unless the VM was stopped intentionally, start it on the Proxmox host: `qm start VMID`.
-            If the start fails, its error names what is missing, such as host memory, an ISO image, a passed-through device or a storage: `pvesm status`.
+            Unless NODE's VM was stopped intentionally, start it on the Proxmox host: `qm start VMID`.
+            If the VM does not start, check the error for a missing resource, such as host memory, an ISO image or a passthrough device. Also check the storage: `pvesm status`.
           runbook_url: http://127.0.0.1:9870/findings#vm-stopped
 
       - alert: ControlPlaneVmCrashed
@@ -258,7 +258,7 @@ groups:
           description: |-
             On Talos:
             Watch the console of NODE for a kernel panic or a watchdog reset, which are usually not logged. Also check the BMC or hypervisor event log, the power supply and the RAM.
-            Check the current boot for hardware errors: `talosctl -n ADDRESS dmesg`.
+            Check the kernel log for hardware errors: `talosctl -n ADDRESS dmesg`.
             On kubeadm:
             Check the end of the previous boot's log on NODE: `journalctl -b -1 -n 200 --no-pager`.
             Watch the console of NODE for a kernel panic or a watchdog reset, which are usually not logged. Also check the BMC or hypervisor event log, the power supply and the RAM.
@@ -280,7 +280,7 @@ groups:
           description: |-
             On Talos:
             If the Proxmox host is under high load, throttle the noisiest neighbor VM: `qm set VMID --cpulimit CORES`. Then wait a minute.
-            If NODE stays frozen, press its reset button or reset the VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
+            If NODE stays frozen, reset its VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
             If NODE freezes again, check its storage.
             On kubeadm:
             Power-cycle NODE from its hypervisor or console.
@@ -292,7 +292,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in Talos maintenance mode without a machine configuration'
           description: |-
-            Confirm with a command that only works in maintenance mode: `talosctl -n ADDRESS get disks --insecure`.
+            List the disks: `talosctl -n ADDRESS get disks --insecure`. This command works only in maintenance mode.
             If the system disk is listed, reboot the node once. The disk may not have been ready at boot.
             If NODE boots into maintenance mode again, reapply its configuration: `talosctl -n ADDRESS apply-config --insecure -f controlplane.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#machine-unconfigured
@@ -303,17 +303,17 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is taking too long to boot or reboot'
           description: |-
             Check what Talos is waiting for: `talosctl -n ADDRESS services` and `talosctl -n ADDRESS dmesg`.
-            For time sync, check DNS and the NTP server: `talosctl -n ADDRESS time`. For the network or the etcd spec, check the node's addresses against the configured subnets. For a volume or mount, check the disks and their configuration. Or revert the last change.
+            If Talos is waiting for time sync, check DNS and the NTP server: `talosctl -n ADDRESS time`. If Talos is waiting for the network or the etcd spec, check the node's addresses against the configured subnets. If Talos is waiting for a volume or mount, check the disks and their configuration. If the problem began after a change, revert that change.
           runbook_url: http://127.0.0.1:9870/findings#machine-starting
 
       - alert: ControlPlaneMachineBooting
         expr: defib:incident{root="machine-booting"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is still booting or rebooting'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is booting or shutting down'
           description: |-
             On Talos:
             A boot usually takes up to 2 minutes. If it takes longer, check what Talos is waiting for: `talosctl -n ADDRESS dmesg`.
-            For time sync, check DNS and the NTP server: `talosctl -n ADDRESS time`. For the network or the etcd spec, check the node's addresses against the configured subnets. For a volume or mount, check the disks and their configuration. Or revert the last change.
+            If Talos is waiting for time sync, check DNS and the NTP server: `talosctl -n ADDRESS time`. If Talos is waiting for the network or the etcd spec, check the node's addresses against the configured subnets. If Talos is waiting for a volume or mount, check the disks and their configuration. If the problem began after a change, revert that change.
             On kubeadm:
             Check the console of NODE to see what the boot is waiting for.
           runbook_url: http://127.0.0.1:9870/findings#machine-booting
@@ -324,11 +324,11 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is low on memory'
           description: |-
             On Talos:
-            List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
+            List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process's memory usage keeps growing, adding memory only delays the problem.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay within its limit. On Talos 1.14+, edit `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below the pod's limit. On Talos 1.14+, use `KubeAPIServerConfig`.
             On kubeadm:
-            List the processes that use the most memory: `ps -eo rss,comm --sort -rss | head` on NODE. If a process keeps growing, adding memory only buys time.
+            List the processes that use the most memory on NODE: `ps -eo rss,comm --sort -rss | head`. If a process's memory usage keeps growing, adding memory only delays the problem.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
@@ -352,12 +352,12 @@ groups:
           description: |-
             On Talos:
             Check the kernel log: `talosctl -n ADDRESS dmesg`.
-            Check the disk's SMART data and its connection, or for a VM, the host's storage. If the storage works again but the node does not recover, force a reboot (use its power switch, hypervisor or BMC).
-            If the disk is failing, take an etcd snapshot and then replace it: `defib snapshot`.
+            Check the disk's SMART data and cabling. For a VM, check the host's storage. If the storage recovers but the node does not, force a reboot (use its power switch, hypervisor or BMC).
+            If the disk is failing, take an etcd snapshot: `defib snapshot`. Then replace the disk.
             On kubeadm:
             Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
-            Check the disk's SMART data and its connection, or for a VM, the host's storage. If the storage works again but the node does not recover, force a reboot (use its power switch, hypervisor or BMC).
-            If the disk is failing, take an etcd snapshot and then replace it: `defib snapshot`.
+            Check the disk's SMART data and cabling. For a VM, check the host's storage. If the storage recovers but the node does not, force a reboot (use its power switch, hypervisor or BMC).
+            If the disk is failing, take an etcd snapshot: `defib snapshot`. Then replace the disk.
           runbook_url: http://127.0.0.1:9870/findings#disk-failing
 
       - alert: ControlPlaneKernelStalled
@@ -440,10 +440,10 @@ groups:
           description: |-
             On Talos:
             Check the logs of the failing service: `talosctl -n ADDRESS logs cri` or `talosctl -n ADDRESS logs containerd`.
-            Fix any cause that the logs show. If there is none and the other nodes are healthy, reboot the node: `talosctl -n ADDRESS reboot`.
+            Fix any errors shown in the logs. If there are none and the other nodes are healthy, reboot the node: `talosctl -n ADDRESS reboot`.
             On kubeadm:
             Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            Fix any cause that the logs show. Unless NODE is under maintenance, restart the runtime: `systemctl restart containerd`.
+            Fix any errors shown in the logs. Unless NODE is under maintenance, restart the runtime: `systemctl restart containerd`.
           runbook_url: http://127.0.0.1:9870/findings#runtime-unhealthy
 
       - alert: ControlPlaneKubeletLeftStopped
@@ -483,7 +483,7 @@ groups:
           description: |-
             On Talos:
             Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
-            Restart the kubelet: `talosctl -n ADDRESS service kubelet restart`. If that does not help, revert any recent change to the kubelet, or reboot one node at a time: `talosctl -n ADDRESS reboot`.
+            Restart the kubelet: `talosctl -n ADDRESS service kubelet restart`. If that does not help, revert any recent kubelet upgrade or configuration change, or reboot the node: `talosctl -n ADDRESS reboot`. Reboot only one node at a time.
             On kubeadm:
             Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
@@ -500,7 +500,7 @@ groups:
             On kubeadm:
             Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
-            If that does not help and the other nodes are healthy, reboot NODE.
+            If the kubelet stays unhealthy and the other nodes are healthy, reboot NODE.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-unhealthy
 
       - alert: ControlPlaneNodeNotReady
@@ -515,7 +515,7 @@ groups:
             On kubeadm:
             On NODE, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.
             Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            If both are running, check the node conditions: `kubectl describe node NODE`. For x509 or Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and the MTU.
+            If the kubelet is running, check the node conditions: `kubectl describe node NODE`. For x509 or Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and MTU to the API server.
           runbook_url: http://127.0.0.1:9870/findings#node-not-ready
 
       - alert: ControlPlaneHaproxyDown
@@ -555,7 +555,7 @@ groups:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has high disk latency'
           description: |-
             Find other workloads that use NODE's disk (for a VM, run `iostat -x 5` on its host), or move etcd to a faster disk.
-            Keep p99 WAL fsync latency below 10 ms, as etcd recommends.
+            Verify that p99 WAL fsync latency drops. etcd recommends less than 10 ms.
           runbook_url: http://127.0.0.1:9870/findings#etcd-slow-disk
 
       - alert: ControlPlaneEtcdStarved
@@ -577,7 +577,7 @@ groups:
             On Talos:
             Find out who or what removed NODE from etcd, and why. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
             On kubeadm:
-            Find out why NODE was removed from etcd. Back up its etcd data, which may hold writes that the others lack.
+            Find out why NODE was removed from etcd. Back up its etcd data, which may hold writes that the other members lack.
             Replace the etcd member as described in docs/etcd-recovery.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-removed
 
@@ -590,7 +590,7 @@ groups:
             If etcd on NODE does not restart within a minute, check its logs: `talosctl -n ADDRESS logs etcd`.
             If the logs show no cause and the other members are healthy, reboot NODE: `talosctl -n ADDRESS reboot`.
             On kubeadm:
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-down
@@ -602,11 +602,11 @@ groups:
           description: |-
             On Talos:
             Check NODE for disk errors: `talosctl -n ADDRESS dmesg`. If there are none, reboot the node: `talosctl -n ADDRESS reboot`. A reboot preserves the etcd data.
-            If etcd hangs again, check the disk on NODE.
+            If etcd hangs again, check disk latency and CPU steal on NODE.
             On kubeadm:
             Restart etcd on NODE, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.
             If etcd hangs again, check the disk on NODE: `df -h /var/lib/etcd` and `dmesg -T | tail`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-hung
 
       - alert: ControlPlaneEtcdMemberWaiting
@@ -619,7 +619,7 @@ groups:
             Check the startup progress on NODE: `talosctl -n ADDRESS logs etcd --tail 50`.
             On kubeadm:
             Wait for etcd to start; a large database can take 15 minutes to load. Do not restart NODE, or etcd will have to start over.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-waiting
 
       - alert: ControlPlaneEtcdMemberStalling
@@ -629,10 +629,10 @@ groups:
           description: |-
             On Talos:
             Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
-            If the logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
+            If the etcd logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
             On kubeadm:
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
-            If the logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
+            If the etcd logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-stalling
 
       - alert: ControlPlaneEtcdMemberCutOff
@@ -645,7 +645,7 @@ groups:
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
             On kubeadm:
             Check connectivity on port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-cut-off
 
@@ -655,12 +655,13 @@ groups:
           summary: '{{ $labels.cluster }}: the etcd members disagree about the cluster state (possible split brain)'
           description: |-
             On Talos:
-            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
-            Change nothing until you know which side to keep. Then back up both sides, stop the other members, erase their data and rejoin them one at a time.
+            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
+            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`.
+            Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
             On kubeadm:
-            Compare the status on each node: `etcdctl endpoint status -w table`. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
-            Change nothing until you know which side to keep. Then back up both sides, stop the other members, erase their data and rejoin them one at a time.
+            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-members-disagree
 
       - alert: ControlPlaneEtcdSplitBrain
@@ -669,12 +670,13 @@ groups:
           summary: '{{ $labels.cluster }}: the API servers use separate etcd clusters'
           description: |-
             On Talos:
-            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
-            Change nothing until you know which side to keep. Then back up both sides, stop the other members, erase their data and rejoin them one at a time.
+            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
+            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`.
+            Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
             On kubeadm:
-            Compare the status on each node: `etcdctl endpoint status -w table`. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
-            Change nothing until you know which side to keep. Then back up both sides, stop the other members, erase their data and rejoin them one at a time.
+            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-split-brain
 
       - alert: ControlPlaneEtcdPeersMoved
@@ -683,11 +685,11 @@ groups:
           summary: '{{ $labels.cluster }}: the etcd peer URLs do not match the node addresses'
           description: |-
             On Talos:
-            Make sure that the nodes reach each other on port 2380 at the addresses in the member list. Bring up that network or VPN, or add each node's previous IP address. Do not restore from a snapshot; no data was lost.
-            After etcd recovers, set `cluster.etcd.advertisedSubnets` to the nodes' own network, one node at a time.
+            Make sure that the nodes can reach each other on port 2380 at the addresses in the member list. Bring up the network or VPN for those addresses, or add the previous IP address back to each node. Do not restore from a snapshot; no data was lost.
+            After etcd recovers, set `cluster.etcd.advertisedSubnets` to the nodes' current subnet, one node at a time.
             On kubeadm:
-            Make sure that the nodes reach each other on port 2380 at the addresses in the member list. Bring up that network or VPN, or add each node's previous IP address. Do not restore from a snapshot; no data was lost.
-            After etcd recovers, change the peer URLs to the nodes' own addresses, one node at a time.
+            Make sure that the nodes can reach each other on port 2380 at the addresses in the member list. Bring up the network or VPN for those addresses, or add the previous IP address back to each node. Do not restore from a snapshot; no data was lost.
+            After etcd recovers, change the peer URLs to the current node addresses, one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-peers-moved
 
       - alert: ControlPlaneEtcdVoterNeverStarted
@@ -724,11 +726,11 @@ groups:
           summary: '{{ $labels.cluster }}: etcd has no leader'
           description: |-
             On Talos:
-            Check the etcd logs: `talosctl -n ADDRESS logs etcd`. Timeouts on port 2380 point to the network or a firewall, TLS errors to certificates or clocks, and slow fdatasync to the disk.
+            Check the etcd logs: `talosctl -n ADDRESS logs etcd`. Look for timeouts on port 2380 (network or firewall), TLS errors (certificates or clocks) and slow fdatasync (disk).
             Check which etcd members are responding: `defib check`.
             On kubeadm:
             Check that the members can reach each other on port 2380: `nc -zvw3 OTHER 2380`.
-            Check each member's etcd logs. Timeouts on port 2380 point to the network or a firewall, TLS errors to certificates or clocks, and slow fdatasync to the disk.
+            Check each member's etcd logs for timeouts on port 2380 (network or firewall), TLS errors (certificates or clocks) and slow fdatasync (disk).
           runbook_url: http://127.0.0.1:9870/findings#etcd-no-leader
 
       - alert: ControlPlaneEtcdQuorumLost
@@ -737,7 +739,7 @@ groups:
           summary: '{{ $labels.cluster }}: etcd has lost quorum'
           description: |-
             If `defib check` lists etcd members that are down, start those nodes or restore their network connectivity.
-            If all members are running, check their logs. Timeouts on port 2380 point to the network or a firewall, TLS errors to certificates or clocks, and slow fdatasync to the disk. Otherwise, check for CPU starvation.
+            If all members are running, check their logs for timeouts on port 2380 (network or firewall), TLS errors (certificates or clocks) and slow fdatasync (disk). If there are none, check for CPU starvation.
           runbook_url: http://127.0.0.1:9870/findings#etcd-quorum-lost
 
       - alert: ControlPlaneEtcdLeaderFlapping
@@ -745,7 +747,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: etcd has frequent leader changes'
           description: |-
-            Check the etcd logs. Slow fdatasync points to the disk, late heartbeats alone to CPU starvation, and lost peer connections to packet loss, latency or the MTU.
+            Check the etcd logs for slow fdatasync (disk), late heartbeats with no other errors (CPU starvation) and lost peer connections (packet loss, latency or MTU).
             Check for slow disks and overloaded hosts: `defib check`.
             If the members are far apart, raise etcd's `heartbeat-interval` and `election-timeout`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-leader-flapping
@@ -758,11 +760,11 @@ groups:
             On Talos:
             Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
             If the learner does not catch up, find its member ID: `talosctl -n OTHER etcd members`. Then remove the member: `talosctl -n OTHER etcd remove-member ID`.
-            If you removed the member and NODE does not rejoin within 5 minutes, reset the node. This erases its data: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
+            If you removed the member and NODE does not rejoin within 5 minutes, reset the node, which erases its data: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member promote ID`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#etcd-learner-stuck
 
       - alert: ControlPlaneEtcdNoSpace
@@ -782,16 +784,16 @@ groups:
       - alert: ControlPlaneEtcdNearQuota
         expr: defib:incident{root="etcd-near-quota"}
         annotations:
-          summary: '{{ $labels.cluster }}: the etcd database on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is close to its space quota'
+          summary: '{{ $labels.cluster }}: the etcd database on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is at or near its space quota'
           description: |-
             On Talos:
             Compare DB SIZE with IN USE on NODE: `talosctl -n ADDRESS etcd status`.
-            If IN USE is much smaller, defragment etcd on NODE: `talosctl -n ADDRESS etcd defrag`.
-            If the two are similar, delete unneeded objects or raise `quota-backend-bytes` (under `cluster.etcd.extraArgs` in Talos).
+            If IN USE is much smaller than DB SIZE, defragment etcd on NODE: `talosctl -n ADDRESS etcd defrag`.
+            If DB SIZE and IN USE are similar, delete unneeded objects or raise `quota-backend-bytes` (under `cluster.etcd.extraArgs` in Talos).
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Defragment etcd on NODE: `etcdctl defrag --command-timeout 120s`.
-            If that does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.
+            If defragmentation does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-near-quota
 
       - alert: ControlPlaneEtcdCertificateExpired
@@ -819,21 +821,21 @@ groups:
             Reboot NODE so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
             On kubeadm:
             If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a healthy node to NODE.
-            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has expired, replace the CA first.
+            If the CA has expired, replace it first. Renew the certificates on NODE, as root: `kubeadm certs renew all`.
             After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-refused
 
       - alert: ControlPlaneApiserversFollowedNode
         expr: defib:incident{root="apiservers-followed-node"}
         annotations:
-          summary: '{{ $labels.cluster }}: all other API servers failed after a node was lost'
+          summary: '{{ $labels.cluster }}: the remaining API servers failed after the loss of a node'
           description: |-
             On Talos:
             Bring the unreachable node back online.
-            If that is not possible, find the container ID of a failing API server: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            If the node cannot be recovered, find the container ID of a failing API server: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
             Bring the unreachable node back online.
-            If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and list a healthy etcd member first in `--etcd-servers`.
+            If the node cannot be recovered, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and list a healthy etcd member first in `--etcd-servers`.
           runbook_url: http://127.0.0.1:9870/findings#apiservers-followed-node
 
       - alert: ControlPlaneNoApiserverReady
@@ -852,8 +854,8 @@ groups:
           description: |-
             On Talos:
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay within its limit. On Talos 1.14+, edit `KubeAPIServerConfig`.
-            If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below the pod's limit. On Talos 1.14+, use `KubeAPIServerConfig`.
+            If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use `KubeAPIServerConfig` (Talos 1.14+), set the limit there instead.
             On kubeadm:
             Give NODE more memory. Resize one node at a time, failed nodes first.
             Check whether the API server reached its own memory limit: `kubectl -n kube-system describe pod kube-apiserver-NODE`.
@@ -864,7 +866,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is responding slowly'
           description: |-
-            If a client overloads the API server, for example with large LIST requests, stop or throttle that client. List the current requests and their clients: `kubectl get --raw /debug/api_priority_and_fairness/dump_requests`.
+            If a client is overloading the API server, for example with large LIST requests, stop or throttle that client. To find the client, list the current requests: `kubectl get --raw /debug/api_priority_and_fairness/dump_requests`.
             If no client stands out, check for a slow datastore, a slow disk or an overloaded host: `defib check`. Do not restart the API servers, because that adds load.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-slow
 
@@ -874,10 +876,10 @@ groups:
           summary: '{{ $labels.cluster }}: the API server port on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in use by another process'
           description: |-
             On Talos:
-            Find the process that is listening on NODE: `talosctl -n ADDRESS netstat -lp`.
-            If the process is an old API server, find its container ID on NODE: `talosctl -n ADDRESS containers -k`. Then run `talosctl -n ADDRESS restart -k ID`, which only stops the container.
+            Find the process that is using the API server port on NODE: `talosctl -n ADDRESS netstat -lp`.
+            If the process is an old API server, find its container ID on NODE: `talosctl -n ADDRESS containers -k`. Then stop the container: `talosctl -n ADDRESS restart -k ID` (despite its name, this command only stops it).
             On kubeadm:
-            Find the process that is listening on NODE, as root: `ss -ltnp`.
+            Find the process that is using the API server port on NODE, as root: `ss -ltnp`.
             If the process is an old API server, terminate it.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-port-taken
 
@@ -891,7 +893,7 @@ groups:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
             On NODE, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its `--etcd-servers` flag and the firewall rules for the etcd client port.
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-use-etcd
 
       - alert: ControlPlaneApiserverCrashLooping
@@ -904,7 +906,7 @@ groups:
             If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `talosctl -n ADDRESS service kubelet restart`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-crash-looping
 
@@ -916,7 +918,7 @@ groups:
             On Talos:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
             If there is no container or the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-down
@@ -930,7 +932,7 @@ groups:
             Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then restart the container: `talosctl -n ADDRESS restart -k ID`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
             Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-hung
 
@@ -947,7 +949,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is rejecting requests'
           description: |-
-            Check the API server on NODE for overload, which shows as rejected or queued requests: `kubectl -s https://ADDRESS:6443 get --raw /metrics | grep flowcontrol`.
+            Check whether the API server on NODE is overloaded (rejected or queued requests): `kubectl -s https://ADDRESS:6443 get --raw /metrics | grep flowcontrol`.
             If a proxy is in front of the API server, check the proxy and its backends.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-refuses
 
@@ -975,7 +977,7 @@ groups:
             If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an expired CA.
             On kubeadm:
             On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.
-            If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.
+            If the CAs are still valid, run `kubeadm certs renew all` on every control plane node.
             After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#certificate-expired
 
@@ -987,7 +989,7 @@ groups:
             On Talos:
             Reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             On kubeadm:
-            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has expired, replace the CA first.
+            If the CA has expired, replace it first. Renew the certificates on NODE, as root: `kubeadm certs renew all`.
             After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-expired
 
@@ -1001,7 +1003,7 @@ groups:
             If the clock is correct, reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             On kubeadm:
             Correct the system clock and the hardware clock on NODE.
-            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has expired, replace the CA first.
+            If the CA has expired, replace it first. Renew the certificates on NODE, as root: `kubeadm certs renew all`.
             After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-not-yet-valid
 
@@ -1062,9 +1064,9 @@ groups:
           description: |-
             On Talos:
             Check which nodes hold the VIP: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
-            Check that those nodes can reach etcd and each other's API servers.
+            Check that the nodes that hold the VIP can reach etcd and each other's API servers.
             On kubeadm:
-            Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
+            Look for the VIP on each control plane node: `ip address | grep -F ' VIP/'`.
             If you use keepalived, check that VRRP traffic passes between the nodes: `tcpdump -ni any proto 112`.
             If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the VIP from the other node.
           runbook_url: http://127.0.0.1:9870/findings#vip-split
@@ -1090,7 +1092,7 @@ groups:
             If a node holds the VIP, check that node's network. If none does, check the kube-vip logs or, for the built-in Talos VIP, run `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`.
             On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
-            Look for the VIP on each control plane node: `ip address | grep -F ' VIP/'`. If none has it, restart the VIP manager or check the external load balancer. If one has it, check the router's ARP entry.
+            Look for the VIP on each control plane node: `ip address | grep -F ' VIP/'`. If no node holds the VIP, restart the VIP manager or check the external load balancer. Otherwise, check the router's ARP entry.
             Check the logs of the VIP manager. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.
           runbook_url: http://127.0.0.1:9870/findings#vip-lost
 
@@ -1111,9 +1113,9 @@ groups:
             On Talos:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n HOLDER service kubelet restart`. If the VIP does not move, repeat the command once.
-            If you use kube-vip, find its container ID on that node: `talosctl -n HOLDER containers -k`. Then restart the container: `talosctl -n HOLDER restart -k ID`.
+            If you use kube-vip, find its container ID on the node that holds the VIP: `talosctl -n HOLDER containers -k`. Then restart the container: `talosctl -n HOLDER restart -k ID`.
             On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
-            Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
-            On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')`.
+            Look for the VIP on each control plane node: `ip address | grep -F ' VIP/'`.
+            On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')`.
           runbook_url: http://127.0.0.1:9870/findings#vip-on-sick-node

@@ -264,8 +264,8 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
     optional(
         "distribution",
         Keyword(|| Platform::ALL.map(Platform::keyword).to_vec()),
-        "the Kubernetes distribution, which selects the suggested commands. Default: `talos` with a Talos \
-         credential, otherwise what the API server's version shows, or `kubeadm`",
+        "the Kubernetes distribution, which selects the suggested commands. Default: `talos` with a Talos credential, \
+         otherwise detected from the API server's version, or else `kubeadm`",
     ),
     optional(
         "datastore",

@@ -63,6 +63,16 @@ impl UnknownVerdictReason {
             _ => None,
         }
     }
+
+    /// Returns the short form for use in parentheses, after a clause that already says what is unknown.
+    pub(crate) fn to_parenthetical(&self) -> String {
+        match self {
+            UnknownVerdictReason::TargetFailed { failure, .. } => failure.to_string(),
+            UnknownVerdictReason::DefibSideFailure { cause, .. } => cause.to_string(),
+            UnknownVerdictReason::OnNode(node, cause) => format!("on {node}, {}", cause.to_parenthetical()),
+            _ => self.to_string(),
+        }
+    }
 }
 
 impl fmt::Display for UnknownVerdictReason {
@@ -79,7 +89,7 @@ impl fmt::Display for UnknownVerdictReason {
                 let limit = HumanDuration(probe.max_age());
                 write!(
                     f,
-                    "the last check of {} is stale ({} old, maximum age {limit})",
+                    "the last probe result for {} is stale ({} old, maximum age {limit})",
                     probe.probed_subject_text(),
                     HumanDuration(*age)
                 )
@@ -88,14 +98,16 @@ impl fmt::Display for UnknownVerdictReason {
                 write!(f, "defib cannot check {} because {cause}", probe.probed_subject_text())
             }
             UnknownVerdictReason::TargetFailed { probe, failure } => {
-                write!(f, "{failure} while checking {}", probe.probed_subject_text())
+                write!(f, "the probe for {} failed ({failure})", probe.probed_subject_text())
             }
             UnknownVerdictReason::SingleSample(probe) => {
                 write!(f, "defib needs a second sample of {}", probe.probed_subject_text())
             }
             UnknownVerdictReason::PendingDebounce(evidence) => write!(f, "{evidence}, but this is not confirmed yet"),
             UnknownVerdictReason::OnNode(node, cause) => match &**cause {
-                UnknownVerdictReason::TargetFailed { .. } => write!(f, "{cause} on {node}"),
+                UnknownVerdictReason::TargetFailed { probe, failure } => {
+                    write!(f, "the probe for {} on {node} failed ({failure})", probe.probed_subject_text())
+                }
                 UnknownVerdictReason::DefibSideFailure { probe, cause } => {
                     write!(f, "defib cannot check {} on {node} because {cause}", probe.probed_subject_text())
                 }
@@ -157,13 +169,19 @@ impl ReasonMessage {
 impl fmt::Display for ReasonMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut pieces = self.template.split('{');
-        f.write_str(pieces.next().unwrap_or_default())?;
+        let mut preceding_text = pieces.next().unwrap_or_default();
+        f.write_str(preceding_text)?;
         for piece in pieces {
             let (name, rest) = piece.split_once('}').unwrap_or((piece, ""));
-            if let Some((_, value)) = self.values.iter().find(|(key, _)| *key == name) {
-                value.fmt(f)?;
+            match self.values.iter().find(|(key, _)| *key == name) {
+                Some((_, MessageValue::Unknown(cause))) if preceding_text.ends_with('(') => {
+                    f.write_str(&cause.to_parenthetical())?;
+                }
+                Some((_, value)) => value.fmt(f)?,
+                None => {}
             }
             f.write_str(rest)?;
+            preceding_text = rest;
         }
         Ok(())
     }
@@ -340,6 +358,17 @@ mod tests {
         assert_eq!(
             reason.on_node(&"cp3".to_owned()).to_string(),
             "defib cannot check the API server on cp3 because defib's credential was rejected (status 401)"
+        );
+    }
+
+    #[test]
+    fn probe_failure_is_a_clause_except_in_parentheses() {
+        let failure = ProbeFailure::ConnectionRefused;
+        let cause = UnknownVerdictReason::TargetFailed { probe: ProbeKind::Apiserver, failure };
+        assert_eq!(reason!("not ready ({why})", why = cause).to_string(), "not ready (connection refused)");
+        assert_eq!(
+            ReasonMessage::from(cause.on_node(&"cp3".to_owned())).to_string(),
+            "the probe for the API server on cp3 failed (connection refused)"
         );
     }
 

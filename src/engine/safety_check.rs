@@ -272,7 +272,7 @@ impl<'a> SafetyCheckContext<'a> {
     /// Returns the target node's probe data of type `T`, or fails `check` if there is none.
     fn target_probe_data<T: FromProbeData>(&self, check: &SafetyCheck) -> Result<&T, Blocker> {
         self.view.node_probe_data(self.target_node).or_else(|cause| {
-            let reason = reason!("defib cannot query {node} ({why})", node = self.target_node, why = cause);
+            let reason = reason!("{node} cannot be queried ({why})", node = self.target_node, why = cause);
             check.fail_with_blocker(reason, self.unblock_condition_for_probe(T::KIND))
         })
     }

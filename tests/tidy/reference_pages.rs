@@ -266,7 +266,7 @@ fn write_actions(page: &mut String) {
                 format!(": {{ {}: {}, deadline: DURATION }}", detail.key, detail.allowed_values.join(" or "))
             }
         };
-        let _ = writeln!(page, "| `{}{detail}` | {} |", spec.name, spec.description);
+        let _ = writeln!(page, "| `{}{detail}` | {} |", spec.name, spec.reference_description());
     }
 }
 

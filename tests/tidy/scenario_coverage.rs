@@ -81,7 +81,7 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
             require(
                 format!("the escalation from {name} to {next}"),
                 " run      R-",
-                vec![format!("; the next playbook is {next}")],
+                vec![format!(". The next playbook is {next}")],
             );
         }
     }

@@ -141,7 +141,7 @@ fn requirement_schema(check: &SafetyCheck) -> Value {
 
 fn step_schema(spec: &ActionSpec) -> Value {
     match &spec.syntax {
-        ActionSyntax::NoArgs(_) => json!({ "const": spec.name, "description": spec.description }),
+        ActionSyntax::NoArgs(_) => json!({ "const": spec.name, "description": spec.reference_description() }),
         ActionSyntax::WithTimeout(_) => timed_step_schema(spec, None),
         ActionSyntax::WithParameter(param) => timed_step_schema(spec, Some(param)),
     }
@@ -164,7 +164,7 @@ fn timed_step_schema(spec: &ActionSpec, param: Option<&ActionParameter>) -> Valu
         "required": required,
         "properties": properties,
     });
-    single_key_schema(spec.name, spec.description, &value_schema)
+    single_key_schema(spec.name, &spec.reference_description(), &value_schema)
 }
 
 /// Returns the schema of a map with the single key `name`.

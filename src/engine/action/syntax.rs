@@ -10,9 +10,21 @@ use super::{Action, RebootMode, RestartableContainer, RestartableService, VmOper
 pub struct ActionSpec {
     /// The public name, in kebab-case.
     pub name: &'static str,
-    /// One sentence for the reference.
+    /// What the action does. Shown in repair plans and in the reference.
     pub description: &'static str,
     pub syntax: ActionSyntax,
+}
+
+impl ActionSpec {
+    /// Returns the description followed by the note on the parameter's values, which a repair plan does not need.
+    pub fn reference_description(&self) -> String {
+        match &self.syntax {
+            ActionSyntax::WithParameter(ActionParameter { values_note: Some(note), .. }) => {
+                format!("{}. {note}", self.description)
+            }
+            _ => self.description.to_owned(),
+        }
+    }
 }
 
 /// The arguments that follow an action's name.
@@ -29,6 +41,8 @@ pub struct ActionParameter {
     /// The parameter's key in the playbook.
     pub key: &'static str,
     pub allowed_values: &'static [&'static str],
+    /// A sentence for the reference that applies only to some of the values.
+    pub values_note: Option<&'static str>,
     /// Builds the action from one of the allowed values and the timeout.
     pub build_action: fn(&str, Duration) -> Option<Action>,
 }
@@ -43,10 +57,11 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-service",
-        description: "restarts a service, or starts it if it is stopped. Services other than `kubelet` require SSH",
+        description: "restarts the service, or starts it if it is stopped",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet", "containerd", "haproxy", "keepalived"],
+            values_note: Some("Restarting a service other than `kubelet` requires SSH"),
             build_action: |value, timeout| {
                 Some(Action::RestartService { service: RestartableService::from_name(value)?, timeout })
             },
@@ -54,10 +69,11 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "start-service",
-        description: "starts a stopped service; has no effect on a running service",
+        description: "starts the service unless it is already running",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet", "containerd", "haproxy", "keepalived"],
+            values_note: None,
             build_action: |value, timeout| {
                 Some(Action::StartService { service: RestartableService::from_name(value)?, timeout })
             },
@@ -65,11 +81,11 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-container",
-        description: "stops the container with a 10s grace period; the kubelet then starts a new one. `etcd`, \
-                      `kube-controller-manager` and `kube-scheduler` require SSH",
+        description: "stops the container with a 10s grace period; the kubelet then starts a new one",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
             allowed_values: &["kube-apiserver", "kube-vip", "etcd", "kube-controller-manager", "kube-scheduler"],
+            values_note: Some("Restarting `etcd`, `kube-controller-manager` or `kube-scheduler` requires SSH"),
             build_action: |value, timeout| {
                 Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, timeout })
             },
@@ -77,12 +93,13 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "reclaim-space",
-        description: "saves an etcd snapshot in the journal directory, compacts the keyspace history, then \
-                      defragments the members one at a time (the leader last). Disarms the NOSPACE alarm if this \
-                      freed at least 20% of the database. Stops at the first error",
+        description: "saves an etcd snapshot in the journal directory, compacts the keyspace history, then defragments \
+                      the members one at a time (the leader last). Disarms the NOSPACE alarm if the database shrinks \
+                      by at least 20%. Stops at the first error",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "store",
             allowed_values: &["etcd"],
+            values_note: None,
             build_action: |value, timeout| match value {
                 "etcd" => Some(Action::ReclaimEtcdSpace { timeout }),
                 _ => None,
@@ -91,16 +108,17 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "move-leader",
-        description: "transfers etcd leadership to the most up-to-date healthy voting member; fails if the node's \
-                      member is no longer the leader",
+        description: "transfers etcd leadership to the most up-to-date healthy voting member. Fails if this node is no \
+                      longer the leader",
         syntax: ActionSyntax::WithTimeout(|timeout| Action::MoveEtcdLeader { new_leader: None, timeout }),
     },
     ActionSpec {
         name: "replace-member",
         description: "compares the data of all members, saves an etcd snapshot in the journal directory and removes \
-                      the node's member if it is still listed. Talos then wipes the EPHEMERAL partition (and the \
+                      the node's etcd member if it is still listed. Talos then wipes the EPHEMERAL partition (and the \
                       ETCD partition, if present) and reboots the node so that it rejoins etcd. Stops at the first \
-                      error. Only an operator can start it, and it requires a Talos credential with the os:admin role",
+                      error. Only an operator can start this action. Requires a Talos credential with the os:admin \
+                      role",
         syntax: ActionSyntax::WithTimeout(|timeout| Action::ReplaceEtcdMember { timeout }),
     },
     ActionSpec {
@@ -123,8 +141,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-server",
-        description: "restarts the `k3s` or `rke2-server` service. On RKE2, it first kills the etcd process, which \
-                      would survive the restart. Requires SSH",
+        description: "restarts the `k3s` or `rke2-server` service. On RKE2, defib first kills the etcd process, which \
+                      would otherwise survive the restart. Requires SSH",
         syntax: ActionSyntax::WithTimeout(|timeout| Action::RestartK3sOrRke2 { timeout }),
     },
     ActionSpec {
@@ -136,8 +154,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     ActionSpec {
         name: "renew-certificates",
         description: "saves the node's certificates in `/etc/kubernetes/tmp`, runs `kubeadm certs renew all`, and \
-                      restarts the API server, the controller manager and the scheduler. On k3s and RKE2, it only \
-                      restarts the service, which renews them. Requires SSH",
+                      restarts the API server, the controller manager and the scheduler. On k3s and RKE2, defib only \
+                      restarts the service, which renews the certificates. Requires SSH",
         syntax: ActionSyntax::WithTimeout(|timeout| Action::RenewCertificates { timeout }),
     },
     ActionSpec {
@@ -146,6 +164,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "mode",
             allowed_values: &["default", "powercycle"],
+            values_note: None,
             build_action: |value, timeout| Some(Action::RebootNode { mode: RebootMode::from_name(value)?, timeout }),
         }),
     },

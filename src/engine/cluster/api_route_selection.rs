@@ -172,7 +172,7 @@ impl RouteSelector {
                 self.last_announced_node = Some(first.clone());
                 Some(format!("defib now connects directly to {first}"))
             }
-            (true, false, _) => Some("defib is connecting through the VIP again".to_owned()),
+            (true, false, _) => Some("defib now connects through the VIP again".to_owned()),
             _ => None,
         }
     }

@@ -106,10 +106,10 @@ impl ClusterEngine {
         let title = warning.rule.render_title(key.subject.node().map(String::as_str).as_slice());
         if warning.is_present_in_last_evaluation() {
             let evidence = warning.history().latest_evidence.split(". ").next().unwrap_or_default();
-            return Some(format!("defib also reports that {title}, which may be related; {evidence}"));
+            return Some(format!("In addition, {title}, which may be related; {evidence}"));
         }
         let age = HumanDuration(poll.now.monotonic.duration_since(warning.history().last_seen_at.monotonic));
-        Some(format!("Until {age} ago, defib also reported that {title}"))
+        Some(format!("A possibly related finding, \"{title}\", was active until {age} ago"))
     }
 }
 

@@ -262,8 +262,7 @@ impl ClusterEngine {
         let name = playbook.trigger.rule.name;
         let required = playbook.trigger.min_finding_open_duration;
         if let Some(cause) = &tracked.last_unknown_reason {
-            let reason =
-                reason!("defib cannot tell whether {finding} is still active ({why})", finding = name, why = cause);
+            let reason = reason!("the current state of {finding} is unknown ({why})", finding = name, why = cause);
             return Some(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange));
         }
         let open_for = now.monotonic.duration_since(since);
@@ -278,7 +277,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} has only lasted {open} (the playbook waits {asked})",
+            "{finding} has been active for only {open} (minimum {asked})",
             finding = name,
             open = open_for,
             asked = required
@@ -452,8 +451,8 @@ impl ClusterEngine {
             let delay = HumanDuration(chosen.playbook.announcement_lead_time);
             let warning = chosen.playbook.test_evidence.untested_playbook_warning();
             let text = format!(
-                "starts in {delay}{warning}. To cancel it and pause all repairs, run `defib pause --reason \"manual \
-                 repair\"`"
+                "the run starts in {delay}{warning}. To cancel the run and pause all repairs, run `defib pause \
+                 --reason \"manual repair\"`"
             );
             let playbook = chosen.playbook.name.clone();
             let node = chosen.node.clone();

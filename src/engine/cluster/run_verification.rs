@@ -136,7 +136,7 @@ impl ClusterEngine {
         if was_last_present(&hung::RULE) {
             Some("still has an unresponsive API server")
         } else if was_last_present(&down::RULE) {
-            Some("has still not started its API server")
+            Some("still has not started its API server")
         } else {
             None
         }
@@ -183,7 +183,7 @@ impl ClusterEngine {
         } else if booted {
             self.remaining_problem(&view, &run)
         } else {
-            Some("has still not booted")
+            Some("still has not booted")
         };
         if !cleared || node_problem.is_some() {
             if now.monotonic.duration_since(step_ended_at) <= verification.clear_timeout {
@@ -214,7 +214,7 @@ impl ClusterEngine {
             None => self.describe_failure(run),
         };
         if let Some(next) = &run.playbook.next_playbook_on_failure {
-            text.push_str(&format!("; the next playbook is {next}"));
+            text.push_str(&format!(". The next playbook is {next}"));
         }
         let unresolved_findings = Some(self.past_runs.escalations.record_failure(&run.playbook, &run.target_node));
         self.past_runs.action_ledger.record_repair_status(&run.id, RepairStatus::Ineffective);

@@ -39,6 +39,33 @@ fn compare_configs(actual: &ConfigSummary, expected: &ConfigSummary) -> Vec<Conf
     differences
 }
 
+/// Returns a verb phrase such as `had options --a and --b added`.
+fn describe_config_change(differences: &[ConfigDifference]) -> String {
+    let mut phrases = Vec::new();
+    let mut added = Vec::new();
+    let mut removed = Vec::new();
+    for difference in differences.iter().take(MAX_DESCRIBED_DIFFERENCES) {
+        match difference {
+            ConfigDifference::Image { actual, .. } => phrases.push(format!("switched to image {actual}")),
+            ConfigDifference::ExtraOption(name) => added.push(name),
+            ConfigDifference::MissingOption(name) => removed.push(name),
+            ConfigDifference::OtherContent => phrases.push("was reconfigured".to_owned()),
+        }
+    }
+    let mut option_changes = Vec::new();
+    for (names, verb) in [(added, "added"), (removed, "removed")] {
+        if !names.is_empty() {
+            let noun = if names.len() == 1 { "option" } else { "options" };
+            option_changes.push(format!("{noun} {} {verb}", join_with_and(&names)));
+        }
+    }
+    if !option_changes.is_empty() {
+        phrases.push(format!("had {}", join_with_and(&option_changes)));
+    }
+    let omitted_note = if differences.len() > MAX_DESCRIBED_DIFFERENCES { " (among other changes)" } else { "" };
+    format!("{}{omitted_note}", join_with_and(&phrases))
+}
+
 pub(super) fn find_config_change(
     node: &NodeName,
     (previous_read_at, previous): &(UnixMs, ConfigSummary),
@@ -46,18 +73,8 @@ pub(super) fn find_config_change(
     read_at: UnixMs,
 ) -> Option<ClusterChange> {
     let differences = compare_configs(current, previous);
-    let describe = |difference: &ConfigDifference| match difference {
-        ConfigDifference::Image { actual, .. } => format!("got the new image {actual}"),
-        ConfigDifference::ExtraOption(name) => format!("got the new option {name}"),
-        ConfigDifference::MissingOption(name) => format!("lost the option {name}"),
-        ConfigDifference::OtherContent => "was reconfigured".to_owned(),
-    };
-    let mut phrases = Vec::from_iter(differences.iter().take(MAX_DESCRIBED_DIFFERENCES).map(describe));
-    if phrases.is_empty() {
+    if differences.is_empty() {
         return None;
-    }
-    if differences.len() > phrases.len() {
-        phrases.push("had other changes".to_owned());
     }
     let modified_at = read_at.earlier_by(current.modified_age);
     // After a file is deleted, the remaining files show only the time of an older change.
@@ -71,7 +88,7 @@ pub(super) fn find_config_change(
         node: Some(node.clone()),
         earliest_at,
         latest_at,
-        description: format!("{} on {node} {}", current.program.name(), join_with_and(&phrases)),
+        description: format!("{} on {node} {}", current.program.name(), describe_config_change(&differences)),
     })
 }
 
@@ -171,4 +188,20 @@ fn find_clock_and_boot_differences(
         kinds.push(DifferenceKind::RecentBoot { booted_at });
     }
     kinds
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn config_change_groups_options_of_one_kind() {
+        let added = |name: &str| ConfigDifference::ExtraOption(name.to_owned());
+        let removed = |name: &str| ConfigDifference::MissingOption(name.to_owned());
+        assert_eq!(describe_config_change(&[added("--a")]), "had option --a added");
+        assert_eq!(
+            describe_config_change(&[added("--a"), added("--b"), removed("--c"), removed("--d")]),
+            "had options --a and --b added and option --c removed (among other changes)"
+        );
+    }
 }

@@ -28,8 +28,8 @@ use crate::observation::{NodeName, ProbeData};
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 
-pub(super) const FIND_BUSIEST_CLIENT_STEP: &str = "If a client overloads the API server, for example with large LIST \
-    requests, stop or throttle that client. List the current requests and their clients: `kubectl get --raw \
+pub(super) const FIND_BUSIEST_CLIENT_STEP: &str = "If a client is overloading the API server, for example with large \
+    LIST requests, stop or throttle that client. To find the client, list the current requests: `kubectl get --raw \
     /debug/api_priority_and_fairness/dump_requests`.";
 
 /// Whether a ready API server responds at the VIP.

@@ -10,18 +10,18 @@ pub(super) const SET_UP_ETCDCTL_STEP: &str = "On a control plane node, as root, 
     /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
 pub(super) const READ_ETCD_LOG_STEP: &str = "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl \
-    ps -l -q --name '^etcd$')`. If you get \"ID cannot be empty\", there is no container.";
+    ps -l -q --name '^etcd$')`. \"ID cannot be empty\" means that the container does not exist.";
 pub(super) const READ_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
-    $(crictl ps -l -q --name '^kube-apiserver$')`. If you get \"ID cannot be empty\", there is no container.";
+    $(crictl ps -l -q --name '^kube-apiserver$')`. \"ID cannot be empty\" means that the container does not exist.";
 pub(super) const READ_KUBELET_LOG_STEP: &str = "If there is no container or the logs show no cause, check that the \
     kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl \
     -u kubelet -u containerd -n 100 --no-pager`.";
 pub(super) const END_CRASH_LOOP_BACK_OFF_STEP: &str = "If the pod stays in CrashLoopBackOff after you fix the cause, \
     restart the kubelet to reset the backoff: `systemctl restart kubelet`.";
 pub(super) const RENEW_CERTS_ON_ALL_NODES_STEP: &str =
-    "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
-pub(super) const RENEW_NODE_CERTS_STEP: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. \
-    If the CA has expired, replace the CA first.";
+    "If the CAs are still valid, run `kubeadm certs renew all` on every control plane node.";
+pub(super) const RENEW_NODE_CERTS_STEP: &str = "If the CA has expired, replace it first. Renew the certificates on \
+    {node}, as root: `kubeadm certs renew all`.";
 pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates on a node, restart its control plane \
     static pods: `crictl stop --timeout 30 $(crictl ps -q --name \
     '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.";
@@ -29,7 +29,7 @@ pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates o
 pub(super) const BYPASS_VIP_STEP: &str =
     "As a workaround, connect directly to a control plane node: `kubectl -s https://{ready}:{port} get nodes`.";
 pub(super) const FIND_VIP_HOLDER_STEP: &str =
-    "Check each control plane node to find which one holds the VIP: `ip address | grep -F ' {vip-address}/'`.";
+    "Look for the VIP on each control plane node: `ip address | grep -F ' {vip-address}/'`.";
 pub(super) const RENEW_KUBERNETES_CREDENTIAL_STEP: &str = "Renew the Kubernetes certificate on defib's host, with an \
     admin kubeconfig: `defib credentials renew`.";
 pub(super) const ISSUE_CREDENTIALS_STEP: &str = "For the etcd certificate, or if the API is down, issue new files on a \

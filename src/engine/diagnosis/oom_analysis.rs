@@ -264,7 +264,7 @@ pub fn describe_oom_victim_choice(kill: &OomKill) -> String {
     if top_kill_candidates.len() < 2 {
         return String::new();
     }
-    format!(". By size and oom_score_adj, the kill order was {}", top_kill_candidates.join(", "))
+    format!(". The OOM killer's top candidates were {}", top_kill_candidates.join(", "))
 }
 
 /// Returns a process's display name. A process chooses its own name, so characters that could form a command are

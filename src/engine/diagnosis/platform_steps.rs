@@ -16,6 +16,7 @@ mod rke2;
 mod tests;
 mod topic;
 
+pub(super) use self::by_node_condition::FIX_SERVICE_ERROR;
 pub(crate) use self::observed_node_condition::observed_node_conditions;
 pub use self::observed_node_condition::{ObservedNodeCondition, WorkingApiEvidence};
 use self::topic::StepTopic;

@@ -142,14 +142,18 @@ impl TlsEndpoint {
         self.expired_at(view, node).map(|at| format!(" on {}", format_date(at))).unwrap_or_default()
     }
 
-    /// Lists the nodes whose certificate has expired, each with the date if it is known: `cp1 (2026-03-01) and cp2`.
+    /// Lists the nodes whose certificate has expired, with the dates that are known: `cp1 (expiry date 2026-03-01) and
+    /// cp2`. A date that all nodes share appears only once, at the end.
     pub(crate) fn format_nodes_with_expired_cert(&self, view: &ClusterView<'_>) -> String {
-        let describe = |node: &NodeName| match self.expired_at(view, node) {
-            Some(at) => format!("{node} ({})", format_date(at)),
-            None => node.clone(),
-        };
+        let date_label = |node| self.expired_at(view, node).map(|at| format!(" (expiry date {})", format_date(at)));
         let expired = view.nodes().iter().filter(|node| self.has_expired_certificate(view, node));
-        join_with_and(&Vec::from_iter(expired.map(describe)))
+        let labeled: Vec<_> = expired.map(|node| (node, date_label(node).unwrap_or_default())).collect();
+        if let Some((_, shared)) = labeled.first()
+            && labeled.iter().all(|(_, label)| label == shared)
+        {
+            return join_with_and(&self.nodes_with_expired_cert(view)) + shared;
+        }
+        join_with_and(&Vec::from_iter(labeled.iter().map(|(node, label)| format!("{node}{label}"))))
     }
 
     /// Returns when this node's certificate expired, from the TLS error or the certificate that it last presented.

@@ -53,7 +53,7 @@ fn describe_differences_from_healthy_workers(workers: &WorkerPool, affected: &[&
         && !workers.healthy_kubelet_versions.is_empty()
         && !workers.healthy_kubelet_versions.contains(version)
     {
-        traits.push(format!("are the only ones on kubelet {version}"));
+        traits.push(format!("are the only nodes on kubelet {version}"));
     }
     if is_simultaneous(affected, recent_boot_age) {
         traits.push("rebooted within the same minute".to_owned());

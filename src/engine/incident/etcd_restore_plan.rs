@@ -128,7 +128,10 @@ fn incomparable_reason(
     }
     for node in voters {
         if let voter_state::EtcdVoterState::Unknown(cause) = voter_state::voter_state(view, node) {
-            return Some(format!("the state of etcd on {node} is unknown ({cause}), and it may have newer data"));
+            let cause = cause.to_parenthetical();
+            return Some(format!(
+                "the state of etcd on {node} is unknown ({cause}), and that member may have newer data"
+            ));
         }
     }
     if let Some(unresponsive) = voters.iter().find(|node| last_member_status(node).is_none()) {

@@ -78,7 +78,7 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
         parts.push(
             match current.state {
                 IncidentState::Recovering => "a repair is in progress",
-                IncidentState::Verifying => "the action finished, and defib is verifying the repair",
+                IncidentState::Verifying => "the action finished, and defib is checking the result",
                 IncidentState::Open if previous.state == IncidentState::Closed => "still active after defib restarted",
                 IncidentState::Open if previous.state == IncidentState::ResolutionUnknown => {
                     "probe data is available again"

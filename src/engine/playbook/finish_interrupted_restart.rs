@@ -50,7 +50,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
         next_playbook_on_failure: None,
         test_evidence: PlaybookTestEvidence::LabTested {
             test_name: "drill::client_disconnect",
-            test_run_summary: "in every `make test-lab` run",
+            test_run_summary: "on real components, in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
         source_yaml: String::new(),
@@ -122,7 +122,7 @@ fn check_machine_undisturbed(ctx: &SafetyCheckContext<'_>, run: &str, age: Durat
         None => {
             let cause = view.missing_data_reason(node, ProbeKind::MachineMetrics);
             return OWN_RESTART_CHECK.fail_with_blocker(
-                reason!("defib cannot tell whether {node} has rebooted since {run} ({why})", node, run, why = cause),
+                reason!("a reboot of {node} since {run} cannot be ruled out ({why})", node, run, why = cause),
                 UnblockCondition::ProbeReturnsResult(ProbeKind::MachineMetrics),
             );
         }
@@ -145,7 +145,7 @@ fn check_machine_undisturbed(ctx: &SafetyCheckContext<'_>, run: &str, age: Durat
         }
         Err(cause) if stage_probed => {
             return OWN_RESTART_CHECK.fail_with_blocker(
-                reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
+                reason!("an upgrade or reboot of {node} cannot be ruled out ({why})", node, why = cause),
                 UnblockCondition::ProbeReturnsResult(ProbeKind::LifecycleStage),
             );
         }

@@ -46,7 +46,7 @@ impl PlaybookTestEvidence {
         if self.is_lab_tested_or_read_only() {
             String::new()
         } else {
-            format!("; this playbook is unproven ({})", PlaybookTestEvidence::SimulatedOnly)
+            format!(". This playbook has been {}", PlaybookTestEvidence::SimulatedOnly)
         }
     }
 }
@@ -55,11 +55,7 @@ impl fmt::Display for PlaybookTestEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             PlaybookTestEvidence::LabTested { test_name, test_run_summary, .. } => {
-                write!(
-                    f,
-                    "repaired an injected fault on real control plane components; tested {test_run_summary} \
-                     ({test_name})"
-                )
+                write!(f, "verified with an injected fault {test_run_summary} ({test_name})")
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),
             PlaybookTestEvidence::SimulatedOnly => f.write_str("tested only in simulation or with mock components"),

@@ -19,7 +19,7 @@ fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let Some(list) = view.serving_etcd_nodes().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
-        let reason = reason!("defib could not read the etcd member list");
+        let reason = reason!("the etcd member list could not be read");
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdMembers));
     };
     let member_id = |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).ok().map(|status| status.member_id);

@@ -18,10 +18,10 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "service",
-    description: "the repair does not disrupt the only ready API server, or a working VIP that no other node can \
-                  take over. If no API server responds but kubelets still renew their leases, only an operator can \
-                  restart one that appears hung. Certificates may be renewed regardless if the API server's has \
-                  expired, or if an operator requests it and the cluster has only one API server",
+    description: "the repair does not disrupt the only ready API server, or a working VIP that no other node can take \
+                  over. If no API server responds but kubelets still renew their leases, only an operator can restart \
+                  one that appears hung. Certificates may be renewed anyway if the API server's certificate has \
+                  expired, or if an operator requests the renewal and the cluster has only one API server",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -138,7 +138,7 @@ fn check_apiserver_not_serving(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
     {
         return CHECK.fail_with_blocker(
             reason!(
-                "defib cannot tell whether the API server on {node} is ready ({why})",
+                "the readiness of the API server on {node} is unknown ({why})",
                 node = ctx.target_node,
                 why = cause
             ),
@@ -180,7 +180,7 @@ fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blo
             Ok(reason!("no API server is ready and no VIP is configured, so there is no service to disrupt"))
         }
         (_, Some(cause)) => CHECK.fail_with_blocker(
-            reason!("defib cannot tell whether the VIP is working ({why})", why = cause),
+            reason!("the state of the VIP is unknown ({why})", why = cause),
             UnblockCondition::ProbeReturnsResult(ProbeKind::Vip),
         ),
         (_, None) => {

@@ -61,8 +61,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let offset_ms = ctx.target_probe_data::<MachineMetrics>(&CHECK)?.clock_offset_ms;
     if offset_ms.is_none_or(|offset_ms| Duration::from_millis(offset_ms.unsigned_abs()) > MAX_CLOCK_OFFSET) {
-        let reason =
-            reason!("the clock on {node} is not known to be within {limit} of defib's", node, limit = MAX_CLOCK_OFFSET);
+        let reason = reason!(
+            "the clock on {node} is not known to be within {limit} of defib's clock",
+            node,
+            limit = MAX_CLOCK_OFFSET
+        );
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     check_leader_not_stopped(ctx)?;

@@ -49,7 +49,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             check_restart_not_yet_tried(ctx, container, age)?;
             Ok(reason!("{container} is running on {node}, but its lease is {age} old", container, node, age))
         }
-        _ => block(reason!("the lease of {container} may have been renewed in the last {limit}", container, limit)),
+        _ => block(reason!("the {container} lease may have been renewed in the last {limit}", container, limit)),
     }
 }
 

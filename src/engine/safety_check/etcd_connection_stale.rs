@@ -54,7 +54,10 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return not_applicable(reason!("defib has never seen the current API server process on {node} ready", node));
     };
     let Some(peer) = view.nodes().iter().find(|peer| was_lost_around(view, peer, failed_at)) else {
-        return not_applicable(reason!("the API server on {node} did not fail together with a lost node", node));
+        return not_applicable(reason!(
+            "the API server on {node} did not fail when another node became unreachable",
+            node
+        ));
     };
     let serving_since = view.observations.etcd_member_liveness.get(node).serving_since;
     if serving_since.is_none_or(|since| since > failed_at + ONSET_TOLERANCE) {

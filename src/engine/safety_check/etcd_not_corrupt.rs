@@ -28,7 +28,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_no_etcd_alarm(ctx, &CHECK, "CORRUPT", corrupt::RULE.name)?;
     match ctx.view.nodes().iter().find(|node| ctx.view.node_probe_data::<EtcdStatus>(node).is_err()) {
         Some(unresponsive) => {
-            let reason = reason!("defib cannot read the etcd status on {mute}", mute = unresponsive);
+            let reason = reason!("the etcd status on {mute} cannot be read", mute = unresponsive);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
         None => Ok(reason!(

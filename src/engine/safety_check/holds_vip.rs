@@ -21,7 +21,7 @@ fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let Some(holder) = ctx.view.vip_holder() else {
         return CHECK.fail_with_blocker(
-            reason!("defib cannot tell which node holds the VIP"),
+            reason!("the node that holds the VIP is unknown"),
             ctx.unblock_condition_for_probe(ProbeKind::Vip),
         );
     };

@@ -50,11 +50,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match ctx.view.node_probe_data::<VirtualMachine>(ctx.target_node) {
         Ok(vm) => Ok(reason!("defib can query {node}'s VM on {host}", host = vm.host, node = ctx.target_node)),
         Err(cause) if cause.unconfigured_probe().is_some() => {
-            let reason = reason!("defib has no access to {node}'s hypervisor", node = ctx.target_node);
+            let reason = reason!("hypervisor access is not configured for {node}", node = ctx.target_node);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
         Err(cause) => CHECK.fail_with_blocker(
-            reason!("defib cannot query the hypervisor for {node} ({why})", node = ctx.target_node, why = cause),
+            reason!("{node}'s hypervisor cannot be queried ({why})", node = ctx.target_node, why = cause),
             ctx.unblock_condition_for_probe(PROBE),
         ),
     }

@@ -18,7 +18,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
     let platform = ctx.view.platform();
     if platform != Platform::K3s && (container_restartable::CHECK.evaluate)(ctx).is_ok() {
-        let reason = reason!("the kubelet on {node} can restart etcd's container, which disrupts less", node);
+        let reason = reason!("the kubelet on {node} can restart etcd's container, which is less disruptive", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
     let service = platform.display_name();

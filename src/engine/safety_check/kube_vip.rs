@@ -39,7 +39,7 @@ fn is_kube_vip(container: &&PodContainer) -> bool {
 fn node_containers<'a>(ctx: &SafetyCheckContext<'a>, check_name: &'static str) -> Result<&'a [PodContainer], Blocker> {
     let listed = ctx.view.node_probe_data::<Vec<PodContainer>>(ctx.target_node).map(Vec::as_slice);
     listed.map_err(|cause| {
-        let reason = reason!("defib cannot list the containers on {node} ({why})", node = ctx.target_node, why = cause);
+        let reason = reason!("the containers on {node} cannot be listed ({why})", node = ctx.target_node, why = cause);
         Blocker { check_name, reason, unblock_condition: ctx.unblock_condition_for_probe(PROBE) }
     })
 }

@@ -33,20 +33,20 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("kubelet-down"));
         }
         None => {
-            let reason = reason!("defib cannot tell whether the kubelet on {node} is running", node = ctx.target_node);
+            let reason = reason!("the state of the kubelet on {node} is unknown", node = ctx.target_node);
             return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::NodeServices));
         }
     }
     if ctx.view.is_apiserver_running(ctx.target_node) != Some(false) {
         return CHECK.fail_with_blocker(
-            reason!("defib cannot confirm that the API server container on {node} has stopped", node = ctx.target_node),
+            reason!("the API server container on {node} may still be running", node = ctx.target_node),
             UnblockCondition::ClusterStateChange,
         );
     }
     let Some(back_off) = ctx.view.apiserver_back_off(ctx.target_node) else {
         let lookup = ctx.view.lookup_node_probe(ctx.target_node, ProbeKind::KubeletLog);
         let reason = match lookup.probe_data() {
-            Some(_) => reason!("defib sees no CrashLoopBackOff for the API server on {node}", node = ctx.target_node),
+            Some(_) => reason!("no CrashLoopBackOff is reported for the API server on {node}", node = ctx.target_node),
             None => lookup.missing_data_reason(ProbeKind::KubeletLog).into(),
         };
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::KubeletLog));
@@ -59,7 +59,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         ));
     }
     let reason = reason!(
-        "the API server's restart backoff is almost over ({remaining} left; the playbook requires {asked})",
+        "the API server's restart backoff has {remaining} left, and the playbook requires at least {asked}",
         remaining = back_off.remaining,
         asked = ctx.check_duration_argument
     );

@@ -28,7 +28,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let membership = &view.observations.etcd_membership;
     let Some(since) = find_learner_id(view, node).and_then(|id| membership.learner_last_progress_at(id)) else {
-        let reason = reason!("defib cannot identify an etcd learner that belongs to {node}", node);
+        let reason = reason!("no etcd learner is known to belong to {node}", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     };
     let limit = ctx.check_duration_argument;

@@ -62,8 +62,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         && vm.is_identity_unverified
     {
         let reason = reason!(
-            "defib has not seen {patient}'s UUID yet, so it cannot verify that VM {id} (`vm` in defib.yaml) is \
-             {patient}. If you are sure, repair the VM manually on {host}",
+            "{patient}'s UUID is not known yet, so VM {id} (`vm` in defib.yaml) cannot be verified as {patient}. If \
+             the VM ID is correct, repair the VM manually on {host}",
             id = vm.id,
             patient = target_node,
             host = vm.host
@@ -79,11 +79,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             ));
         }
         Err(cause) => {
-            let reason = reason!(
-                "defib cannot verify that it is talking to {patient} ({why})",
-                patient = target_node,
-                why = cause
-            );
+            let reason =
+                reason!("the identity of {patient} cannot be verified ({why})", patient = target_node, why = cause);
             return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(PROBE));
         }
     };

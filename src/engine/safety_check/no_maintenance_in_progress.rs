@@ -101,11 +101,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.probe_data().is_none() && !is_frozen {
         let cause = view.missing_data_reason(target_node, ProbeKind::NodeServices);
         return CHECK.fail_with_blocker(
-            reason!(
-                "defib cannot tell which services are running on {patient} ({why})",
-                patient = target_node,
-                why = cause
-            ),
+            reason!("the state of the services on {patient} is unknown ({why})", patient = target_node, why = cause),
             UnblockCondition::ProbeReturnsResult(ProbeKind::NodeServices),
         );
     }
@@ -223,8 +219,11 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
                 state = state_name
             )
         }
+        _ if state_name.eq_ignore_ascii_case("starting") => {
+            reason!("the {service} service on {node} is still {state}", service = id, node, state = "starting")
+        }
         _ => reason!(
-            "the {service} service on {node} is still starting (its state is {state})",
+            "the {service} service on {node} is still starting ({state})",
             service = id,
             node,
             state = state_name
@@ -253,7 +252,7 @@ fn check_stage_and_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName, is
         }
         Err(cause) if needs_known_stage(ctx, node, is_frozen) && ctx.view.settings.enabled_probes.contains(&kind) => {
             return CHECK.fail_with_blocker(
-                reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
+                reason!("an upgrade or reboot of {node} cannot be ruled out ({why})", node, why = cause),
                 UnblockCondition::ProbeReturnsResult(kind),
             );
         }

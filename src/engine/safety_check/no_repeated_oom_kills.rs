@@ -84,7 +84,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             reason!("{playbook} has not run on {node} in the last {within}", playbook, node, within = AFTER_RUN_WINDOW)
         }
         (Some(_), None) => reason!(
-            "defib cannot tell whether {process} was OOM-killed ({why})",
+            "it is unclear whether {process} was OOM-killed ({why})",
             process = APISERVER_POD_NAME,
             why = view.missing_data_reason(node, PROBE)
         ),

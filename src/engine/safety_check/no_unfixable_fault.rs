@@ -53,18 +53,17 @@ use crate::state::view::{DISK_ERROR_TTL, UnexpectedVipServer};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "curable",
-    description: "no known fault rules out this repair. Such faults include a pod error reported by the \
-                  kubelet, an API server crash that would recur, an API server that cannot connect to a healthy \
-                  etcd, CPU starvation of the API server or etcd, disk errors, swap that the kubelet rejects, \
-                  a kubelet image that does not exist, \
-                  an etcd that is still starting or rejects writes, a Proxmox cluster without quorum, the same fault \
-                  on several nodes within one minute or on most nodes within five, most nodes failing to renew their \
-                  leases, and another host using the VIP. Before a reboot, the node's logs must be readable. If the \
-                  cause of a crash is unknown, an API server repair that did not fix it is not repeated on that node \
-                  for an hour. An API server may be restarted despite its etcd failure, also a shared one, if the \
-                  playbook requires `etcd-connection-stale` and that check passes. Stale leases do not block the \
-                  repair of their likely cause: an endpoint or API server that failed at the same time, or a stale \
-                  API server cache",
+    description: "no known fault rules out this repair. Such faults include a pod error reported by the kubelet, an \
+                  API server crash that would recur, an API server that cannot connect to a healthy etcd, CPU \
+                  starvation of the API server or etcd, disk errors, swap that the kubelet rejects, a kubelet image \
+                  that does not exist, an etcd that is still starting or rejects writes, a Proxmox cluster without \
+                  quorum, the same fault on several nodes within one minute or on most nodes within five, most nodes \
+                  failing to renew their leases, and another host using the VIP. Before a reboot, the node's logs must \
+                  be readable. If the cause of a crash is unknown, an API server repair that did not fix it is not \
+                  repeated on that node for an hour. An API server may be restarted despite its etcd failure, even one \
+                  that other API servers share, if the playbook requires `etcd-connection-stale` and that check \
+                  passes. Stale leases do not block the repair of their likely cause: an endpoint or API server that \
+                  failed at the same time, or a stale API server cache",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -190,7 +189,11 @@ fn check_kubelet_image_exists(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
     {
         return Ok(());
     }
-    let reason = reason!("the kubelet image of {node} does not exist. Correct it in the machine configuration", node);
+    let reason = reason!(
+        "the kubelet image configured for {node} does not exist. Correct the image reference in the machine \
+         configuration",
+        node
+    );
     CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
 }
 
@@ -206,7 +209,7 @@ fn check_kubelet_can_start(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> 
             CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(swap_enabled::RULE.name))
         }
         Err(cause) => {
-            let reason = reason!("defib cannot tell whether swap is enabled on {node} ({why})", node, why = cause);
+            let reason = reason!("it is unclear whether swap is enabled on {node} ({why})", node, why = cause);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::MachineMetrics))
         }
     }
@@ -275,8 +278,7 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
         && !matches!(cause, UnknownVerdictReason::SingleSample(_))
         && view.settings.enabled_probes.contains(&ProbeKind::MachineMetrics)
     {
-        let reason =
-            reason!("defib cannot tell whether {node} has enough CPU time ({why})", node = target_node, why = cause);
+        let reason = reason!("CPU starvation on {node} cannot be ruled out ({why})", node = target_node, why = cause);
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::MachineMetrics));
     }
     let healthy_members = view.serving_etcd_nodes().filter(|node| !is_starved(node)).count();

@@ -23,11 +23,8 @@ pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeN
     let vm = match ctx.view.node_probe_data::<VirtualMachine>(node) {
         Ok(vm) => vm,
         Err(cause) if node == ctx.target_node && is_disruptive => {
-            let reason = reason!(
-                "defib cannot tell whether a hypervisor task is running on {node}'s VM ({why})",
-                node,
-                why = cause
-            );
+            let reason =
+                reason!("it is unclear whether a hypervisor task is running on {node}'s VM ({why})", node, why = cause);
             return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(PROBE));
         }
         Err(_) => return Ok(()),
@@ -89,6 +86,9 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
             let reason = reason!("{host} does not report who stopped {node}'s VM", host, node);
             return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));
         }
+        (Some(VmStopInitiator::User(_)), _) if ctx.view.observations.nodes_with_destroyed_vm.contains(node) => {
+            return block(reason!("{node}'s VM on {host} was destroyed", node, host));
+        }
         (Some(VmStopInitiator::User(user)), _) => {
             return block(reason!(
                 "{who} stopped {node}'s VM on {host}. If the VM should be running, start it manually",
@@ -100,22 +100,23 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
         (Some(VmStopInitiator::HaManager), _) => {
             let command = reason!("`ha-manager set vm:{id} --state started`", id);
             return block(reason!(
-                "Proxmox HA is configured to keep {node} stopped. If it should be running, run {how}",
+                "Proxmox HA is configured to keep {node} stopped. If the VM should be running, run {how}",
                 node,
                 how = command
             ));
         }
         (Some(VmStopInitiator::GuestOrCrash), None) if ctx.view.uses_ssh() => {
             return block(reason!(
-                "defib cannot tell a crash of {node} from a shutdown. If it should be running, start it on {host}",
+                "it is unclear whether {node} crashed or was shut down. If the VM should be running, start it on \
+                 {host}",
                 node,
                 host
             ));
         }
         (Some(VmStopInitiator::GuestOrCrash), None) => {
             return block(reason!(
-                "defib has no record of how {node} stopped, so it may have been shut down intentionally. If \
-                 it should be running, start it on {host}",
+                "there is no record of how {node} stopped, so the shutdown may have been intentional. If the VM should \
+                 be running, start it on {host}",
                 node,
                 host
             ));

@@ -44,7 +44,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             Ok(UnknownVerdictReason::NotConfigured(PROBE).into())
         }
         Err(cause) => {
-            let reason = reason!("defib cannot tell whether {node} has enough CPU time ({why})", node, why = cause);
+            let reason = reason!("CPU starvation on {node} cannot be ruled out ({why})", node, why = cause);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
     }

@@ -24,7 +24,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let apiservers = || containers.iter().filter(|container| container.name == APISERVER_POD_NAME);
     let running = Vec::from_iter(apiservers().filter(|container| container.is_running));
     if !matches!(running[..], [old] if apiservers().any(|container| container.pod_uid != old.pod_uid)) {
-        let reason = reason!("defib cannot identify an old API server container on {node}", node);
+        let reason = reason!("no old API server container can be identified on {node}", node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
     let holds_vip = view.vip_holder() == Some(node) || view.reports_holding_vip(node) == Some(true);

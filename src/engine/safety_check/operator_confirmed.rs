@@ -17,6 +17,6 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.operator_request.is_some() {
         return Ok(reason!("an operator requested this repair"));
     }
-    let reason = reason!("this repair needs a confirmation. To review and start it, run `defib recover`");
+    let reason = reason!("this repair requires confirmation. To review and start it, run `defib recover`");
     CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
 }

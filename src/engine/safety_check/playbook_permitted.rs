@@ -18,7 +18,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   maintenance window is active. If an operator starts or approves the run, the mode and `arm` do not \
                   apply. If an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in \
                   `ask` mode. A playbook that erases data runs only if an operator specifies both the playbook and \
-                  the node. Expired certificates are renewed even if defib's own have expired",
+                  the node. Expired certificates are renewed even if defib's own certificates have expired",
     takes_duration_argument: false,
     required_probes: no_required_probes,
     evaluate,
@@ -35,7 +35,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 fn check_node_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let Some(required) = ctx.playbook.mutating_step().and_then(Action::required_node_access) else { return Ok(()) };
     if ctx.view.settings.ssh_access.is_some_and(|access| access < required) {
-        let reason = reason!("defib has only a read-only SSH key. To add a key, run `defib node install --operator`");
+        let reason = reason!("defib's SSH key is read-only. To allow repairs, run `defib node install --operator`");
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     }
     let credentials = ctx.view.credentials().unwrap_or_default();
@@ -65,10 +65,11 @@ fn check_not_paused(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     if let Some((pause, unblock_condition)) = blocking_pause {
         let reason = match pause.kind {
             PauseKind::PauseFile => reason!(
-                "paused by the `pause` file ({reason}). To resume, delete that file from the journal directory",
+                "repairs are paused by the `pause` file ({reason}). To resume, delete that file from the journal \
+                 directory",
                 reason = pause.reason
             ),
-            _ => reason!("paused by {by} ({reason})", by = pause.paused_by, reason = pause.reason),
+            _ => reason!("repairs were paused by {by} ({reason})", by = pause.paused_by, reason = pause.reason),
         };
         return CHECK.fail_with_blocker(reason, unblock_condition.clone());
     }
@@ -104,7 +105,7 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
         && !renews_without_credentials(ctx)
     {
         let reason = reason!(
-            "defib cannot use its {what} certificate ({why}), so it only monitors {cluster}",
+            "defib's {what} certificate is unusable ({why}), so defib only monitors {cluster}",
             what = unreadable.target_service,
             why = unreadable.reason,
             cluster = ctx.view.cluster

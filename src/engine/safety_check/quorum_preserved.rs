@@ -27,8 +27,8 @@ use crate::reason::{ReasonMessage, reason};
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "quorum",
     description: "etcd keeps quorum during the repair. Without quorum, defib repairs only a node on which etcd is \
-                  confirmed to be down. Certificates may be renewed regardless if one that the node's API server or \
-                  etcd needs has expired. With external etcd, or without an etcd that it monitors, defib runs no \
+                  confirmed to be down. Certificates may be renewed anyway if the node's API server or etcd needs a \
+                  certificate that has expired. With external etcd, or without an etcd that it monitors, defib runs no \
                   playbook",
     takes_duration_argument: false,
     required_probes,
@@ -90,7 +90,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     if !ctx.playbook_disruption().stops_etcd {
         return Ok(reason!(
-            "{serving} of {configured} voting members are serving reads, and this repair does not stop any",
+            "{serving} of {configured} voting members are serving reads, and this repair stops none of them",
             serving,
             configured
         ));
@@ -134,7 +134,7 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
             let caveat = if etcd.is_some() {
                 "but the node reports etcd as running"
             } else {
-                "and the node does not report whether etcd is running"
+                "but the node has not confirmed that etcd is stopped"
             };
             let reason = reason!("the etcd port on {node} is closed, {yet}", node = ctx.target_node, yet = caveat);
             return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
@@ -163,10 +163,10 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
 fn block_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     // A member whose response defib cannot read may still serve other clients.
     if let Some(cause) = voter_state::unknown_quorum_reason(&ctx.view) {
-        let reason = reason!("defib cannot tell whether etcd has quorum ({why})", why = cause);
+        let reason = reason!("the state of etcd quorum is unknown ({why})", why = cause);
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdReadLinearizable));
     }
-    let reason = reason!("this repair requires etcd quorum");
+    let reason = reason!("the repair requires etcd quorum and no etcd member is serving reads");
     CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(quorum_lost::RULE.name))
 }
 
@@ -237,7 +237,7 @@ fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
         |list: &EtcdMembers| list.members.iter().map(|member| (member.id, member.is_learner)).collect::<BTreeSet<_>>();
     let Some(first) = lists.iter().find(|list| !list.members.is_empty()) else {
         return CHECK.fail_with_blocker(
-            reason!("defib could not read the etcd member list"),
+            reason!("the etcd member list could not be read"),
             UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdMembers),
         );
     };

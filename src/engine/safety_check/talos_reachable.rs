@@ -29,7 +29,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let cause = latest_result.missing_data_reason(kind);
     CHECK.fail_with_blocker(
-        reason!("defib cannot query {node} ({why})", node = ctx.target_node, why = cause),
+        reason!("{node} cannot be queried ({why})", node = ctx.target_node, why = cause),
         ctx.unblock_condition_for_probe(kind),
     )
 }

@@ -539,8 +539,7 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
         })
     };
     let vm = |operation| Action::OperateVm { operation, location: None, timeout };
-    let unknown_quorum =
-        "defib cannot tell whether etcd has quorum (on cp1, defib has not checked the etcd status yet)";
+    let unknown_quorum = "the state of etcd quorum is unknown (on cp1, defib has not checked the etcd status yet)";
     assert_eq!(evaluate(VmState::Running, restart()).unwrap_err().text, unknown_quorum);
     assert_eq!(evaluate(VmState::Paused, vm(VmOperation::Reset)).unwrap_err().text, unknown_quorum);
     let message = |state: &str| format!("etcd on cp2 is already down (pve1 reports the VM as {state})");
@@ -819,7 +818,7 @@ fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
             run_check(&vm_cpu_starved::CHECK, ctx)
         })
     };
-    let passes = "cp2's VM waits for CPU 80% of the time (cpuunits 100)";
+    let passes = "cp2's VM is waiting for CPU 80% of the time (cpuunits 100)";
     assert_eq!(evaluate(starved.clone()), Ok(passes.to_owned()));
     let blocked_cases = [
         (

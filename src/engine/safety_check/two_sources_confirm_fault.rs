@@ -306,7 +306,7 @@ fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
             Err(cause) => return Err(reason!("there is no data from the other etcd members ({why})", why = cause)),
         }
     }
-    Err(reason!("the other etcd members report no failure to reach the node"))
+    Err(reason!("the other etcd members report no connection errors for the node"))
 }
 
 /// Returns `None` if no hypervisor is configured.

@@ -46,10 +46,11 @@ fn evaluate_haproxy(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
     // HAProxy skips an API server that accepts no connections.
     let backend_hangs = |backend: &&NodeName| hangs(view.lookup_node_probe(backend, ProbeKind::Apiserver));
     if let Some(backend) = view.apiserver_nodes().find(backend_hangs) {
-        let reason = reason!("the API server on {node} hangs, and HAProxy may be waiting for it", node = backend);
+        let reason =
+            reason!("the API server on {node} is unresponsive, and HAProxy may be waiting for it", node = backend);
         return HAPROXY_CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
-    Ok(reason!("{node} holds the VIP, but its HAProxy does not respond", node))
+    Ok(reason!("{node} holds the VIP, but its HAProxy is not responding", node))
 }
 
 fn evaluate_keepalived(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -66,7 +67,7 @@ fn evaluate_keepalived(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Bl
         return not_applicable(reason!("{holder} holds the VIP", holder));
     }
     if view.reports_holding_vip(node).is_none() {
-        return not_applicable(reason!("defib cannot tell whether {node} holds the VIP", node));
+        return not_applicable(reason!("it is unclear whether {node} holds the VIP", node));
     }
     if view.lookup_vip_probe().failure().is_none_or(ProbeFailure::proves_machine_up) {
         return not_applicable(reason!("another host may hold the VIP"));

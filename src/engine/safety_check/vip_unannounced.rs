@@ -27,7 +27,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return not_applicable(reason!("packets for the VIP already reach a host"));
     }
     if let Some(peer) = ctx.view.apiserver_nodes().find(|peer| is_up_with_unknown_addresses(ctx, peer)) {
-        let reason = reason!("{peer} is up, but defib cannot tell whether it also holds the VIP", peer);
+        let reason = reason!("{peer} is up and may also hold the VIP", peer);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
     }
     Ok(reason!("{node} holds the VIP, but no host responds there", node))

@@ -82,7 +82,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let units = raisable_cpu_units(ctx, vm)?;
     Ok(reason!(
-        "{patient}'s VM waits for CPU {pressure} of the time (cpuunits {own})",
+        "{patient}'s VM is waiting for CPU {pressure} of the time (cpuunits {own})",
         patient = target_node,
         pressure,
         own = units

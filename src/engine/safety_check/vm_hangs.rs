@@ -108,7 +108,7 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
         && pressure >= view.threshold_value(&CPU_PRESSURE_CLEAR_THRESHOLD)
     {
         let reason = reason!(
-            "{patient}'s VM waits for CPU {pressure}% of the time, so it may be CPU-starved rather than frozen",
+            "{patient}'s VM is waiting for CPU {pressure}% of the time, so it may be CPU-starved rather than frozen",
             patient = target_node,
             pressure = format_percent(pressure)
         );

@@ -22,8 +22,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !ctx.is_journal_available {
-        let reason =
-            reason!("defib cannot write to its journal, so it will not start repairs. Check the disk on defib's host");
+        let reason = reason!("the journal is not writable, which blocks all repairs. Check the disk on defib's host");
         return CHECK.fail_with_blocker(reason, UnblockCondition::JournalWritable);
     }
     if ctx.playbook.is_read_only() {

@@ -14,8 +14,9 @@ const MAX_DETECTION_LAG_MS: i64 = 65_000;
 /// The findings that report a node whose services are still waiting to start.
 const BOOT_FINDINGS: [&str; 2] = ["machine-booting", "machine-starting"];
 /// The texts that precede a value that is a fault when it is too high.
-const MEASURED_VALUE_PREFIXES: [&str; 10] = [
+const MEASURED_VALUE_PREFIXES: [&str; 11] = [
     "latency is ",
+    "latency was ",
     "steal is ",
     "pressure is ",
     "etcd had ",
@@ -177,7 +178,7 @@ fn has_unobservable_onset(key: &FindingKey) -> bool {
 /// Whether the start time belongs to what defib sees now, and not to an earlier occurrence.
 fn is_continuously_observed(finding: &Finding) -> bool {
     finding.last_observed_at_if_stale.is_none()
-        && !["this happened", "no longer detected"].iter().any(|note| finding.evidence_text.contains(note))
+        && !["this happened", "(previously \""].iter().any(|note| finding.evidence_text.contains(note))
 }
 
 fn component(key: &FindingKey) -> Option<Component> {

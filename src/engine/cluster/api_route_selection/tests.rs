@@ -219,7 +219,7 @@ fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
     fixture.advance(2);
     fixture.observe_vip(READY);
     let RouteUpdate { bypasses_vip, message, .. } = fixture.update(NO_VIP_FINDING);
-    assert_eq!((bypasses_vip, message.as_deref()), (false, Some("defib is connecting through the VIP again")));
+    assert_eq!((bypasses_vip, message.as_deref()), (false, Some("defib now connects through the VIP again")));
 }
 
 #[test]

@@ -18,16 +18,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiservers-followed-node",
     description: "one node became unreachable and all other API servers failed within 2 minutes, although etcd on \
                   their nodes is healthy",
-    title: "all other API servers failed after a node was lost",
+    title: "the remaining API servers failed after the loss of a node",
     troubleshooting_steps: &[
         "Bring the unreachable node back online.",
-        "If that is not possible, find the container ID of a failing API server: `talosctl -n {any} containers -k`. \
-         Then check its logs: `talosctl -n {any} logs -k ID`.",
+        "If the node cannot be recovered, find the container ID of a failing API server: `talosctl -n {any} containers \
+         -k`. Then check its logs: `talosctl -n {any} logs -k ID`.",
     ],
     kubeadm_steps_override: &[
         "Bring the unreachable node back online.",
-        "If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and \
-         list a healthy etcd member first in `--etcd-servers`.",
+        "If the node cannot be recovered, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes \
+         and list a healthy etcd member first in `--etcd-servers`.",
     ],
     component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Exited,

@@ -21,17 +21,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-expiring",
     description: "the node's API server or etcd certificate has expired, or expires within 7 days (or a quarter of \
                   its lifetime, if that is shorter)",
-    title: "a certificate on {node} must be renewed now",
+    title: "a certificate on {node} has expired or expires soon",
     troubleshooting_steps: &[
-        "Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`. Reboot only one node \
-         at a time.",
-        "If the CA has expired, replace it before you reboot.",
+        "If the CA has expired, replace it first. Reboot {node} so that Talos issues a new certificate: `talosctl -n \
+         {address} reboot`. Reboot only one node at a time.",
     ],
     kubeadm_steps_override: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::AppliesToAllNodeRoles, RuleTag::PluralTitle("certificates on {node} must be renewed now")],
+    tags: &[RuleTag::AppliesToAllNodeRoles, RuleTag::PluralTitle("certificates on {node} have expired or expire soon")],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000),

@@ -114,9 +114,7 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> O
                 ComponentPods::Stopped(node, pod) => format!(". On {node}, {}", describe_pod(pod)),
             };
             let age = HumanDuration(renewal_age);
-            RuleVerdict::raised(format!(
-                "{name} has not renewed its leader lease for {age}, so no instance is active{detail}"
-            ))
+            RuleVerdict::raised(format!("no {name} instance has renewed the leader lease for {age}{detail}"))
         }
         // Without a lease, the component runs elsewhere or without leader election.
         _ => RuleVerdict::ConditionAbsent,

@@ -14,7 +14,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-hung",
-    description: "the API server accepts connections, but `/livez?exclude=etcd` times out. After a start, it \
+    description: "the API server accepts connections, but `/livez?exclude=etcd` times out. A newly started API server \
                   has 20 s to complete its first TLS handshake",
     title: "the API server on {node} is unresponsive",
     troubleshooting_steps: &[

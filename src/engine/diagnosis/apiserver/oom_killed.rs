@@ -31,9 +31,9 @@ pub(crate) const RESIZE_VM_STEP: &str = "Give {node} more memory{memory-figures}
 /// Replaces [`RESIZE_VM_STEP`] if defib does not know the node's memory size.
 pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize one node at a time, failed nodes first.";
 /// Talos requests 512 MiB for the API server, which gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Raise the API server's memory request on {node} (this restarts \
-    the pod): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
-    {request}}}}}}'`. Stay within its limit. On Talos 1.14+, edit `KubeAPIServerConfig`.";
+pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Raise the API server's memory request on {node} (this restarts the \
+    pod): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: {request}}}}}}'`. \
+    Stay below the pod's limit. On Talos 1.14+, use `KubeAPIServerConfig`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-oom-killed",
@@ -44,8 +44,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RESIZE_VM_STEP,
         RAISE_MEMORY_REQUEST_STEP,
         "If the API server on {node} hit its memory limit, raise the limit: `talosctl -n {address} patch mc -p \
-         '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use a `KubeAPIServerConfig` \
-         document (Talos 1.14), set `resources` there instead.",
+         '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use `KubeAPIServerConfig` (Talos \
+         1.14+), set the limit there instead.",
     ],
     kubeadm_steps_override: &[
         ADD_NODE_MEMORY_STEP,
@@ -92,7 +92,7 @@ pub(crate) fn assess_oom_kills(
         match last_exit.filter(|exit| exit.reason == OOM_KILLED_REASON && exit.age < window) {
             Some(exit) => {
                 return RuleVerdict::raised(format!(
-                    "the container exited as OOMKilled {} ago",
+                    "the container was terminated with reason OOMKilled {} ago",
                     HumanDuration(exit.age)
                 ))
                 .with_last_occurrence_age(exit.age);
@@ -110,18 +110,14 @@ pub(crate) fn assess_oom_kills(
     let size = if last_kill.rss_bytes == 0 {
         String::new()
     } else {
-        format!(", while using {} MiB", last_kill.rss_bytes / MIB)
+        format!(" while using {} MiB", last_kill.rss_bytes / MIB)
     };
-    let (times, latest) = match recent.len() {
-        1 => ("once".to_owned(), ""),
-        count => (format!("{count} times"), "most recently "),
+    let repeats = match recent.len() {
+        1 => String::new(),
+        count => format!("{count} times in the last {}, most recently ", HumanDuration(window)),
     };
     let details =
         oom_analysis::describe_memory_growth(view, node, *age) + &oom_analysis::describe_oom_victim_choice(last_kill);
-    let text = format!(
-        "the process was killed {times} in the last {} ({latest}{} ago{size}){details}",
-        HumanDuration(window),
-        HumanDuration(*age)
-    );
+    let text = format!("the process was killed {repeats}{} ago{size}{details}", HumanDuration(*age));
     RuleVerdict::raised(text).with_last_occurrence_age(*age)
 }

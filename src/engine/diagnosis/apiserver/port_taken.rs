@@ -17,12 +17,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   process is still listening on the port",
     title: "the API server port on {node} is in use by another process",
     troubleshooting_steps: &[
-        "Find the process that is listening on {node}: `talosctl -n {address} netstat -lp`.",
-        "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers \
-         -k`. Then run `talosctl -n {address} restart -k ID`, which only stops the container.",
+        "Find the process that is using the API server port on {node}: `talosctl -n {address} netstat -lp`.",
+        "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers -k`. \
+         Then stop the container: `talosctl -n {address} restart -k ID` (despite its name, this command only stops \
+         it).",
     ],
     kubeadm_steps_override: &[
-        "Find the process that is listening on {node}, as root: `ss -ltnp`.",
+        "Find the process that is using the API server port on {node}, as root: `ss -ltnp`.",
         "If the process is an old API server, terminate it.",
     ],
     component: Component::Apiserver,

@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   504",
     title: "the API server on {node} is rejecting requests",
     troubleshooting_steps: &[
-        "Check the API server on {node} for overload, which shows as rejected or queued requests: `kubectl -s \
+        "Check whether the API server on {node} is overloaded (rejected or queued requests): `kubectl -s \
          https://{address}:{port} get --raw /metrics | grep flowcontrol`.",
         "If a proxy is in front of the API server, check the proxy and its backends.",
     ],

@@ -18,12 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Restart the API servers one at a time. Find the container ID on {node}: `talosctl -n {address} containers \
          -k`. Then restart the container: `talosctl -n {address} restart -k ID`.",
-        "After the API servers, restart kube-controller-manager, kube-scheduler and any custom controllers.",
+        "After you restart the API servers, restart kube-controller-manager, kube-scheduler and any custom \
+         controllers.",
     ],
     kubeadm_steps_override: &[
         "Restart the API servers one at a time. On {node}, run `crictl stop --timeout 30 $(crictl ps -q --name \
          '^kube-apiserver$')`.",
-        "After the API servers, restart kube-controller-manager, kube-scheduler and any custom controllers.",
+        "After you restart the API servers, restart kube-controller-manager, kube-scheduler and any custom \
+         controllers.",
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::UnrelatedToOtherFindings,

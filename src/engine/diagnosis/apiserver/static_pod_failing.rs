@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "a control plane pod on {node} is failing",
     troubleshooting_steps: &[
         "Check the state and events of the pods: `kubectl -n kube-system describe pods -l tier=control-plane`.",
-        "Check the logs of the container that exited, where POD is its pod's name: `kubectl -n kube-system logs \
+        "Check the logs of the container that exited (replace POD with the pod name): `kubectl -n kube-system logs \
          --previous POD`.",
     ],
     kubeadm_steps_override: &[],

@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   token that can manage VMs",
     title: "defib.yaml lists a playbook that will not run automatically",
     troubleshooting_steps: &[
-        "Check what to change in defib.yaml: `defib config check`.",
+        "See what to change in defib.yaml: `defib config check`.",
         "After editing defib.yaml, reload it: `defib reload`.",
     ],
     kubeadm_steps_override: &[],

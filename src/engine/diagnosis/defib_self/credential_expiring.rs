@@ -25,14 +25,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          If repairs are allowed, use `--roles=os:operator`.",
         "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
          --force`.",
-        "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
-         defib`. If a CA is expiring, rotate the CA first.",
+        "Replace the old credential files with the new ones. If defib runs as a service, restart it: `sudo systemctl \
+         restart defib`. If a CA is expiring, rotate the CA and then reissue defib's certificates.",
     ],
     kubeadm_steps_override: &[
         RENEW_KUBERNETES_CREDENTIAL_STEP,
         ISSUE_CREDENTIALS_STEP,
         "If defib runs as a service, restart it: `sudo systemctl restart defib`. If a CA is expiring, rotate the CA \
-         first.",
+         and then reissue defib's certificates.",
     ],
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,

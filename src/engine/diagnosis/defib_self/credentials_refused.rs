@@ -14,11 +14,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "defib's client certificate is being rejected",
     troubleshooting_steps: &[
         "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
-         Use `--roles=os:operator` for repairs. Talos 1.9.0-1.9.5 and 1.10.0 always need that role.",
+         Use `--roles=os:operator` if defib runs repairs, or if the nodes run Talos 1.9.0-1.9.5 or 1.10.0.",
         "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
          --force`.",
-        "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
-         defib`.",
+        "Replace the old credential files with the new ones. If defib runs as a service, restart it: `sudo systemctl \
+         restart defib`.",
     ],
     kubeadm_steps_override: &[
         RENEW_KUBERNETES_CREDENTIAL_STEP,
@@ -38,16 +38,30 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
-    let refused: Vec<String> =
-        tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
-    if refused.is_empty() {
+    let rejections: Vec<(String, Rejection<'_>)> = tls_endpoints::ALL_TLS_ENDPOINTS
+        .into_iter()
+        .filter_map(|server| {
+            let rejection = find_rejection(view, server)?;
+            Some((format!("{}{}", server.display_name, server.port_suffix(view)), rejection))
+        })
+        .collect();
+    if rejections.is_empty() {
         return tls_endpoints::verdict_when_no_tls_fault_found(view);
     }
-    RuleVerdict::raised(refused.join("; "))
+    RuleVerdict::raised(describe_rejections(&rejections))
 }
 
-/// Describes the nodes on which this server rejects defib's certificate, or returns `None` if there are none.
-fn describe_rejections(view: &ClusterView<'_>, server: &tls_endpoints::TlsEndpoint) -> Option<String> {
+/// Where and how one kind of server rejects defib's certificate.
+#[derive(Debug, PartialEq, Eq)]
+struct Rejection<'a> {
+    nodes: Vec<&'a str>,
+    certificate_file: Option<&'a str>,
+    /// The message from the first node.
+    message: &'a str,
+}
+
+/// Returns `None` if this server rejects defib's certificate on no node.
+fn find_rejection<'a>(view: &ClusterView<'a>, server: &tls_endpoints::TlsEndpoint) -> Option<Rejection<'a>> {
     let mut nodes = Vec::new();
     let mut messages = Vec::new();
     for node in view.nodes() {
@@ -56,11 +70,45 @@ fn describe_rejections(view: &ClusterView<'_>, server: &tls_endpoints::TlsEndpoi
             messages.push(message);
         }
     }
-    let first_message = messages.first()?;
-    let file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
-    let file = file.map(|file| format!(" file {file}")).unwrap_or_default();
-    let port = server.port_suffix(view);
-    let server = server.display_name;
-    let nodes = join_with_and(&nodes);
-    Some(format!("{server}{port} on {nodes} rejects defib's certificate{file} ({first_message})"))
+    let message = *messages.first()?;
+    let certificate_file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
+    Some(Rejection { nodes, certificate_file, message })
+}
+
+/// Takes each server's name with its rejection. Servers with equal rejections share one clause.
+fn describe_rejections(rejections: &[(String, Rejection<'_>)]) -> String {
+    let mut groups: Vec<(Vec<&str>, &Rejection<'_>)> = Vec::new();
+    for (server, rejection) in rejections {
+        match groups.iter_mut().find(|(_, shared)| *shared == rejection) {
+            Some((servers, _)) => servers.push(server.as_str()),
+            None => groups.push((vec![server.as_str()], rejection)),
+        }
+    }
+    let mut clauses = Vec::new();
+    for (servers, rejection) in groups {
+        let verb = if servers.len() == 1 { "rejects" } else { "reject" };
+        let servers = join_with_and(&servers);
+        let nodes = join_with_and(&rejection.nodes);
+        let file = rejection.certificate_file.map(|file| format!(" file {file}")).unwrap_or_default();
+        clauses.push(format!("{servers} on {nodes} {verb} defib's certificate{file} ({})", rejection.message));
+    }
+    clauses.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Rejection, describe_rejections};
+
+    #[test]
+    fn servers_with_equal_rejections_share_a_clause() {
+        let on_cp1 = |server: &str, certificate_file: Option<&'static str>| {
+            (server.to_owned(), Rejection { nodes: vec!["cp1"], certificate_file, message: "status 401" })
+        };
+        let rejections = [on_cp1("the API server", None), on_cp1("etcd", Some("etcd.crt")), on_cp1("Talos", None)];
+        assert_eq!(
+            describe_rejections(&rejections),
+            "the API server and Talos on cp1 reject defib's certificate (status 401); etcd on cp1 rejects defib's \
+             certificate file etcd.crt (status 401)"
+        );
+    }
 }

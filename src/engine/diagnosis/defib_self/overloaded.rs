@@ -14,7 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-overloaded",
     description: "defib's probes are starting at least 500ms late (resolves below 200ms). defib probes healthy \
                   clusters less often, and treats a timeout that its own delay may have caused as unknown. This \
-                  affects all clusters, and is reported only for the first by name",
+                  affects all clusters, and is reported only for the first cluster in alphabetical order",
     title: "defib is overloaded, so it may detect faults late",
     troubleshooting_steps: &[
         "Check the load on defib's host: `top`. Add CPU capacity, raise defib's CPU limit, or move other \

@@ -40,7 +40,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if let Some(servers) = tls_endpoints::wrong_local_clock_evidence(view) {
         return RuleVerdict::raised(format!(
-            "the certificates of {servers} are from unrelated CAs and all outside their validity period, so the \
+            "the certificates of {servers} are from unrelated CAs and are all outside their validity period, so the \
              clock on defib's host is probably wrong"
         ));
     }

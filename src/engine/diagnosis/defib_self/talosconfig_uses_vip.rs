@@ -14,7 +14,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talosconfig-uses-vip",
     description: "the talosconfig uses the VIP as an endpoint. If the VIP goes down, `talosctl` also stops working",
     title: "the talosconfig uses the VIP as an endpoint",
-    troubleshooting_steps: &["Use the node addresses instead: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
+    troubleshooting_steps: &[
+        "Use the node addresses as endpoints: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`.",
+    ],
     kubeadm_steps_override: &[],
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,

@@ -65,5 +65,5 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     if with_peer_certificate(true).len() > half && expired.is_empty() {
         return RuleVerdict::ConditionAbsent;
     }
-    RuleVerdict::Unknown(reason!("defib can check the certificates of too few etcd members").into())
+    RuleVerdict::Unknown(reason!("defib cannot check the certificates of enough etcd members").into())
 }

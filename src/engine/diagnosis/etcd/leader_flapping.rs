@@ -19,8 +19,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   writes for a second or more",
     title: "etcd has frequent leader changes",
     troubleshooting_steps: &[
-        "Check the etcd logs. Slow fdatasync points to the disk, late heartbeats alone to CPU starvation, and lost \
-         peer connections to packet loss, latency or the MTU.",
+        "Check the etcd logs for slow fdatasync (disk), late heartbeats with no other errors (CPU starvation) and lost \
+         peer connections (packet loss, latency or MTU).",
         "Check for slow disks and overloaded hosts: `defib check`.",
         "If the members are far apart, raise etcd's `heartbeat-interval` and `election-timeout`.",
     ],

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the etcd logs on {node}: `talosctl -n {address} logs etcd`.",
         "If the learner does not catch up, find its member ID: `talosctl -n {other} etcd members`. Then remove the \
          member: `talosctl -n {other} etcd remove-member ID`.",
-        "If you removed the member and {node} does not rejoin within 5 minutes, reset the node. This erases its data: \
+        "If you removed the member and {node} does not rejoin within 5 minutes, reset the node, which erases its data: \
          `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a \
          dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
     ],

@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Check {node} for disk errors: `talosctl -n {address} dmesg`. If there are none, reboot the node: `talosctl \
          -n {address} reboot`. A reboot preserves the etcd data.",
-        "If etcd hangs again, check the disk on {node}.",
+        "If etcd hangs again, check disk latency and CPU steal on {node}.",
     ],
     kubeadm_steps_override: &[
         "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",

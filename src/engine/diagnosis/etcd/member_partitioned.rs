@@ -84,7 +84,7 @@ pub(super) fn assess_member_out_of_quorum(
         }
         [] => RuleVerdict::ConditionAbsent,
         serving => RuleVerdict::raised(format!(
-            "{symptom}, while etcd is currently healthy on {} ({} of {} voting members; quorum requires {})",
+            "{symptom}, but etcd is healthy on {} ({} of {} voting members; quorum requires {})",
             join_with_and(serving),
             serving.len(),
             view.voter_count(),

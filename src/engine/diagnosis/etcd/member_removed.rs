@@ -23,7 +23,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          talosconfig with the os:admin role.",
     ],
     kubeadm_steps_override: &[
-        "Find out why {node} was removed from etcd. Back up its etcd data, which may hold writes that the others lack.",
+        "Find out why {node} was removed from etcd. Back up its etcd data, which may hold writes that the other \
+         members lack.",
         REPLACE_ETCD_MEMBER_STEP,
     ],
     component: Component::EtcdMember,

@@ -13,8 +13,8 @@ use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::NodeName;
 use crate::state::view::ClusterView;
 
-const SLOW_REQUESTS_STEP: &str = "If the logs show \"apply request took too long\", stop or throttle the client that \
-    sends those requests. Otherwise, check the disk, CPU and peer network of {node}. A restart does not help.";
+const SLOW_REQUESTS_STEP: &str = "If the etcd logs show \"apply request took too long\", stop or throttle the client \
+    that sends those requests. Otherwise, check the disk, CPU and peer network of {node}. A restart does not help.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-stalling",

@@ -14,8 +14,8 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-waiting",
-    description: "etcd on this node accepts connections, but defib has seen no response since it started. It is \
-                  loading its database or waiting for a leader",
+    description: "etcd on this node accepts connections, but has not responded to defib since the process started. \
+                  etcd is loading its database or waiting for a leader",
     title: "etcd on {node} is still starting or waiting for its peers",
     troubleshooting_steps: &[
         "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \

@@ -15,23 +15,25 @@ use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-const REJOIN_STEP: &str = "Change nothing until you know which side to keep. Then back up both sides, stop the other \
-    members, erase their data and rejoin them one at a time.";
+const CHOOSE_SIDE_STEP: &str = "Change nothing until you know which side to keep. After a restore, keep the restored \
+    side. Otherwise, keep the side that has quorum and your latest objects.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-members-disagree",
     description: "etcd members report different cluster IDs, different member lists or two leaders in the same term",
     title: "the etcd members disagree about the cluster state (possible split brain)",
     troubleshooting_steps: &[
-        "Compare the members: `talosctl -n {addresses} etcd status`. After a restore, keep the restored side. \
-         Otherwise, keep the side that has quorum and your latest objects.",
-        REJOIN_STEP,
+        CHOOSE_SIDE_STEP,
+        "Compare the members: `talosctl -n {addresses} etcd status`.",
+        "Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase \
+         their data and rejoin them one at a time.",
     ],
     kubeadm_steps_override: &[
-        "Compare the status on each node: `etcdctl endpoint status -w table`. After a restore, keep the restored \
-         side. Otherwise, keep the side that has quorum and your latest objects.",
-        REJOIN_STEP,
+        CHOOSE_SIDE_STEP,
         SET_UP_ETCDCTL_STEP,
+        "Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back \
+         up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at \
+         a time.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::AlwaysRootCause,

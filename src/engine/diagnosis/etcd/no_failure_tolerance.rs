@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   Kubernetes API goes down",
     title: "etcd has no failure tolerance",
     troubleshooting_steps: &[
-        "Repair the unavailable etcd member before restarting any node. `defib explain` shows why it is unavailable.",
+        "Repair the unavailable etcd member before you restart any node. For the cause, run `defib explain`.",
     ],
     kubeadm_steps_override: &[],
     component: Component::EtcdRedundancy,
@@ -77,7 +77,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
             name => format!("unmonitored member {name}"),
         }));
         RuleVerdict::raised(format!(
-            "only {quorum} of {voters} etcd members are healthy ({} unavailable), which is the minimum for quorum",
+            "only {quorum} of {voters} etcd members are healthy ({} unavailable); quorum requires {quorum}",
             unavailable.join(", ")
         ))
     } else {

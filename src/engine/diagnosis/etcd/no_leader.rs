@@ -17,14 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   affected",
     title: "etcd has no leader",
     troubleshooting_steps: &[
-        "Check the etcd logs: `talosctl -n {any} logs etcd`. Timeouts on port 2380 point to the network or a \
-         firewall, TLS errors to certificates or clocks, and slow fdatasync to the disk.",
+        "Check the etcd logs: `talosctl -n {any} logs etcd`. Look for timeouts on port 2380 (network or firewall), TLS \
+         errors (certificates or clocks) and slow fdatasync (disk).",
         "Check which etcd members are responding: `defib check`.",
     ],
     kubeadm_steps_override: &[
         "Check that the members can reach each other on port 2380: `nc -zvw3 {other} 2380`.",
-        "Check each member's etcd logs. Timeouts on port 2380 point to the network or a firewall, TLS errors to \
-         certificates or clocks, and slow fdatasync to the disk.",
+        "Check each member's etcd logs for timeouts on port 2380 (network or firewall), TLS errors (certificates or \
+         clocks) and slow fdatasync (disk).",
     ],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,

@@ -14,9 +14,9 @@ use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const RESTORE_PEER_ADDRESSES_STEP: &str = "Make sure that the nodes reach each other on port 2380 at the \
-    addresses in the member list. Bring up that network or VPN, or add each node's previous IP address. Do not \
-    restore from a snapshot; no data was lost.";
+pub(crate) const RESTORE_PEER_ADDRESSES_STEP: &str = "Make sure that the nodes can reach each other on port 2380 at \
+    the addresses in the member list. Bring up the network or VPN for those addresses, or add the previous IP address \
+    back to each node. Do not restore from a snapshot; no data was lost.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-peers-moved",
@@ -25,11 +25,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "the etcd peer URLs do not match the node addresses",
     troubleshooting_steps: &[
         RESTORE_PEER_ADDRESSES_STEP,
-        "After etcd recovers, set `cluster.etcd.advertisedSubnets` to the nodes' own network, one node at a time.",
+        "After etcd recovers, set `cluster.etcd.advertisedSubnets` to the nodes' current subnet, one node at a time.",
     ],
     kubeadm_steps_override: &[
         RESTORE_PEER_ADDRESSES_STEP,
-        "After etcd recovers, change the peer URLs to the nodes' own addresses, one node at a time.",
+        "After etcd recovers, change the peer URLs to the current node addresses, one node at a time.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::AlwaysRootCause,

@@ -22,8 +22,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "etcd has lost quorum",
     troubleshooting_steps: &[
         "If `defib check` lists etcd members that are down, start those nodes or restore their network connectivity.",
-        "If all members are running, check their logs. Timeouts on port 2380 point to the network or a firewall, TLS \
-         errors to certificates or clocks, and slow fdatasync to the disk. Otherwise, check for CPU starvation.",
+        "If all members are running, check their logs for timeouts on port 2380 (network or firewall), TLS errors \
+         (certificates or clocks) and slow fdatasync (disk). If there are none, check for CPU starvation.",
     ],
     kubeadm_steps_override: &[],
     component: Component::EtcdQuorum,

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Find other workloads that use {node}'s disk (for a VM, run `iostat -x 5` on its host), or move etcd to a \
          faster disk.",
-        "Keep p99 WAL fsync latency below 10 ms, as etcd recommends.",
+        "Verify that p99 WAL fsync latency drops. etcd recommends less than 10 ms.",
     ],
     kubeadm_steps_override: &[],
     component: Component::EtcdWal,
@@ -81,7 +81,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             && p99 >= current_limit
         {
             slow.push(format!(
-                "p99 {operation} latency is {} ({})",
+                "p99 {operation} latency was {} ({})",
                 HumanDuration(p99),
                 describe_crossed_threshold(p99 >= limit, HumanDuration(limit), HumanDuration(current_limit))
             ));
@@ -107,12 +107,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let is_severe = fsync_p99 >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR);
     // Every write goes through the leader, so its slow disk can be the cause of faults on other nodes too.
     let is_leader = view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id == status.member_id);
-    RuleVerdict::raised(format!(
-        "etcd's {} over the last {}{iowait}",
-        slow.join(" and "),
-        HumanDuration(window.duration)
-    ))
-    .with_time_since_onset(onset_age)
-    .mark_severe_if(is_severe)
-    .mark_etcd_leader_fault_if(is_leader)
+    RuleVerdict::raised(format!("over the last {}, {}{iowait}", HumanDuration(window.duration), slow.join(" and ")))
+        .with_time_since_onset(onset_age)
+        .mark_severe_if(is_severe)
+        .mark_etcd_leader_fault_if(is_leader)
 }

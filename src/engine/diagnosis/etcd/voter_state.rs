@@ -219,12 +219,12 @@ fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
 /// open on another etcd machine, or it was open before and nothing shows that etcd still serves the API servers.
 fn closed_port_on_etcd_machine(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if let Some(peer) = view.etcd_nodes().find(|peer| accepts_connections(view, peer)) {
-        return Some(format!("the etcd port is closed, but open on {peer}"));
+        return Some(format!("the etcd port is closed on this node but open on {peer}"));
     }
     let was_open = view.observations.etcd_member_liveness.get(node).has_ever_accepted_connection;
     let is_refused = |peer| view.lookup_node_probe(peer, ProbeKind::Apiserver).is_connection_refused();
     if was_open && view.apiserver_nodes().all(is_refused) {
-        return Some("the etcd port is closed, and so are the ports of all API servers".to_owned());
+        return Some("the etcd port and all API server ports are closed".to_owned());
     }
     None
 }

@@ -23,10 +23,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-busy",
     description: "CPU usage on the node's host has been above 80% (resolves below 75%), or memory usage above 95% \
                   (resolves below 90%), for 30s",
-    title: "the Proxmox host of {node} is under high load",
+    title: "{node}'s Proxmox host is under high load",
     troubleshooting_steps: &[
         "Throttle the noisiest neighbor VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
-        "Once the load drops, migrate that VM off {own-host}: `qm migrate {neighbour} {host} --online \
+        "Once the load drops, migrate the noisy VM off {own-host}: `qm migrate {neighbour} {host} --online \
          --with-local-disks`.",
     ],
     kubeadm_steps_override: &[],

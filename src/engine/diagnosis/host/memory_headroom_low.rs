@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-headroom-low",
     description: "more than 85% of the memory on the node's host is allocated to running VMs (resolves below 80%). \
                   The host OS, the disk cache and QEMU need the rest",
-    title: "the Proxmox host of {node} has little memory headroom",
+    title: "{node}'s Proxmox host has little memory headroom",
     troubleshooting_steps: &[
         "Migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
         "If you cannot migrate a VM, shrink an oversized VM on {own-host}: `qm set VMID --memory MIB`. Then restart \

@@ -21,10 +21,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-overcommitted",
     description: "the running VMs on the node's host are allocated more memory than the host has (resolves below \
                   95%), or more than 4 vCPUs per hardware thread (resolves below 3.5)",
-    title: "the Proxmox host of {node} is overcommitted",
+    title: "{node}'s Proxmox host is overcommitted",
     troubleshooting_steps: &[
         "When the load is low, migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`. \
-         Or reduce the vCPUs or memory of some VMs.",
+         Alternatively, reduce the vCPUs or memory of some VMs.",
     ],
     kubeadm_steps_override: &[],
     component: Component::HostLoad,

@@ -82,7 +82,7 @@ pub(super) fn describe_swap_and_ksm(host: &HypervisorHost) -> String {
     if let Some(gib) = host.ksm_shared_bytes.map(to_gib)
         && gib >= 0.1
     {
-        details.push(format!("; KSM is saving {gib:.1} GiB, which VMs can claim back at any time"));
+        details.push(format!("; KSM is saving {gib:.1} GiB, which VMs may need again at any time"));
     }
     details.concat()
 }

@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "defib runs on the same Proxmox host as a control plane node",
     troubleshooting_steps: &[
         "Move defib to separate hardware. A small machine is enough.",
-        "If that is not possible, add a `heartbeat` under `notify` in defib.yaml to get an alert when defib is down.",
+        "If you cannot move defib, add a `heartbeat` under `notify` in defib.yaml to get an alert when defib is down.",
         "On {defib-host}, give defib CPU priority over other VMs: `{prioritise-defib}`.",
     ],
     kubeadm_steps_override: &[],

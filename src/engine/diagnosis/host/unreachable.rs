@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-unreachable",
     description: "the node's Proxmox host is not responding. The host is powered off or disconnected from the \
                   network, which probably also affects its VMs",
-    title: "the Proxmox host of {node} is unreachable",
+    title: "{node}'s Proxmox host is unreachable",
     troubleshooting_steps: &["Check power and network connectivity on {own-host}, using its console or BMC."],
     kubeadm_steps_override: &[],
     component: Component::Host,

@@ -15,8 +15,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a Proxmox task destroyed the node's VM, or Proxmox no longer lists the VM",
     title: "{node}'s VM was destroyed",
     troubleshooting_steps: &[
-        "Check the Proxmox task log to see who destroyed the VM. If it was a controller, stop that controller first, \
-         because it may destroy more VMs.",
+        "Check the Proxmox task log to see who destroyed the VM. If a controller did, stop it before it destroys more \
+         VMs.",
         "Do not try to start the VM. Remove {node} from the etcd cluster and add a new control plane node.",
     ],
     kubeadm_steps_override: &[],

@@ -21,8 +21,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   CPU contention, the control plane gets no priority over that VM",
     title: "{node}'s VM has no CPU priority over other VMs",
     troubleshooting_steps: &[
-        "On {own-host}, raise the VM's CPU weight: `qm set {vm} --cpuunits 1024`. Set the worker VMs on that host to \
-         100, for example: `qm set {guest} --cpuunits 100`.",
+        "On {own-host}, raise the VM's CPU weight: `qm set {vm} --cpuunits 1024`. Set the weight of each worker VM on \
+         that host to 100, for example: `qm set {guest} --cpuunits 100`.",
         "If Terraform or Pulumi manages the VM, also change `cpu.units` there.",
     ],
     kubeadm_steps_override: &[],

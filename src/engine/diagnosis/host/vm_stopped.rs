@@ -17,9 +17,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Proxmox reports that the node's VM is stopped",
     title: "{node}'s VM is stopped",
     troubleshooting_steps: &[
-        "Unless the VM was stopped intentionally, start it on {own-host}: `qm start {vm}`.",
-        "If the start fails, its error names what is missing, such as host memory, an ISO image, a passed-through \
-         device or a storage: `pvesm status`.",
+        "Unless {node}'s VM was stopped intentionally, start it on {own-host}: `qm start {vm}`.",
+        "If the VM does not start, check the error for a missing resource, such as host memory, an ISO image or a \
+         passthrough device. Also check the storage: `pvesm status`.",
     ],
     kubeadm_steps_override: &[],
     component: Component::Vm,
@@ -40,27 +40,25 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         if !vm.state.is_off() {
             return absent_if_vm_state_known(vm);
         }
-        let details = describe_stop(vm);
         // If it is known who stopped the VM, no other finding is blamed for the stop.
-        RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state))
-            .mark_evidence_names_cause_if(
-                vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::GuestOrCrash),
-            )
+        RuleVerdict::raised(describe_stop(vm)).mark_evidence_names_cause_if(
+            vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::GuestOrCrash),
+        )
     })
 }
 
-/// Returns a sentence suffix that says who stopped the VM, or that HA will restart it.
+/// Says who stopped the VM, or that HA will restart it.
 fn describe_stop(vm: &VirtualMachine) -> String {
-    if vm.ha_state.as_deref().is_some_and(|state| HA_STARTING_STATES.contains(&state)) {
-        return "; Proxmox HA is expected to restart the VM".to_owned();
+    let VirtualMachine { id, host, state, .. } = vm;
+    if vm.ha_state.as_deref().is_some_and(|ha_state| HA_STARTING_STATES.contains(&ha_state)) {
+        return format!("VM {id} on {host} is {state}; Proxmox HA is expected to restart the VM");
     }
     match &vm.stopped_by {
-        Some(VmStopInitiator::GuestOrCrash) => {
-            ", but the Proxmox task log shows no stop request. The VM crashed, was killed or was shut down from the \
-             guest OS"
-                .to_owned()
-        }
-        Some(initiator) => format!("; {initiator} stopped it"),
-        None => String::new(),
+        Some(VmStopInitiator::GuestOrCrash) => format!(
+            "the Proxmox task log on {host} shows no stop request for VM {id}. The VM crashed, was killed or was shut \
+             down from the guest OS"
+        ),
+        Some(initiator) => format!("VM {id} on {host} was {state} by {initiator}"),
+        None => format!("VM {id} on {host} is {state}"),
     }
 }

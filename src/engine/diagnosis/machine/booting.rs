@@ -12,7 +12,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-booting",
     description: "Talos is booting, rebooting or upgrading the node, and etcd or the kubelet has not started yet. \
                   Also opens if Talos or SSH, etcd and the API server all refuse connections",
-    title: "{node} is still booting or rebooting",
+    title: "{node} is booting or shutting down",
     troubleshooting_steps: &[
         "A boot usually takes up to 2 minutes. If it takes longer, check what Talos is waiting for: `talosctl -n \
          {address} dmesg`.",
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::RequiresNodeAccess, RuleTag::PluralTitle("{node} are still booting or rebooting")],
+    tags: &[RuleTag::RequiresNodeAccess, RuleTag::PluralTitle("{node} are booting or shutting down")],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // A short boot needs no finding of its own.
     debounce_timing: DebounceTiming::open_after_ms(30_000),
@@ -55,7 +55,7 @@ fn assess_closed_ports(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVe
     }
     let access = if view.uses_ssh() { "SSH" } else { "the Talos API" };
     Some(RuleVerdict::raised(format!(
-        "all ports refuse connections, including {access}. If the console shows a finished boot, look for a firewall \
-         or an IP address conflict"
+        "all ports refuse connections, including {access}. If the console shows that the node has booted, look for a \
+         firewall or an IP address conflict"
     )))
 }

@@ -39,8 +39,9 @@ pub(crate) static CA_OR_CUSTOM_CERT_RULE: DiagnosisRule = DiagnosisRule {
                   within the threshold of `certificate-expiring`",
     title: "a CA or custom certificate on {node} must be replaced now",
     troubleshooting_steps: &[
-        "If no component uses the file, remove it. If a separate tool issued it, renew it with that tool.",
-        "If the file is one of the cluster's CAs, follow your distribution's procedure for CA rotation.",
+        "If no component uses the certificate file, remove it. If a separate tool issued the certificate, renew it \
+         with that tool.",
+        "If the certificate is one of the cluster's CAs, follow your distribution's procedure for CA rotation.",
     ],
     kubeadm_steps_override: &[],
     component: Component::ApiserverCerts,
@@ -85,7 +86,8 @@ pub(crate) static KUBELET_RULE: DiagnosisRule = DiagnosisRule {
 pub(crate) static SELF_SIGNED_RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-self-signed-certificate-expiring",
     description: "the kubelet's self-signed serving certificate has expired, or expires within the threshold of \
-                  `certificate-expiring`. Only clients that verify it are affected. By default, the API server does not",
+                  `certificate-expiring`. Only clients that verify it are affected. By default, the API server does \
+                  not",
     title: "the self-signed kubelet certificate on {node} needs renewal",
     troubleshooting_steps: &["Move kubelet.crt and kubelet.key on {node} to another directory, and restart the \
                               kubelet. The kubelet generates a new certificate if it needs one."],

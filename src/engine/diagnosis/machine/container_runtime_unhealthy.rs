@@ -24,13 +24,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
          containerd`.",
-        "Fix any cause that the logs show. If there is none and the other nodes are healthy, reboot the node: \
+        "Fix any errors shown in the logs. If there are none and the other nodes are healthy, reboot the node: \
          `talosctl -n {address} reboot`.",
     ],
     kubeadm_steps_override: &[
         READ_SERVICE_LOGS_STEP,
-        "Fix any cause that the logs show. Unless {node} is under maintenance, restart the runtime: `systemctl \
-         restart containerd`.",
+        "Fix any errors shown in the logs. Unless {node} is under maintenance, restart the runtime: `systemctl restart \
+         containerd`.",
     ],
     component: Component::ContainerRuntime,
     failure_mode: FailureMode::Unresponsive,

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "CrashLoopBackOff can delay an API server restart by up to 5 minutes",
     troubleshooting_steps: &[
         CAP_BACKOFF_STEP,
-        "On Talos, put the setting under `machine.kubelet.extraConfig`. If the machine configuration has a \
+        "On Talos, put `crashLoopBackOff` under `machine.kubelet.extraConfig`. If the machine configuration has a \
          `KubeletConfig` document (Talos 1.14 and later), put it under `config` in that document.",
     ],
     kubeadm_steps_override: &[CAP_BACKOFF_STEP],

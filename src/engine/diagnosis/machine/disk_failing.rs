@@ -31,16 +31,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assessor: Assessor::Node(assess),
 };
 
-const CHECK_DISK_STEP: &str = "Check the disk's SMART data and its connection, or for a VM, the host's storage. \
-    If the storage works again but the node does not recover, force a reboot{how-to-reset}.";
-const SNAPSHOT_STEP: &str = "If the disk is failing, take an etcd snapshot and then replace it: `defib snapshot`.";
+const CHECK_DISK_STEP: &str = "Check the disk's SMART data and cabling. For a VM, check the host's storage. If the \
+    storage recovers but the node does not, force a reboot{how-to-reset}.";
+const SNAPSHOT_STEP: &str = "If the disk is failing, take an etcd snapshot: `defib snapshot`. Then replace the disk.";
 
 /// The kernel waits this long for a disk before it reports a timeout.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process may exit on a failed write before the kernel logs the error, and the clock may be slightly off.
 const LOG_DELAY: Duration = Duration::from_secs(2);
 
-const NO_IO_ERROR_NOTE: &str = ". It logged no I/O error, so the disk itself may be healthy";
+const NO_IO_ERROR_NOTE: &str = ". The kernel logged no I/O errors, so the disk itself may be healthy";
 
 /// Whether the kernel reports a damaged filesystem, but no failed disk request. A kernel bug, bad RAM or a power loss
 /// can cause that on a healthy disk.

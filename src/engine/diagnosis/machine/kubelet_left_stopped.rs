@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         Err(reason) => RuleVerdict::Unknown(reason),
         Ok(None) => RuleVerdict::ConditionAbsent,
         Ok(Some((restart, state))) => RuleVerdict::raised(format!(
-            "{id} is stopped ({state}) because defib's restart {run} was interrupted",
+            "{id} is stopped ({state}) because defib was interrupted while restarting it in run {run}",
             id = service.name(),
             run = restart.run_id,
         )),

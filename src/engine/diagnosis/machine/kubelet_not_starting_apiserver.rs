@@ -25,7 +25,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
         "Restart the kubelet: `talosctl -n {address} service kubelet restart`. If that does not help, revert any \
-         recent change to the kubelet, or reboot one node at a time: `talosctl -n {address} reboot`.",
+         recent kubelet upgrade or configuration change, or reboot the node: `talosctl -n {address} reboot`. Reboot \
+         only one node at a time.",
     ],
     kubeadm_steps_override: &[READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP],
     component: Component::Kubelet,

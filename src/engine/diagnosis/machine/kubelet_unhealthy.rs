@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps_override: &[
         READ_SERVICE_LOGS_STEP,
         RESTART_KUBELET_STEP,
-        "If that does not help and the other nodes are healthy, reboot {node}.",
+        "If the kubelet stays unhealthy and the other nodes are healthy, reboot {node}.",
     ],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,

@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         RuleVerdict::raised(format!("defib has received no logs from the node for {}", HumanDuration(gap)))
     } else {
         RuleVerdict::raised(format!(
-            "defib has received no logs from the node since it started listening {} ago",
+            "defib has received no logs from the node since the log receiver started {} ago",
             HumanDuration(gap)
         ))
     }

@@ -24,14 +24,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   process may soon be OOM-killed",
     title: "{node} is low on memory",
     troubleshooting_steps: &[
-        "{see-users}: `talosctl -n {address} processes --sort rss`. If a process keeps growing, adding memory only \
-         buys time.",
+        "{see-users}: `talosctl -n {address} processes --sort rss`. If a process's memory usage keeps growing, adding \
+         memory only delays the problem.",
         RESIZE_VM_STEP,
         RAISE_MEMORY_REQUEST_STEP,
     ],
     kubeadm_steps_override: &[
-        "{see-users}: `ps -eo rss,comm --sort -rss | head` on {node}. If a process keeps growing, adding memory only \
-         buys time.",
+        "{see-users} on {node}: `ps -eo rss,comm --sort -rss | head`. If a process's memory usage keeps growing, \
+         adding memory only delays the problem.",
         RESIZE_VM_STEP,
     ],
     component: Component::Memory,

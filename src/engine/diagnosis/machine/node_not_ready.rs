@@ -34,8 +34,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps_override: &[
         "On {node}, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.",
         "Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
-        "If both are running, check the node conditions: `kubectl describe node {node}`. For x509 or Unauthorized \
-         errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and the MTU.",
+        "If the kubelet is running, check the node conditions: `kubectl describe node {node}`. For x509 or \
+         Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and MTU to \
+         the API server.",
     ],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
@@ -126,9 +127,9 @@ fn assess_kubelet_report(
     }
     let Some(age) = stale_lease_age else { return RuleVerdict::raised(NOT_READY_EVIDENCE.to_owned()) };
     let detail = if has_stopped_first {
-        ". The renewals stopped before the API server went down"
+        ". Lease renewals stopped before this node's API server went down"
     } else if report.is_node_ready == Some(true) {
-        ". The Node still shows Ready, because no controller manager has changed that yet"
+        ". The Node still shows Ready because kube-controller-manager has not updated it yet"
     } else {
         ""
     };

@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "{node} rebooted repeatedly in the last hour",
     troubleshooting_steps: &[
         CHECK_CONSOLE_STEP,
-        "Check the current boot for hardware errors: `talosctl -n {address} dmesg`.",
+        "Check the kernel log for hardware errors: `talosctl -n {address} dmesg`.",
     ],
     kubeadm_steps_override: &[
         "Check the end of the previous boot's log on {node}: `journalctl -b -1 -n 200 --no-pager`.",
@@ -65,8 +65,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     if boots as u64 >= view.threshold_as_integer(&REBOOT_COUNT_THRESHOLD) {
         let last_boot_age =
             view.observations.probe_history.last_boot_at(node).map_or(window, |at| view.now.duration_since(at));
-        let noun = if boots == 1 { "reboot" } else { "reboots" };
-        return RuleVerdict::raised(format!("the node had {boots} {noun} in the last {}", HumanDuration(window)))
+        let count = if boots == 1 { "once".to_owned() } else { format!("{boots} times") };
+        return RuleVerdict::raised(format!("the node rebooted {count} in the last {}", HumanDuration(window)))
             .with_last_occurrence_age(last_boot_age);
     }
     // A machine that is currently down may still be flapping.

@@ -12,11 +12,11 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "boot-unfinished",
     description: "etcd and the kubelet have been running for 10 minutes, but Talos is still in the `booting` stage. \
-                  Talos is waiting for another service and will reboot the node 70 minutes after the boot began. \
-                  Also opens if an upgrade, reboot or shutdown has not stopped them after 10 minutes",
-    title: "{node} is stuck in a boot, upgrade or shutdown",
+                  Talos is waiting for another service and will reboot the node 70 minutes after the boot began. Also \
+                  opens if an upgrade, reboot or shutdown has not stopped etcd and the kubelet after 10 minutes",
+    title: "{node} is stuck booting, upgrading or shutting down",
     troubleshooting_steps: &[
-        "Find the service that is not up: `talosctl -n {address} services`.",
+        "Find the service that has not started: `talosctl -n {address} services`.",
         "If the service belongs to a system extension, configure or remove the extension. Do not roll this image out \
          to other nodes.",
     ],
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are stuck in a boot, upgrade or shutdown")],
+    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are stuck booting, upgrading or shutting down")],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // Other services may still pull their images.
     debounce_timing: DebounceTiming::open_after_ms(600_000),

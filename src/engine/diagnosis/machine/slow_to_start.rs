@@ -12,9 +12,10 @@ use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(super) const FIX_BOOT_STEP: &str = "For time sync, check DNS and the NTP server: `talosctl -n {address} time`. For \
-    the network or the etcd spec, check the node's addresses against the configured subnets. For a volume or mount, \
-    check the disks and their configuration. Or revert the last change.";
+pub(super) const FIX_BOOT_STEP: &str = "If Talos is waiting for time sync, check DNS and the NTP server: `talosctl -n \
+    {address} time`. If Talos is waiting for the network or the etcd spec, check the node's addresses against the \
+    configured subnets. If Talos is waiting for a volume or mount, check the disks and their configuration. If the \
+    problem began after a change, revert that change.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-starting",
@@ -61,7 +62,7 @@ pub(super) fn assess_unfinished_boot(view: &ClusterView<'_>, node: &NodeName) ->
     if services.etcd_and_kubelet().next().is_none() && matches!(view.lifecycle_stage(node), Ok(LifecycleStage::Booting))
     {
         return RuleVerdict::raised(
-            "Talos is in the booting stage, before the start of etcd and the kubelet".to_owned(),
+            "Talos is in the booting stage and has not started etcd or the kubelet yet".to_owned(),
         );
     }
     let idle = services.etcd_and_kubelet();
@@ -86,7 +87,10 @@ pub(super) fn assess_unfinished_boot(view: &ClusterView<'_>, node: &NodeName) ->
         return RuleVerdict::ConditionAbsent;
     };
     let detail = if service.last_event_message.is_empty() { &service.state_name } else { &service.last_event_message };
-    RuleVerdict::raised(format!("Talos is in the {stage} stage; {} is not running ({detail})", service.id))
+    RuleVerdict::raised(format!(
+        "Talos is in the {stage} stage; the {} service is not running (Talos reports \"{detail}\")",
+        service.id
+    ))
 }
 
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
@@ -96,7 +100,6 @@ fn assess_stuck_after_shutdown(view: &ClusterView<'_>, node: &NodeName) -> Optio
         return None;
     }
     Some(RuleVerdict::raised(format!(
-        "Talos last reported the node as \"{stage}\", and all ports now refuse connections. Check the node's \
-         console"
+        "Talos last reported the node as \"{stage}\", and all ports now refuse connections"
     )))
 }

@@ -11,7 +11,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "swap-enabled",
     description: "swap is enabled on a kubeadm node, and the kubelet configuration lacks `failSwapOn: false`. A \
-                  running kubelet keeps working, but cannot start again",
+                  running kubelet keeps working, but fails at its next restart",
     title: "swap on {node} prevents the kubelet from restarting",
     troubleshooting_steps: &["Disable swap on {node} and remove it from `/etc/fstab`. To keep swap, set \
          `failSwapOn: false` in the kubelet configuration."],

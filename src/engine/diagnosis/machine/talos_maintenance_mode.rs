@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   are closed. Either Talos is in maintenance mode or another machine has taken this address",
     title: "{node} is in Talos maintenance mode without a machine configuration",
     troubleshooting_steps: &[
-        "Confirm with a command that only works in maintenance mode: `talosctl -n {address} get disks --insecure`.",
+        "List the disks: `talosctl -n {address} get disks --insecure`. This command works only in maintenance mode.",
         "If the system disk is listed, reboot the node once. The disk may not have been ready at boot.",
         "If {node} boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
          apply-config --insecure -f controlplane.yaml`.",

@@ -25,14 +25,15 @@ enum Platforms {
 const READ_TALOS_KUBELET_LOG: &str = "Check the kubelet logs: `talosctl -n {address} logs kubelet`.";
 const CHECK_TALOS_KUBELET_SERVICE: &str = "Check what the kubelet is waiting for: `talosctl -n {address} service \
     kubelet` and `talosctl -n {address} dmesg`.";
-const FIND_HEAVY_CLIENT: &str = "If the API server used to need less, more memory only buys time. Use the audit log to \
-    find a client that lists or creates many objects, and stop it.";
-const FIX_SERVICE_ERROR: &str = "Fix the error that makes the service exit, or revert the last change to its version \
-    or configuration. The service restarts automatically.";
+const FIND_HEAVY_CLIENT: &str = "If the API server's memory usage has grown, adding memory only delays the problem. \
+    Use the audit log to find a client that lists or creates many objects, and stop that client.";
+pub(crate) const FIX_SERVICE_ERROR: &str = "Fix the error that causes the service to exit, or revert the last change \
+    to its version or configuration. The service restarts automatically.";
 const CHECK_VIP_SETTINGS: &str = "Check that the VIP is configured for an interface that exists and that no Service \
-    uses its address. Then restart the VIP manager. If the endpoint is a load balancer, check that instead.";
-const FIX_IMAGE_PULL: &str = "Check the image name and tag, and that {node} can resolve, reach and log in to the \
-    registry or its mirror. The kubelet retries automatically.";
+    uses the same address. Then restart the VIP manager. If the endpoint is a load balancer, check the load balancer \
+    instead.";
+const FIX_IMAGE_PULL: &str = "Check the image name and tag. On {node}, check DNS, connectivity and credentials for the \
+    registry or mirror. The kubelet retries automatically.";
 const FIX_POD_ERROR: &str =
     "Fix the error that the kubelet reports. The API server has not started, so it has no logs.";
 
@@ -44,8 +45,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         steps: &[
             "Run `defib snapshot`. If the filesystem is shut down or read-only and the other nodes are healthy, force \
              a reboot of {node}{how-to-reset}. A clean reboot may hang.",
-            "If it does not mount or the error returns, repair the filesystem, update the kernel and test the RAM. \
-             Replace the disk only if the kernel or SMART reports I/O errors.",
+            "If the filesystem does not mount or the error returns, repair the filesystem, update the kernel and test \
+             the RAM. Replace the disk only if the kernel or SMART reports I/O errors.",
         ],
         platforms: Platforms::All,
     },
@@ -63,8 +64,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         rules: &[&machine::unreachable::RULE],
         conditions: &[ObservedNodeCondition::Resetting],
         steps: &[
-            "{node} was being reset, which erases its configuration and data. Unless you intended that, stop the tool \
-             that triggered it.",
+            "{node} was being reset, which erases its configuration and data. If the reset was unintended, stop the \
+             tool that triggered it.",
             "Check the console. The node may be in maintenance mode at another address. Apply its configuration again, \
              and restore an etcd snapshot if no member is left.",
         ],
@@ -74,10 +75,10 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         rules: &[&machine::unreachable::RULE],
         conditions: &[ObservedNodeCondition::GoingDown],
         steps: &[
-            "{node} was rebooting or shutting down. Give the node 5 minutes to boot, and watch its console. Find out \
-             what triggered this, and stop it before more nodes reboot.",
+            "{node} was rebooting or shutting down. Give the node 5 minutes to boot, and watch its console. Find and \
+             stop whatever triggered the shutdown before more nodes go down.",
             "If {node} is powered off, start it. If the boot is stuck, fix the error on the console and power-cycle \
-             {node}{how-to-reset}. After a recent upgrade, select the previous version in the boot menu.",
+             {node}{how-to-reset}. If the boot fails after an upgrade, select the previous version in the boot menu.",
         ],
         platforms: Platforms::All,
     },
@@ -85,7 +86,7 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         rules: &[&machine::unreachable::RULE],
         conditions: &[ObservedNodeCondition::VmRunning],
         steps: &[
-            "The VM is running, so check its console. If it shows a panic or a stuck boot, power-cycle \
+            "The VM is running, so check its console. If the console shows a panic or a stuck boot, power-cycle \
              {node}{how-to-reset}.",
             "If the console looks normal, check the node's address, and the network and firewall between defib and \
              {address}: `ping {address}`.",
@@ -98,8 +99,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         steps: &[
             "Check the console of {node} to see what the boot is waiting for, such as a disk, its encryption key, DNS \
              or time sync.",
-            "If the boot makes no progress, fix that and power-cycle {node}{how-to-reset}. After a failed upgrade, \
-             select the previous version in the boot menu.",
+            "If the boot is stuck, fix the cause and power-cycle {node}{how-to-reset}. After a failed upgrade, select \
+             the previous version in the boot menu.",
         ],
         platforms: Platforms::All,
     },
@@ -107,10 +108,9 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         rules: &[&machine::slow_to_start::RULE, &machine::serving_but_boot_unfinished::RULE],
         conditions: &[ObservedNodeCondition::GoingDown],
         steps: &[
-            "Find the task that does not finish, such as a drain, an image pull or an unmount: `talosctl -n {address} \
-             dmesg`.",
-            "If you cannot unblock it, the installer is not writing to the disk and any other nodes are healthy, \
-             force a reboot of {node}{how-to-reset}.",
+            "Find the task that is stuck, such as a drain, an image pull or an unmount: `talosctl -n {address} dmesg`.",
+            "If the task stays stuck, confirm that the installer is not writing to the disk and that any other nodes \
+             are healthy. Only then force a reboot of {node}{how-to-reset}.",
         ],
         platforms: Platforms::TalosOnly,
     },
@@ -132,9 +132,9 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         ],
         platforms: Platforms::WithKubeadmSteps(&[
             READ_SERVICE_LOGS_STEP,
-            "Fix the error that the logs repeat. If there is none, fix what the service is waiting for, such as its \
-             datastore, etcd quorum, the server that it joins or an image pull. If it waits for nothing and the \
-             other nodes are healthy, restart it.",
+            "Fix any recurring error in the logs. If there is none, check whether the service is waiting for its \
+             datastore, etcd quorum, the server that it is joining or an image pull. If nothing is blocking the \
+             service and the other nodes are healthy, restart the service.",
         ]),
     },
     ConditionSteps {
@@ -142,7 +142,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         conditions: &[ObservedNodeCondition::Kubelet(ServiceState::Preparing)],
         steps: &[
             CHECK_TALOS_KUBELET_SERVICE,
-            "If it is pulling its image, check the image tag, and that {node} can resolve and reach the registry.",
+            "If the kubelet image is still being pulled, check that the tag is correct and that {node} can resolve and \
+             reach the registry.",
         ],
         platforms: Platforms::TalosOnly,
     },
@@ -152,23 +153,24 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         steps: &[
             "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
              containerd`.",
-            "Correct the setting that the error names. If the runtime's stored state is damaged, a reboot does not \
-             help. Wiping EPHEMERAL does, but erases etcd's data and the local volumes on {node}. Never wipe it unless \
-             other etcd members have quorum or you have a snapshot.",
+            "If the error names a setting, correct it. If the runtime's stored state is damaged, a reboot does not \
+             help. The fix is to wipe the EPHEMERAL partition, which erases the etcd data and the local volumes on \
+             {node}. Never wipe it unless other etcd members have quorum or you have a snapshot.",
         ],
         platforms: Platforms::WithKubeadmSteps(&[
             READ_SERVICE_LOGS_STEP,
-            "Correct the setting that the error names. If the runtime cannot load its stored state, a restart does not \
-             help. Remove the entry that it names, or move its data directory aside and reboot {node}.",
+            "If the error names a setting, correct it. If the runtime cannot load its stored state, a restart does not \
+             help. In that case, remove the entry named in the error, or move the runtime's data directory aside and \
+             reboot {node}.",
         ]),
     },
     ConditionSteps {
         rules: &[&apiserver::oom_killed::RULE],
         conditions: &[ObservedNodeCondition::OomKillDespiteFreeMemory],
         steps: &[
-            "{node} has free memory, so check what killed the process: `talosctl -n {address} dmesg`. If it was the \
-             Talos OOM controller, relax its trigger in `OOMConfig` or upgrade Talos. If it was the pod's limit, \
-             raise that.",
+            "{node} has free memory, so check what killed the process: `talosctl -n {address} dmesg`. If the Talos OOM \
+             controller killed it, relax the trigger in `OOMConfig` or upgrade Talos. If the pod reached its memory \
+             limit, raise the limit.",
             RESIZE_VM_STEP,
         ],
         platforms: Platforms::TalosOnly,
@@ -184,7 +186,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         conditions: &[ObservedNodeCondition::Kubelet(ServiceState::Stopping)],
         steps: &[
             "Look for a hung process or mount: `talosctl -n {address} dmesg`.",
-            "If the kubelet does not stop and the other nodes are healthy, force a reboot of {node}{how-to-reset}.",
+            "If the kubelet stays in the Stopping state and the other nodes are healthy, force a reboot of \
+             {node}{how-to-reset}.",
         ],
         platforms: Platforms::TalosOnly,
     },
@@ -197,7 +200,7 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
     ConditionSteps {
         rules: &[&apiserver::down::RULE],
         conditions: &[ObservedNodeCondition::ApiserverPodNotStarted(PodStartFailureKind::PullingImage)],
-        steps: &["If the pull takes more than 5 minutes, check the connection from {node} to the registry."],
+        steps: &["If the image pull takes more than 5 minutes, check the connection from {node} to the registry."],
         platforms: Platforms::All,
     },
     ConditionSteps {
@@ -223,8 +226,9 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         conditions: &[ObservedNodeCondition::ForeignServerAtVip],
         steps: &[
             BYPASS_VIP_STEP,
-            "Look up the MAC address of {vip} to find the host that uses it. If it is your load balancer, check its \
-             proxy. If it is a worker, a LoadBalancer Service or another device, remove the address from it.",
+            "Look up the MAC address of {vip} to find the host that uses it. If that host is your load balancer, check \
+             its proxy. If a worker, a LoadBalancer Service or another device has the address, remove the address \
+             there.",
         ],
         platforms: Platforms::All,
     },
@@ -233,8 +237,8 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         conditions: &[ObservedNodeCondition::VipAcceptsButHangs],
         steps: &[
             BYPASS_VIP_STEP,
-            "Connections to {vip} open but carry no data. If it is a proxy, check its backends and connection limit. \
-             Otherwise, look for asymmetric routing, a stateful firewall or a wrong MTU on the path.",
+            "Connections to {vip} open but carry no data. If the endpoint is a proxy, check its backends and \
+             connection limit. Otherwise, look for asymmetric routing, a stateful firewall or a wrong MTU on the path.",
         ],
         platforms: Platforms::All,
     },
@@ -244,7 +248,7 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
         steps: &[
             BYPASS_VIP_STEP,
             "Check that the VIP is on the right interface, and that the router's ARP entry or BGP route for {vip} \
-             points to its holder. If so, look for a firewall or anti-spoofing rule.",
+             points to the node that holds the VIP. If both are correct, look for a firewall or anti-spoofing rule.",
         ],
         platforms: Platforms::All,
     },

@@ -7,7 +7,7 @@ use super::topic::StepTopic;
 pub(super) static STEPS: &[(StepTopic, &str)] = &[
     (
         StepTopic::CheckServices,
-        "Check the node's disk space, and that the services that run the kubelet and the container runtime are up.",
+        "Check that the kubelet and the container runtime are running, and that the node has free disk space.",
     ),
     (StepTopic::KubeletLog, "On the affected node, check the logs of the kubelet and the container runtime."),
     (StepTopic::KubeletCertificate, "Check whether the kubelet's client certificate has expired."),
@@ -33,24 +33,26 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
          that the other nodes are healthy.",
     ),
     (StepTopic::VipLog, "Check the logs of the VIP manager, such as kube-vip or keepalived."),
-    (StepTopic::FailOverVip, "On that node, force a failover in the VIP manager, such as kube-vip or keepalived."),
+    (
+        StepTopic::FailOverVip,
+        "On the node that holds the VIP, force a failover in the VIP manager, such as kube-vip or keepalived.",
+    ),
     (
         StepTopic::CheckCertificates,
         "On a control plane node, check the expiry dates of the control plane certificates and their CAs.",
     ),
     (
         StepTopic::RenewAllCertificates,
-        "If the CAs are still valid, renew the certificates on every node with your distribution's tools, and \
-         restart the servers that use them.",
+        "If the CAs are still valid, renew the certificates on every node with your distribution's tools, and restart \
+         the components that use them.",
     ),
     (
         StepTopic::RenewNodeCertificates,
-        "Renew the certificates on {node} with your distribution's tools. If the CA has expired, replace the CA \
-         first.",
+        "If the CA has expired, replace it first. Renew the certificates on {node} with your distribution's tools.",
     ),
     (
         StepTopic::RestartAfterCertRenewal,
-        "Make sure that every server that uses the renewed certificates has restarted, one node at a time.",
+        "Restart any component that has not loaded the renewed certificates, one node at a time.",
     ),
     (
         StepTopic::IssueCredentials,
@@ -64,7 +66,7 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::ReorderEtcdServers,
-        "If that is not possible, configure the remaining API servers to use a healthy etcd member first.",
+        "If the node cannot be recovered, configure the remaining API servers to use a healthy etcd member first.",
     ),
     (
         StepTopic::SetUpEtcdctl,
@@ -87,12 +89,13 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::EtcdQuota,
-        "If that does not free enough space, delete unneeded objects or raise etcd's `quota-backend-bytes` option.",
+        "If defragmenting does not free enough space, delete unneeded objects or raise etcd's `quota-backend-bytes` \
+         option.",
     ),
     (StepTopic::EtcdCaExpired, "If the etcd CA has expired, do not restart anything. Replace the CA first."),
     (
         StepTopic::EtcdCaUnknown,
-        "If the certificate is signed by an unknown CA, compare the etcd CA on {node} with that on a healthy node.",
+        "If the certificate is signed by an unknown CA, compare the etcd CA on {node} with the CA on a healthy node.",
     ),
     (
         StepTopic::ForceNewCluster,
@@ -101,7 +104,7 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::ReplaceMember,
-        "If the other members are healthy, remove the member, move its data directory away and add it again. Follow \
+        "If the other members are healthy, remove the member, move its data directory aside and add it again. Follow \
          the documentation of the tool that installed etcd.",
     ),
 ];

@@ -7,20 +7,20 @@
 use super::topic::StepTopic;
 use super::{DistributionSteps, RestoreStep};
 
-const RESTART_K0S: &str = "If the other controllers are healthy, restart k0s on {node}, as root: `systemctl \
+const RESTART_K0S: &str = "If the other controller nodes are healthy, restart k0s on {node}, as root: `systemctl \
     restart k0scontroller`. This restarts both etcd and the API server, so restart only one node at a time.";
 
 pub(super) static STEPS: DistributionSteps = DistributionSteps {
     by_topic: &[
         (
             StepTopic::CheckServices,
-            "Check the status of k0s, which also runs the kubelet and containerd if the node has them: `systemctl \
-             status k0scontroller --no-pager`. Also check the disk space: `df -h`.",
+            "Check the status of k0s, which runs the kubelet and containerd if the node is also a worker: \
+             `systemctl status k0scontroller --no-pager`. Also check the disk space: `df -h`.",
         ),
         (
             StepTopic::KubeletLog,
-            "On the affected node, check the k0s logs, which include the kubelet and containerd: `journalctl -u \
-             k0scontroller -u k0sworker -n 100 --no-pager`.",
+            "On the affected node, check the k0s logs for kubelet and containerd errors: `journalctl -u k0scontroller \
+             -u k0sworker -n 100 --no-pager`.",
         ),
         (
             StepTopic::KubeletCertificate,
@@ -34,12 +34,12 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
         ),
         (
             StepTopic::ControllerManagerLog,
-            "On each controller, check the logs: `journalctl -u k0scontroller -n 5000 --no-pager | grep \
+            "On each controller node, check the logs: `journalctl -u k0scontroller -n 5000 --no-pager | grep \
              component=kube-controller-manager | tail -n 50`.",
         ),
         (
             StepTopic::SchedulerLog,
-            "On each controller, check the logs: `journalctl -u k0scontroller -n 5000 --no-pager | grep \
+            "On each controller node, check the logs: `journalctl -u k0scontroller -n 5000 --no-pager | grep \
              component=kube-scheduler | tail -n 50`.",
         ),
         (
@@ -57,28 +57,28 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
         ),
         (
             StepTopic::CheckCertificates,
-            "On a controller, as root, check whether the CA has expired: `openssl x509 -noout -enddate -in \
+            "On a controller node, as root, check whether the CA has expired: `openssl x509 -noout -enddate -in \
              /var/lib/k0s/pki/ca.crt`.",
         ),
         (
             StepTopic::RenewAllCertificates,
-            "If the CAs are still valid, restart k0s on each controller in turn, which issues new certificates: \
+            "If the CAs are still valid, restart k0s on each controller node in turn to issue new certificates: \
              `systemctl restart k0scontroller`.",
         ),
         (
             StepTopic::RenewNodeCertificates,
-            "Restart k0s on {node}, which issues new certificates: `systemctl restart k0scontroller`. This restarts \
-             etcd and the API server, so restart only one node at a time. If the CA has expired, replace the CA \
-             first.",
+            "If the CA has expired, replace it first. Restart k0s on {node} to issue new certificates: `systemctl \
+             restart k0scontroller`. This restarts etcd and the API server, so restart only one node at a time.",
         ),
         (
             StepTopic::IssueCredentials,
-            "If the API is down, issue new files on a controller, as root: `cd /var/lib/k0s/pki && defib credentials \
-             issue --kubernetes ca.crt ca.key --out ~/pki --force`. Then replace the files on defib's host.",
+            "If the API is down, issue new files on a controller node, as root: `cd /var/lib/k0s/pki && defib \
+             credentials issue --kubernetes ca.crt ca.key --out ~/pki --force`. Then replace the files on defib's \
+             host.",
         ),
         (
             StepTopic::SetUpEtcdctl,
-            "On a controller, as root, install etcdctl, which k0s does not include, and set its certificates: \
+            "On a controller node, as root, install etcdctl (not included in k0s) and export the certificate paths: \
              `export ETCDCTL_CACERT=/var/lib/k0s/pki/etcd/ca.crt \
              ETCDCTL_CERT=/var/lib/k0s/pki/apiserver-etcd-client.crt \
              ETCDCTL_KEY=/var/lib/k0s/pki/apiserver-etcd-client.key`.",
@@ -89,7 +89,7 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
         ),
         (
             StepTopic::EtcdQuota,
-            "If that does not free enough space, delete unneeded objects or raise `quota-backend-bytes` under \
+            "If defragmenting does not free enough space, delete unneeded objects or raise `quota-backend-bytes` under \
              `spec.storage.etcd.extraArgs` in the k0s configuration.",
         ),
         (StepTopic::ReplaceMember, "Replace the etcd member as described in docs/k3s-rke2-k0s.md."),
@@ -97,8 +97,8 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
     // k0s restarts its child processes without a backoff, and a renewal includes the restart.
     unneeded_topics: &[StepTopic::ResetCrashLoopBackoff, StepTopic::RestartAfterCertRenewal],
     restore: &[RestoreStep {
-        purpose: "As root on {node}, while its etcd runs, back up the cluster. See docs/k3s-rke2-k0s.md for the \
-                      next steps",
+        purpose: "As root on {node}, while etcd is running, back up the cluster. See docs/k3s-rke2-k0s.md for the next \
+                      steps",
         command: "k0s backup --save-path /root",
     }],
 };

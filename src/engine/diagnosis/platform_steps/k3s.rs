@@ -12,8 +12,8 @@ use super::topic::StepTopic;
 
 const K3S: RancherDistribution = RancherDistribution { display_name: "k3s", binary: "k3s", systemd_unit: "k3s" };
 
-const CHECK_CONTROLLER_LOGS: &str = "On each server node, as root, check the k3s logs, which include the \
-    controller manager and the scheduler: `journalctl -u k3s -n 100 --no-pager`.";
+const CHECK_CONTROLLER_LOGS: &str = "On each server node, as root, check the k3s logs for controller manager and \
+    scheduler errors: `journalctl -u k3s -n 100 --no-pager`.";
 const RESTART_K3S: &str = "If the other server nodes are healthy, restart k3s on {node}, as root: `systemctl \
     restart --no-block k3s`. This restarts both etcd and the API server, so restart only one node at a time.";
 
@@ -27,16 +27,17 @@ pub(super) static STEPS: LazyLock<DistributionSteps> = LazyLock::new(|| Distribu
 const K3S_ONLY_STEPS: &[(StepTopic, &str)] = &[
     (
         StepTopic::KubeletLog,
-        "On the affected node, check the k3s logs, which include the kubelet: `journalctl -u k3s -u k3s-agent -n \
-         100 --no-pager`. containerd logs to `/var/lib/rancher/k3s/agent/containerd/containerd.log`.",
+        "On the affected node, check the k3s logs, which include the kubelet logs: `journalctl -u k3s -u k3s-agent -n \
+         100 \
+         --no-pager`. The containerd logs are in `/var/lib/rancher/k3s/agent/containerd/containerd.log`.",
     ),
     (
         StepTopic::ApiserverLog,
-        "Check the k3s logs on {node}, which include the API server: `journalctl -u k3s -n 100 --no-pager`.",
+        "Check the k3s logs on {node} for API server errors: `journalctl -u k3s -n 100 --no-pager`.",
     ),
     (StepTopic::ControllerManagerLog, CHECK_CONTROLLER_LOGS),
     (StepTopic::SchedulerLog, CHECK_CONTROLLER_LOGS),
-    (StepTopic::EtcdLog, "Check the k3s logs on {node}, which include etcd: `journalctl -u k3s -n 100 --no-pager`."),
+    (StepTopic::EtcdLog, "Check the k3s logs on {node} for etcd errors: `journalctl -u k3s -n 100 --no-pager`."),
     (StepTopic::RestartApiserver, RESTART_K3S),
     (StepTopic::RestartKubelet, RESTART_K3S),
     (StepTopic::RestartEtcd, RESTART_K3S),
@@ -48,14 +49,14 @@ const K3S_ONLY_STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::FailOverVip,
-        "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
-         once the node's API server is ready. For kube-vip, run `k3s crictl stop --timeout 10 $(k3s crictl ps -q \
-         --name '^kube-vip$')`.",
+        "On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start \
+         it again once the node's API server is ready. For kube-vip, run `k3s crictl stop --timeout 10 $(k3s crictl ps \
+         -q --name '^kube-vip$')`.",
     ),
     (
         StepTopic::SetUpEtcdctl,
-        "On a server node, as root, install etcdctl, which k3s does not include, and set its certificates: \
-         `export ETCDCTL_CACERT=/var/lib/rancher/k3s/server/tls/etcd/server-ca.crt \
+        "On a server node, as root, install etcdctl (not included in k3s) and export the certificate paths: `export \
+         ETCDCTL_CACERT=/var/lib/rancher/k3s/server/tls/etcd/server-ca.crt \
          ETCDCTL_CERT=/var/lib/rancher/k3s/server/tls/etcd/client.crt \
          ETCDCTL_KEY=/var/lib/rancher/k3s/server/tls/etcd/client.key`.",
     ),

@@ -46,7 +46,7 @@ pub(super) static REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
     (
         "`defib recover --playbook reclaim-space`",
         "Defragment etcd on each node in turn: `talosctl -n {address} etcd defrag`. Then clear the alarm: `talosctl -n \
-         {any} etcd alarm disarm`. If that frees too little space, raise `quota-backend-bytes` under \
+         {any} etcd alarm disarm`. If defragmenting frees too little space, raise `quota-backend-bytes` under \
          `cluster.etcd.extraArgs`.",
     ),
     (

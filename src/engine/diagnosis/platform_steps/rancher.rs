@@ -59,14 +59,14 @@ const SHARED_STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::RenewAllCertificates,
-        "If the CAs are still valid, restart {distribution} on each server node in turn, which renews expired \
+        "If the CAs are still valid, restart {distribution} on each server node in turn to renew the expired \
          certificates: `systemctl restart --no-block {unit}`.",
     ),
     (
         StepTopic::RenewNodeCertificates,
-        "Renew the certificates on {node}, as root, one node at a time: `systemctl stop {unit}; {binary} certificate \
-         rotate; systemctl start --no-block {unit}`. This restarts etcd and the API server. If the CA has \
-         expired, replace the CA first.",
+        "If the CA has expired, replace it first. Renew the certificates on {node}, as root, one node at a time: \
+         `systemctl stop {unit}; {binary} certificate rotate; systemctl start --no-block {unit}`. This restarts etcd \
+         and the API server.",
     ),
     (
         StepTopic::IssueCredentials,
@@ -87,8 +87,8 @@ const SHARED_STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::EtcdQuota,
-        "If that does not free enough space, delete unneeded objects or raise `quota-backend-bytes` under `etcd-arg` \
-         in `/etc/rancher/{binary}/config.yaml`.",
+        "If defragmenting does not free enough space, delete unneeded objects or raise `quota-backend-bytes` under \
+         `etcd-arg` in `/etc/rancher/{binary}/config.yaml`.",
     ),
     (
         StepTopic::EtcdCaUnknown,
@@ -113,8 +113,8 @@ const RESTORE_STEPS: &[RestoreStep] = &[
         command: "cp -a /var/lib/rancher/{binary}/server/db /root/db.backup",
     },
     RestoreStep {
-        purpose: "On {node}, remove all other members. First remove the server option, as described in \
-                  docs/k3s-rke2-k0s.md",
+        purpose: "On {node}, remove the server option as described in docs/k3s-rke2-k0s.md. Then remove all other \
+                  members",
         command: "{binary} server --cluster-reset",
     },
     RestoreStep {
@@ -122,7 +122,7 @@ const RESTORE_STEPS: &[RestoreStep] = &[
         command: "systemctl start --no-block {unit}",
     },
     RestoreStep {
-        purpose: "On each other server node in turn, set the server option to {node} and move the old data away",
+        purpose: "On each other server node in turn, set the server option to {node} and move the old data aside",
         command: "mv /var/lib/rancher/{binary}/server/db /var/lib/rancher/{binary}/server/db.old",
     },
     RestoreStep {

@@ -77,10 +77,10 @@ const RKE2_ONLY_STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::FailOverVip,
-        "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
-         once the node's API server is ready. For kube-vip, run `export PATH=$PATH:/var/lib/rancher/rke2/bin \
-         CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop --timeout 10 $(crictl ps -q \
-         --name '^kube-vip$')`.",
+        "On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start \
+         it again once the node's API server is ready. For kube-vip, run `export PATH=$PATH:/var/lib/rancher/rke2/bin \
+         CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop --timeout 10 $(crictl ps -q --name \
+         '^kube-vip$')`.",
     ),
     // The container mounts only the server's certificate, which is also valid for clients.
     (

@@ -32,7 +32,8 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
     if finding.apiserver_failure_order.len() > 1 && (is_oom_kill || component == Component::Apiserver) {
         let order: Vec<&str> = finding.apiserver_failure_order.iter().map(|node| node.as_str()).collect();
         context.add_fact(format!(
-            "The API servers failed in turn ({}), which fits a rollout or a client whose load moves between them",
+            "The API servers failed one after another ({}), which suggests a rollout or a heavy client failing over \
+             between them",
             order.join(", then ")
         ));
         if finding.is_raised_by_any_of(&[&hung::RULE]) {

@@ -26,7 +26,7 @@ const SLOW_PEER_ROUND_TRIP: Duration = Duration::from_millis(100);
 pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, context: &mut FindingContext) {
     let is_silent = |node| view.node_probe_data::<EtcdStatus>(node).is_err();
     if finding.is_raised_by_any_of(&[&etcd::no_space::RULE]) && view.etcd_nodes().all(is_silent) {
-        context.add_fact("No member has responded since, and the alarm persists across restarts".to_owned());
+        context.add_fact("No member is responding now, and the alarm persists across restarts".to_owned());
         context.suggest_steps_unless_set(&steps::NOSPACE_WITH_ALL_MEMBERS_DOWN);
     }
     let needs_peers = finding.rule.component == Component::EtcdQuorum
@@ -48,9 +48,11 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
     }
     let has_leader = |node| voter_state::voter_state(view, node) == voter_state::EtcdVoterState::ReadsTimeOut;
     if finding.is_raised_by_any_of(&[&etcd::member_partitioned::RULE])
-        && finding.key.subject.node().is_some_and(has_leader)
+        && let Some(node) = finding.key.subject.node()
+        && has_leader(node)
     {
-        context.add_fact("The member still reports a leader, so it may instead be overloaded".to_owned());
+        context
+            .add_fact(format!("The member on {node} still has a leader and may be overloaded rather than partitioned"));
     }
     add_database_size(view, finding, context);
 }
@@ -67,7 +69,7 @@ fn add_peer_addresses(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, 
         peer_urls_outdated::describe_address_change(view, node, list)
     };
     let Some(example) = affected_members(view, finding).into_iter().find_map(describe) else { return };
-    context.add_fact(format!("Peer traffic uses other addresses ({example})"));
+    context.add_fact(format!("The etcd peer URLs do not match the node addresses ({example})"));
     if finding.age >= super::PERSISTENT_FAULT_AGE {
         context.suggest_steps_unless_set(&steps::OUTDATED_PEER_ADDRESSES);
     }
@@ -87,10 +89,12 @@ fn add_failed_start(
         if finding.age >= limit {
             let peer_view = view
                 .leader_receiving_nothing_from(node)
-                .map(|leader| format!(", and the leader on {leader} receives no traffic from {node}"))
+                .map(|leader| format!(". The leader on {leader} receives no traffic from {node}"))
                 .unwrap_or_default();
-            context
-                .add_fact(format!("The start has taken over {}, so it may be stuck{peer_view}", HumanDuration(limit)));
+            context.add_fact(format!(
+                "etcd has been starting for more than {} and may be stuck{peer_view}",
+                HumanDuration(limit)
+            ));
             context.suggest_steps_unless_set(&steps::STUCK_START);
         }
     }
@@ -133,11 +137,11 @@ fn add_peer_traffic(view: &ClusterView<'_>, context: &mut FindingContext) {
     let failing: Vec<_> =
         windows().filter(|(_, window)| window.peer_send_failure_count() > Some(0.0)).map(|(node, _)| node).collect();
     if !failing.is_empty() {
-        context.add_fact(format!("Messages to peers fail on {}", join_with_and(&failing)));
+        context.add_fact(format!("etcd on {} is failing to send messages to peers", join_with_and(&failing)));
     } else if let Some(round_trip) = windows().filter_map(|(_, window)| window.peer_round_trip_quantile(0.99)).max()
         && round_trip >= SLOW_PEER_ROUND_TRIP
     {
-        context.add_fact(format!("The p99 round trip between members is {}", HumanDuration(round_trip)));
+        context.add_fact(format!("The p99 round-trip time between members is {}", HumanDuration(round_trip)));
     }
 }
 

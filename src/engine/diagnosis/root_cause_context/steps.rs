@@ -9,6 +9,7 @@ use crate::diagnosis::kubeadm_steps::{
     READ_APISERVER_LOG_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP, SET_UP_ETCDCTL_STEP,
 };
 use crate::diagnosis::machine::node_not_ready::INTERPRET_KUBELET_LOG_STEP;
+use crate::diagnosis::platform_steps::FIX_SERVICE_ERROR;
 use crate::diagnosis::{ClusterEnvironment, DiagnosisRule, TemplateVars};
 
 /// Where steps go among those of the rule. The screen always has room for two steps.
@@ -54,12 +55,12 @@ const TALOS_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}: `ta
 const STUCK_START_STEP: &str = "If the logs show peer timeouts or TLS errors, fix the peer addresses, port 2380 or \
     the certificates. For a cluster ID mismatch or damaged data, replace the member. If etcd is still loading its \
     database, wait and do not restart it.";
-const STUCK_READYZ_CHECK_STEP: &str = "Fix whatever is blocking the check, such as a webhook, an aggregated API, a KMS \
-    plugin, or an object that cannot be decrypted or decoded. If a webhook blocks startup, disable the admission \
-    webhook plugins on one API server and remove that webhook.";
+const STUCK_READYZ_CHECK_STEP: &str = "Fix whatever is blocking the readiness check, such as a webhook, an aggregated \
+    API, a KMS plugin, or an object that cannot be decrypted or decoded. If a webhook blocks startup, disable the \
+    admission webhook plugins on one API server and remove that webhook.";
 const SERVER_ERROR_STEP: &str = "If the logs show errors from the datastore, a webhook or an aggregated API, fix that \
-    dependency. If they do not show the failed requests, the error comes from a proxy or from another process on this \
-    port.";
+    dependency. If the logs do not show the failed requests, the error comes from a proxy or from another process on \
+    this port.";
 const MEMBER_EXITS_STEP: &str = "If the logs report a bad flag, file, address or version, fix it. If the node was \
     rebuilt or its data is damaged, and the other members are healthy, remove this member and add it again with an \
     empty data directory. If the logs end without an error, look for an OOM kill, a failed liveness probe or a cgroup \
@@ -71,7 +72,8 @@ const APISERVER_EXITS_STEP: &str = "If the logs report a bad flag, file or certi
     change. If they show timeouts, check the datastore or webhook involved. If the logs end without an error, look for \
     an OOM kill, a failed liveness probe or a cgroup driver mismatch.";
 const CONTROLLER_EXITS_STEP: &str = "Fix the last error in the logs, or revert the last upgrade. If the error is \
-    Unauthorized, renew the client certificate and restart the pod. If it is a timeout or a lost leader election, \
+    Unauthorized, renew the client certificate and restart the component. If the error is a timeout or a lost leader \
+    election, \
     check for a slow API server, datastore or admission webhook.";
 const RAISE_QUOTA_STEP: &str = "Raise etcd's `quota-backend-bytes` on every member and start the members again, or \
     defragment the stopped members with etcdutl. Do not restore from a snapshot; no data was lost.";
@@ -91,6 +93,7 @@ pub fn is_redundant_if_log_shows_cause(template: &str) -> bool {
         CHECK_KUBELET_AND_RUNTIME_STEP,
         READ_KUBELET_LOG_STEP,
         INTERPRET_KUBELET_LOG_STEP,
+        FIX_SERVICE_ERROR,
     ]
     .contains(&template)
 }
@@ -99,34 +102,35 @@ pub(super) static NOSPACE_WITH_ALL_MEMBERS_DOWN: EvidenceSpecificSteps = Evidenc
     placement: StepPlacement::ReplaceRuleSteps,
     steps: &[
         RAISE_QUOTA_STEP,
-        "Once it runs, compact etcd, defragment each member, and clear the alarm: `talosctl -n {any} etcd alarm \
-         disarm`.",
+        "When etcd is running again, compact the database, defragment each member, and clear the alarm: `talosctl -n \
+         {any} etcd alarm disarm`.",
     ],
     kubeadm_override: &[
         RAISE_QUOTA_STEP,
-        "Once it runs, compact etcd, defragment each member, and clear the alarm: `etcdctl alarm disarm`.",
         SET_UP_ETCDCTL_STEP,
+        "When etcd is running again, compact the database, defragment each member, and clear the alarm: \
+         `etcdctl alarm disarm`.",
     ],
 };
 
 pub(super) static DEFRAGMENT: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::Second,
     steps: &[
-        "If etcd itself causes the load, defragment it while the other members are healthy: `talosctl -n {address} \
+        "If etcd itself is causing the load, defragment it while the other members are healthy: `talosctl -n {address} \
          etcd defrag`.",
     ],
     kubeadm_override: &[
-        "If etcd itself causes the load, defragment it on {node} while the other members are healthy: `etcdctl defrag \
-         --command-timeout 120s`.",
         SET_UP_ETCDCTL_STEP,
+        "If etcd itself is causing the load, defragment it on {node} while the other members are healthy: `etcdctl \
+         defrag --command-timeout 120s`.",
     ],
 };
 
 pub(super) static LARGE_DATABASE: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::Second,
     steps: &[
-        "Stop the client that fills etcd, delete the unneeded objects, and defragment. Count the objects: `kubectl \
-         get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`.",
+        "Stop the client that is filling etcd, delete the unneeded objects, and defragment. To count objects by type, \
+         run `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`.",
     ],
     kubeadm_override: &[],
 };
@@ -139,8 +143,10 @@ pub(super) static OUTDATED_PEER_ADDRESSES: EvidenceSpecificSteps = EvidenceSpeci
 
 pub(super) static UNKNOWN_VOTER: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::Second,
-    steps: &["If a voting member's node no longer exists, remove that member once etcd has quorum. If quorum cannot \
-         return, rebuild etcd from a surviving member's data."],
+    steps: &[
+        "If a voting member's node no longer exists, remove that member once etcd has quorum. If quorum cannot be \
+         restored, rebuild etcd from a surviving member's data.",
+    ],
     kubeadm_override: &[],
 };
 
@@ -163,8 +169,8 @@ pub(super) static STUCK_JOIN: EvidenceSpecificSteps = EvidenceSpecificSteps {
 pub(super) static STUCK_JOIN_WITHOUT_PEERS: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::ReplaceRuleSteps,
     steps: &[
-        "Check why Talos has not started etcd on {node}: `talosctl -n {address} service etcd`. If it waits to join a \
-         cluster, this node has no etcd data.",
+        "Check why Talos has not started etcd on {node}: `talosctl -n {address} service etcd`. If etcd is waiting to \
+         join a cluster, this node has no etcd data.",
         "If another node still has the data, start that member first. If none does, restore a snapshot. Do not \
          bootstrap without the snapshot, because that creates an empty cluster.",
     ],

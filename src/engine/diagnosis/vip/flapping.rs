@@ -101,6 +101,6 @@ fn describe_possible_cause(view: &ClusterView<'_>) -> String {
     };
     match super::manager::describe_kube_vip_fault(view) {
         Some(fault) => format!("{fault}, and {apiservers}"),
-        None => format!("{apiservers}. The VIP manager may be restarting, or losing its elections"),
+        None => format!("{apiservers}. The VIP manager may be restarting or losing leader elections"),
     }
 }

@@ -22,15 +22,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         BYPASS_VIP_STEP,
         "If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n {holder} service \
          kubelet restart`. If the VIP does not move, repeat the command once.",
-        "If you use kube-vip, find its container ID on that node: `talosctl -n {holder} containers -k`. Then restart \
-         the container: `talosctl -n {holder} restart -k ID`.",
+        "If you use kube-vip, find its container ID on the node that holds the VIP: `talosctl -n {holder} containers \
+         -k`. Then restart the container: `talosctl -n {holder} restart -k ID`.",
     ],
     kubeadm_steps_override: &[
         BYPASS_VIP_STEP,
         FIND_VIP_HOLDER_STEP,
-        "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
-         once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name \
-         '^kube-vip$')`.",
+        "On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start \
+         it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q \
+         --name '^kube-vip$')`.",
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,

@@ -20,8 +20,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[
         BYPASS_VIP_STEP,
-        "Look for the VIP on each control plane node: `ip address | grep -F ' {vip-address}/'`. If none has it, \
-         restart the VIP manager or check the external load balancer. If one has it, check the router's ARP entry.",
+        "Look for the VIP on each control plane node: `ip address | grep -F ' {vip-address}/'`. If no node holds the \
+         VIP, restart the VIP manager or check the external load balancer. Otherwise, check the router's ARP entry.",
         READ_VIP_MANAGER_LOG_STEP,
     ],
     component: Component::Vip,

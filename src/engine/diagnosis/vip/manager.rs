@@ -63,7 +63,7 @@ pub(crate) fn classify_vip_failure(view: &ClusterView<'_>) -> Option<ObservedNod
 pub(super) fn describe_failed_vip(view: &ClusterView<'_>) -> Option<String> {
     let location = match classify_vip_failure(view) {
         Some(ObservedNodeCondition::ForeignServerAtVip) => {
-            Some("a host has the address, but nothing listens there".to_owned())
+            Some("a host holds the VIP but is not serving the Kubernetes API".to_owned())
         }
         Some(ObservedNodeCondition::VipHolderReady) => {
             view.sole_self_reported_vip_holder().map(|node| format!("{node} holds the VIP"))
@@ -71,5 +71,5 @@ pub(super) fn describe_failed_vip(view: &ClusterView<'_>) -> Option<String> {
         Some(ObservedNodeCondition::NoVipHolder) => Some("no control plane node holds the VIP".to_owned()),
         _ => None,
     };
-    describe_kube_vip_fault(view).into_iter().chain(location).reduce(|first, second| format!("{first}, and {second}"))
+    describe_kube_vip_fault(view).into_iter().chain(location).reduce(|first, second| format!("{first}; {second}"))
 }

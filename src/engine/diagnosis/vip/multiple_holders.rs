@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "more than one node holds the VIP",
     troubleshooting_steps: &[
         "Check which nodes hold the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
-        "Check that those nodes can reach etcd and each other's API servers.",
+        "Check that the nodes that hold the VIP can reach etcd and each other's API servers.",
     ],
     kubeadm_steps_override: &[
         FIND_VIP_HOLDER_STEP,

@@ -27,7 +27,7 @@ pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(),
     // A promotion ignores an unfinished start, so a cordon may be the only sign of an upgrade.
     let kind = ProbeKind::ControlPlaneObjects;
     if promotes_or_removes_learner(ctx, ctx.target_node) && !ctx.view.settings.enabled_probes.contains(&kind) {
-        let reason = reason!("defib cannot tell whether {node} is cordoned", node = ctx.target_node);
+        let reason = reason!("it is unclear whether {node} is cordoned", node = ctx.target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeConfigured(kind));
     }
     for node in ctx.view.nodes() {

@@ -54,7 +54,9 @@ fn a_value_must_reach_the_threshold_next_to_it() {
     let with_evidence = |text| check(&[("etcd-slow-disk", "cp1", 0, text)], false);
     assert_eq!(with_evidence("latency is 61ms (recovery threshold 50ms)"), Ok(()));
     assert_eq!(with_evidence("latency is 1.5s (threshold 100ms)"), Ok(()));
-    for text in ["latency is 61ms (threshold 100ms)", "CPU steal is 16% (threshold 20%)"] {
+    for text in
+        ["latency is 61ms (threshold 100ms)", "latency was 61ms (threshold 100ms)", "CPU steal is 16% (threshold 20%)"]
+    {
         assert!(matches!(with_evidence(text), Err(ExplanationViolation::ValueBelowThreshold { .. })));
     }
 }
