@@ -30,9 +30,9 @@ fn cause_text(finding: &str, title: String) -> String {
     if api::rule_only_restates_outage(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
-/// Returns the user impact that lasted longest at the worst health level, and the sequence number of its first record.
+/// Returns the user impact that lasted longest at the worst health level, and its first record.
 /// `rows` belong to one cluster, and `period_ms` is in Unix milliseconds.
-fn longest_lasting_impact(rows: &[RecordRow], period_ms: RangeInclusive<i64>) -> Option<(&str, i64)> {
+fn longest_lasting_impact(rows: &[RecordRow], period_ms: RangeInclusive<i64>) -> Option<(&str, &RecordRow)> {
     let states = rows
         .iter()
         .filter_map(|row| if let RecordBody::ClusterState(state) = &row.body { Some((row, state)) } else { None });
@@ -42,11 +42,11 @@ fn longest_lasting_impact(rows: &[RecordRow], period_ms: RangeInclusive<i64>) ->
         let until_ms = states.peek().map_or(*period_ms.end(), |(next, _)| next.at_ms);
         if let Some(impact) = &state.impact {
             let level = HealthLevel::from_name(&state.health_level);
-            let (total_ms, _) = durations.entry((level, impact.as_str())).or_insert((0_i64, row.seq));
+            let (total_ms, _) = durations.entry((level, impact.as_str())).or_insert((0_i64, row));
             *total_ms += until_ms - row.at_ms;
         }
     }
-    durations.into_iter().max_by_key(|((level, _), (ms, _))| (*level, *ms)).map(|((_, text), (_, seq))| (text, seq))
+    durations.into_iter().max_by_key(|((level, _), (ms, _))| (*level, *ms)).map(|((_, text), (_, row))| (text, row))
 }
 
 /// Whether `finding` is a failure in a lower layer than the outage `symptom`, and therefore its cause. Used for an

@@ -15,7 +15,7 @@ use activity::describe_defib_activity;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
 pub(crate) use cause::{cause_heading_and_detail, is_within_debounce_delay, rule_only_restates_outage};
-use cause::{cause_text, describe_cause, describe_risk};
+use cause::{cause_text, describe_cause, describe_risk, omit_title_named_in_headline};
 use component_evidence::{describe_differences, describe_log_quotes};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedNodeCondition, WorkingApiEvidence};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
@@ -200,6 +200,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
     let suspect_change = describe_suspect_config_change(status, root, problem_started_ms);
     let follows_config_change = suspect_change.is_some() || component_evidence::failing_node_version_differs(status);
     let description = describe_state(context, health_level, status, &risks);
+    let cause_text_parts = cause_text_parts.map(|cause| omit_title_named_in_headline(cause, &description));
     let (current_activity_text, activity_sentences) = describe_defib_activity(context, status);
     ClusterHeadline {
         health_level,
@@ -218,7 +219,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         cause_text_parts,
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: summarize_changes(status, root, problem_started_ms),
-        differences: describe_differences(status, suspect_change),
+        differences: describe_differences(status, root, suspect_change),
         reconfigured_nodes: find_reconfigured_nodes(status, root, problem_started_ms),
         current_activity_text,
         activity_sentences,

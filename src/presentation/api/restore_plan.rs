@@ -89,12 +89,12 @@ pub(crate) fn build_restore_plan(
 
 fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
     let nodes = match (plan.voters_short_of_quorum, plan.unresponsive_nodes.len()) {
-        (missing, unresponsive) if missing > unresponsive => "the voting members not listed in defib.yaml".to_owned(),
+        (missing, unresponsive) if missing > unresponsive => "the nodes not listed in defib.yaml".to_owned(),
         (missing, unresponsive) if missing == unresponsive => join_with_and(&plan.unresponsive_nodes),
         (1, 2) => format!("either {}", plan.unresponsive_nodes.join(" or ")),
         (missing, _) => format!("any {missing} of {}", join_with_and(&plan.unresponsive_nodes)),
     };
-    format!("To regain quorum without data loss, bring {nodes} back online.")
+    format!("To regain quorum without data loss, bring etcd back up on {nodes}.")
 }
 
 fn talos_commands(
@@ -131,7 +131,7 @@ fn talos_commands(
     let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
     let node_list = all_addresses.join(",");
     commands.push(new_command(
-        "On Talos 1.14 and later, if this lists an ETCD partition, use ETCD,EPHEMERAL below".to_owned(),
+        "On Talos 1.14 and later, if this command lists an ETCD partition, use ETCD,EPHEMERAL below".to_owned(),
         format!("talosctl -n {node_list} get volumestatus"),
     ));
     for copy in copies {
@@ -301,7 +301,7 @@ mod tests {
         assert!(
             from_member
                 .step_before_restore
-                .starts_with("To regain quorum without data loss, bring either cp2 or cp3 back online."),
+                .starts_with("To regain quorum without data loss, bring etcd back up on either cp2 or cp3."),
             "{}",
             from_member.step_before_restore
         );

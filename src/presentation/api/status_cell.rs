@@ -26,6 +26,7 @@ const DISPLAY_LABELS: &[(&str, &str)] = &[
     ("apiservers-followed-node", "failed together"),
     ("boot-unfinished", "stuck booting"),
     ("cannot-use-etcd", "etcd requests fail"),
+    ("certificate-expiring", "certificate renewal due"),
     ("certificate-refused", "certificate rejected"),
     ("clock-skewed", "clock skew"),
     ("controller-manager-crash-looping", "controller-manager crash-looping"),

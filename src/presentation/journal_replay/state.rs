@@ -32,7 +32,7 @@ use crate::api::{
 /// defib's own network is down, so failed probes say nothing about the cluster.
 pub(super) const OWN_NETWORK_DOWN_FINDING: &str = "observer-isolated";
 /// This must not say that all is healthy: a condition that defib could not check opens no finding.
-const NO_FINDINGS_NOTE: &str = "It does not record checks that could not run, so run `defib check` to confirm.";
+const NO_FINDINGS_NOTE: &str = "Checks that could not run are not recorded, so run `defib check` to confirm.";
 
 /// A finding that is open, and the row that raised it.
 #[derive(Clone, Debug, Default)]

@@ -14,6 +14,7 @@ use defib_journal::{NotificationAck, NotificationBody, NotificationEvent, Notifi
 
 use super::acknowledge;
 use super::recovery_summary::RecoverySummary;
+use super::sentences::capitalize;
 use super::text::{self, CAUSE_SEPARATOR};
 use crate::api::{ClusterStateJson, HealthLevel, unconfigured_probe};
 use crate::journal_replay::RecordSignificance;
@@ -207,12 +208,17 @@ impl ClusterNotificationState {
         Some(notification)
     }
 
+    /// Returns the paging level of the unresolved notification, or `Healthy` if there is none.
+    fn reported_level(&self) -> HealthLevel {
+        self.unresolved_notification()
+            .and_then(|notification| HealthLevel::from_name(&notification.health_level))
+            .map_or(HealthLevel::Healthy, paging_level)
+    }
+
     fn due_event(&self, state: &ClusterStateJson, now: MonotonicMs) -> Option<NotificationEvent> {
         let (level, since) = self.health_level_and_since?;
         let open = self.unresolved_notification();
-        let reported = open
-            .and_then(|notification| HealthLevel::from_name(&notification.health_level))
-            .map_or(HealthLevel::Healthy, paging_level);
+        let reported = self.reported_level();
         let (level_event, delay) = self.event_and_delay(level, reported);
         let is_stable = now - since >= delay;
         let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage);
@@ -345,7 +351,7 @@ impl ClusterNotificationState {
         let updates = self.unreported_action_updates.as_ref().map_or(&[][..], |(_, lines)| lines);
         let level = state.headline.health_level;
         let (title_cause, lines) = if event == NotificationEvent::Recovered {
-            let summary = self.recovery_summary.lines(level == HealthLevel::Healthy, is_unconfirmed_recovery);
+            let summary = self.recovery_summary.lines(self.reported_level(), level, is_unconfirmed_recovery);
             (None, text::recovery_lines(state, &summary, updates))
         } else {
             (text::title_cause(state), text::state_lines(state, ack.as_ref(), updates))
@@ -420,7 +426,7 @@ fn duration_between(from_ms: i64, until_ms: i64) -> HumanDuration {
 /// as a contradiction.
 fn title_status_with_suffix(event: NotificationEvent, level: HealthLevel, suffix: &str) -> String {
     if event == NotificationEvent::Recovered && level == HealthLevel::Risk {
-        return format!("{}, but risks remain", suffix.trim_start_matches(", "));
+        return format!("{}, but risks remain", capitalize(suffix.trim_start_matches(", ")));
     }
     format!("{}{suffix}", text::title_status(level))
 }

@@ -5,7 +5,7 @@ use defib_engine::interface::record::RunOutcome;
 use defib_journal::RecordBody;
 
 use super::notification_thread::MonotonicMs;
-use crate::api::{group_by_key, rule_only_restates_outage};
+use crate::api::{HealthLevel, group_by_key, rule_only_restates_outage};
 
 /// Only the newest runs are remembered.
 const MAX_RUNS: usize = 32;
@@ -95,12 +95,18 @@ impl RecoverySummary {
     }
 
     /// Returns one line for the root cause and one for the fix. Omits the first if defib fixed a problem whose cause
-    /// was never reported, such as a risk.
-    pub(super) fn lines(&self, is_healthy: bool, is_recovery_unconfirmed: bool) -> Vec<String> {
-        let note = if is_healthy && !is_recovery_unconfirmed { " (resolved)" } else { "" };
+    /// was never reported, such as a risk. `reported` is the level that the previous notification gave.
+    pub(super) fn lines(
+        &self,
+        reported: HealthLevel,
+        level: HealthLevel,
+        is_recovery_unconfirmed: bool,
+    ) -> Vec<String> {
+        let note = if level == HealthLevel::Healthy && !is_recovery_unconfirmed { " (resolved)" } else { "" };
+        // The title is quoted like an alert name, because it is in the present tense.
         let cause = match &self.cause {
-            Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause{note}: {title}."),
-            Some(RootCause { title, .. }) => format!("Root cause: unknown. Symptom{note}: {title}."),
+            Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause{note}: \"{title}\"."),
+            Some(RootCause { title, .. }) => format!("Root cause: unknown. Symptom{note}: \"{title}\"."),
             None => "Root cause: unknown.".to_owned(),
         };
         let verified = |run: &PlaybookRunSummary| {
@@ -114,6 +120,8 @@ impl RecoverySummary {
             format!("Resolution: defib ran {runs} and is still verifying the fix.")
         } else if let Some(runs) = self.describe_runs(|_| true) {
             format!("Resolution: unknown. defib ran {runs}, but could not verify a fix.")
+        } else if reported == HealthLevel::Unknown {
+            "Resolution: monitoring has resumed. defib made no repairs.".to_owned()
         } else {
             "Resolution: the cluster recovered without any action by defib.".to_owned()
         };
@@ -150,6 +158,13 @@ mod tests {
             outcome: Some(RunOutcome::Recovered),
         };
         let summary = RecoverySummary { runs: vec![run], ..RecoverySummary::default() };
-        assert_eq!(summary.lines(true, false), ["Resolution: defib fixed the problem by running move-leader on cp1."]);
+        let lines = summary.lines(HealthLevel::Degraded, HealthLevel::Healthy, false);
+        assert_eq!(lines, ["Resolution: defib fixed the problem by running move-leader on cp1."]);
+    }
+
+    #[test]
+    fn cluster_with_unknown_status_is_not_said_to_have_recovered() {
+        let lines = RecoverySummary::default().lines(HealthLevel::Unknown, HealthLevel::Healthy, false);
+        assert_eq!(lines[1], "Resolution: monitoring has resumed. defib made no repairs.");
     }
 }

@@ -32,8 +32,8 @@ pub(super) const MAX_TEXT_BYTES: usize = 3_000;
 const MAX_LINE_BYTES: usize = 4 * MAX_MESSAGE_CHARS;
 /// A line with more backticks than this is not parsed for commands.
 const MAX_BACKTICKS: usize = 12;
-/// The first line if the cluster is simulated. Uses the same term as the title.
-const REHEARSAL_NOTICE: &str = "This is a rehearsal, not a real cluster.";
+/// The first line if the cluster is simulated.
+const REHEARSAL_NOTICE: &str = "This is not a real cluster.";
 /// Separates the state from the root cause in a title.
 pub(super) const CAUSE_SEPARATOR: &str = " - ";
 /// The next step if there is no other, or if it is too long.
@@ -74,6 +74,8 @@ pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     Some(match (state.headline.health_level, root_cause_title(state)) {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk | HealthLevel::Unknown, None) => return None,
         (_, None) => "root cause unknown".to_owned(),
+        // The title already starts with "Status unknown".
+        (HealthLevel::Unknown, Some(title)) if only_symptom => title,
         (_, Some(title)) if only_symptom => with_note(&title, "cause unknown"),
         (_, Some(title)) if has_confidence(CauseConfidence::Unsure) => with_note(&title, "possible cause"),
         (_, Some(title)) if has_confidence(CauseConfidence::Likely) => with_note(&title, "likely cause"),
@@ -225,7 +227,7 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
                 line_from_untrusted_text(NotificationLineKind::Failure, &sentences)
             });
         }
-        RecordBody::RunEnd(run_end) => format!("Failed: {} (run {}).", run_end.text, run_end.run_id),
+        RecordBody::RunEnd(run_end) => format!("Failed (run {}): {}.", run_end.run_id, run_end.text),
         RecordBody::PostRepairRegression(regression) => {
             format!("Stopped: after {} on {}, {}", regression.playbook, regression.node, regression.text)
         }
@@ -361,7 +363,7 @@ mod tests {
             root_cause_title(&api::build_cluster_state(ClusterStateContext::default(), Some(&status))).unwrap()
         };
         assert_eq!(title(None), "the API server on cp1 is not running");
-        assert_eq!(title(Some(WorkingApiEvidence::VipReady)), "defib's requests to the API servers fail");
+        assert_eq!(title(Some(WorkingApiEvidence::VipReady)), "defib's requests to the API servers are failing");
     }
 
     #[test]

@@ -81,13 +81,13 @@ mod tests {
     fn wait_for_a_finding_to_persist_is_stated_once() {
         let blockers = [BlockerJson {
             safety_check_name: TRIGGER_FINDING_CHECK_NAME.to_owned(),
-            text: "etcd-starved has only lasted 45s (the playbook waits 1m)".to_owned(),
+            text: "etcd-starved has been open for only 45s (minimum 1m)".to_owned(),
             message_values: serde_json::Value::Null,
             unblock_text: "15s remain".to_owned(),
             unblock_category: UnblockCategory::TimePasses,
             unblock_condition: UnblockConditionJson::TimePasses { remaining_ms: 15_000 },
         }];
         let blocked = group_by_playbook(std::iter::once(("move-leader", "cp1", blockers.as_slice())));
-        assert_eq!(blocked[0].blocker_texts, ["etcd-starved has only lasted 45s (the playbook waits 1m)"]);
+        assert_eq!(blocked[0].blocker_texts, ["etcd-starved has been open for only 45s (minimum 1m)"]);
     }
 }

@@ -10,6 +10,7 @@ mod changes;
 mod chronology;
 mod logs;
 mod markdown;
+mod root_cause;
 mod state_periods;
 mod time_format;
 mod would_have_run;
@@ -23,13 +24,12 @@ use defib_engine::incident::{self, UNCONFIRMED_RECOVERY_MESSAGE};
 use defib_engine::interface::record::{IncidentCloseReason, IncidentState};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_journal::{RecordBody, RecordRow, record_body, restore};
+use defib_journal::{CauseTextParts, RecordBody, RecordRow, record_body, restore};
 pub use logs::node_log_statements;
 pub use markdown::render_markdown;
 use state_periods::{ClusterStatePeriod, OutageSpan};
 use time_format::{format_duration, format_timestamp};
 
-use super::is_underlying_cause;
 use super::status_screen::{CauseTree, finding_title};
 use crate::api::{
     self, CLUSTER_SCOPE, ClusterStateContext, ClusterStateJson, ClusterWithOperatingMode, FindingKeyJson, HealthLevel,
@@ -45,6 +45,8 @@ const MAX_CITED_ROWS: usize = 4;
 /// Maximum number of outages that are listed individually.
 const MAX_LISTED_OUTAGES: usize = 10;
 const AVAILABILITY_UNKNOWN: &str = "defib could not determine whether the cluster was available";
+/// How the recorded impact begins if nothing is affected.
+const NO_IMPACT_PREFIX: &str = "none";
 
 #[derive(Clone, Copy, Debug)]
 pub struct PostmortemInput<'a> {
@@ -215,27 +217,32 @@ impl<'a> PostmortemBuilder<'a> {
                 _ => {}
             }
         }
-        let root_cause = pick_root_cause(input);
-        // `status` names a new root at once, and the incident's row follows five seconds later.
-        for (key, raised) in history.open_findings() {
-            if root_cause == Some(FindingKeyJson::from(&key)) {
-                findings.entry(key).or_insert(raised);
-            }
-        }
         // An incident that has just opened again has no row for that yet.
         let is_over = last_incident_record.has_state(IncidentState::Closed)
             && history.root_cause_and_level(input.incident).is_none();
-        Some(PostmortemBuilder {
+        let mut builder = PostmortemBuilder {
             input,
             history,
             first_and_last_row_seq: [first_position.seq, last_position.seq],
             last_incident_record,
             incident_began_at_ms: began_ms.unwrap_or(first_position.at_ms),
             ended_at_ms: if is_over { Some(last_position.at_ms) } else { None },
-            root_cause,
+            root_cause: None,
             findings,
             concurrent_finding_pairs,
-        })
+        };
+        builder.root_cause = builder.pick_root_cause();
+        // `status` names a new root at once, and the incident's row follows five seconds later.
+        for (key, raised) in history.open_findings() {
+            if builder.root_cause == Some(FindingKeyJson::from(&key)) {
+                builder.findings.entry(key).or_insert(raised);
+            }
+        }
+        Some(builder)
+    }
+
+    fn were_concurrent(&self, key: &FindingKey, other_key: &FindingKey) -> bool {
+        self.concurrent_finding_pairs.contains(&(key.clone(), other_key.clone()))
     }
 
     fn last_row_seq(&self) -> i64 {
@@ -298,11 +305,10 @@ impl<'a> PostmortemBuilder<'a> {
                 None => cited_statement(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_row_seq),
             },
         };
-        let impact = super::longest_lasting_impact(self.input.rows, self.incident_began_at_ms..=self.report_end_ms());
         let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_cause_title(root));
         IncidentKeyFacts {
             what_happened,
-            impact: impact.map(|(text, seq)| cited_statement(text.to_owned(), [seq])),
+            impact: self.impact_summary(periods),
             cause: self
                 .root_cause
                 .as_ref()
@@ -313,6 +319,20 @@ impl<'a> PostmortemBuilder<'a> {
                 self.closing_statement(periods),
             ],
         }
+    }
+
+    /// Quotes the impact with its time, because `defib status` words it in the present tense.
+    fn impact_summary(&self, periods: &[ClusterStatePeriod]) -> Option<ReportStatement> {
+        let (impact, row) =
+            super::longest_lasting_impact(self.input.rows, self.incident_began_at_ms..=self.report_end_ms())?;
+        if !was_observed(periods) || impact == api::UNKNOWN_IMPACT_TEXT {
+            return Some(cited_statement(api::UNKNOWN_IMPACT_TEXT.to_owned(), self.first_and_last_row_seq));
+        }
+        if impact.starts_with(NO_IMPACT_PREFIX) {
+            return None;
+        }
+        let text = format!("{} (as reported at {} UTC)", quoted(impact), self.format_time(row.at_ms));
+        Some(cited_statement(text, [row.seq]))
     }
 
     /// Quotes a period's status with its time, so that a warning in it does not read as current.
@@ -346,10 +366,12 @@ impl<'a> PostmortemBuilder<'a> {
             (false, true) => "The incident is still open".to_owned(),
             (false, false) => format!("The incident was still open {when}"),
         };
-        cited_statement(
-            format!("{verdict}. {sentence}").trim_end().to_owned(),
-            rows.iter().copied().chain([self.last_row_seq()]),
-        )
+        let text = if self.input.daemon_running || sentence.is_empty() {
+            format!("{verdict}. {sentence}").trim_end().to_owned()
+        } else {
+            format!("{verdict}. Last status: {}", quoted(sentence))
+        };
+        cited_statement(text, rows.iter().copied().chain([self.last_row_seq()]))
     }
 
     /// `Outage of 6 minutes 12 seconds, from 00:06:33 to 00:12:46 UTC`.
@@ -368,10 +390,12 @@ impl<'a> PostmortemBuilder<'a> {
     fn impact(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
         let lines = outages.iter().take(MAX_LISTED_OUTAGES);
         let lines = lines.map(|outage| {
-            cited_statement(
-                format!("{}: {}", self.describe_outage(outage), quoted(outage.longest_state_description())),
-                outage.cited_row_seqs.clone(),
-            )
+            let mut text = self.describe_outage(outage);
+            // The summary already quotes the status of a single outage.
+            if outages.len() > 1 {
+                text = format!("{text}: {}", quoted(outage.longest_state_description()));
+            }
+            cited_statement(text, outage.cited_row_seqs.clone())
         });
         let mut lines: Vec<ReportStatement> = lines.collect();
         if outages.len() > MAX_LISTED_OUTAGES {
@@ -381,16 +405,16 @@ impl<'a> PostmortemBuilder<'a> {
                 merged.cited_row_seqs,
             ));
         }
+        let has_gaps = periods.iter().any(|period| period.level.is_none());
         let flapping_rows = self.findings.iter().filter(|(key, raised)| raised.is_flapping && fails_requests(key));
         let flapping_rows: Vec<i64> = flapping_rows.map(|(_, raised)| raised.journal_row_seq).collect();
         if outages.is_empty() && !flapping_rows.is_empty() {
             lines.push(cited_statement(
-                "No sustained outage, but requests repeatedly failed, for a few seconds at a time".to_owned(),
+                "There was no sustained outage, but requests repeatedly failed for a few seconds at a time".to_owned(),
                 flapping_rows,
             ));
         } else if outages.is_empty() {
-            let gaps =
-                if periods.iter().any(|period| period.level.is_none()) { " while defib was monitoring it" } else { "" };
+            let gaps = if has_gaps { " whenever defib could check it" } else { "" };
             let available = format!("The cluster remained available{gaps}");
             lines.push(cited_statement(
                 if was_observed(periods) { available } else { AVAILABILITY_UNKNOWN.to_owned() },
@@ -402,7 +426,10 @@ impl<'a> PostmortemBuilder<'a> {
         if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
             let descriptions: BTreeSet<&str> = degraded.map(|other| other.state_description.as_str()).collect();
             let total = if descriptions.len() > 1 { " in total" } else { "" };
-            let text = format!("Degraded for {}{total}. {}", format_duration(degraded_ms), self.quote_status(period));
+            let gaps = if has_gaps { ", not counting monitoring gaps" } else { "" };
+            // If there was no outage, the summary already quotes this status.
+            let status = if outages.is_empty() { String::new() } else { format!(". {}", self.quote_status(period)) };
+            let text = format!("Degraded for {}{total}{gaps}{status}", format_duration(degraded_ms));
             lines.push(cited_statement(text, period.cited_row_seqs.clone()));
         }
         lines
@@ -411,10 +438,9 @@ impl<'a> PostmortemBuilder<'a> {
     /// Builds a state with all the incident's findings, each with the causes that were open at the same time.
     fn state_with_all_findings(&self) -> ClusterStateJson {
         let graph = journal_replay::causal_graph(&self.findings, self.input.cluster_and_mode);
-        let were_concurrent = |key: &FindingKey, cause: &FindingKey| {
-            self.concurrent_finding_pairs.contains(&(key.clone(), cause.clone()))
+        let explained = |key: &FindingKey| {
+            graph.causes(key).iter().filter(|cause| self.were_concurrent(key, cause)).cloned().collect()
         };
-        let explained = |key| graph.causes(key).iter().filter(|cause| were_concurrent(key, cause)).cloned().collect();
         let findings = self
             .findings
             .iter()
@@ -444,9 +470,25 @@ impl<'a> PostmortemBuilder<'a> {
         };
         // Without the root's finding, the headline has no evidence and says that the cluster is still recovering.
         let has_root_finding = self.findings.keys().any(|key| key.rule_name == root.finding);
-        let cause = if has_root_finding { self.state_with_all_findings().headline.cause_description } else { None };
-        let cause = cause.unwrap_or_else(|| super::cause_text(&root.finding, self.root_cause_title(root)));
+        let headline = has_root_finding.then(|| self.state_with_all_findings().headline);
+        let cause = headline.and_then(|headline| match headline.cause_text_parts {
+            Some(parts) if parts.is_only_symptom => Some(self.describe_unidentified_cause(root, parts)),
+            _ => headline.cause_description,
+        });
+        let mut cause = cause.unwrap_or_else(|| super::cause_text(&root.finding, self.root_cause_title(root)));
+        if self.began_during_own_reboot(root) {
+            cause = format!("{}. defib was rebooting {} at the time", cause.trim_end_matches('.'), root.scope);
+        }
         cited_statement(capitalize_plain_word(cause), self.row_seqs_that_raised_finding(&root.finding))
+    }
+
+    /// Describes a root finding that is only a symptom. The text follows the heading "Root cause".
+    fn describe_unidentified_cause(&self, root: &FindingKeyJson, mut parts: CauseTextParts) -> String {
+        let title = parts.title.get_or_insert_with(|| self.root_cause_title(root)).clone();
+        let symptom = [vec![title], std::mem::take(&mut parts.evidence)].concat().join("; ");
+        let (_, notes_and_hint) = api::cause_heading_and_detail(&CauseTextParts { is_only_symptom: false, ..parts });
+        let yet = if self.ended_at_ms.is_none() { " yet" } else { "" };
+        format!("Not identified{yet}. Symptom: {symptom}. {notes_and_hint}").trim_end().to_owned()
     }
 
     /// The tree of causes; empty if there is only one finding.
@@ -476,7 +518,7 @@ impl<'a> PostmortemBuilder<'a> {
         for period in periods.iter().filter(|period| period.level.is_none()) {
             let from = self.format_time(period.from_ms);
             let until = self.format_time(period.until_ms);
-            let text = format!("defib has no data from {from} to {until} UTC");
+            let text = format!("The cluster's status was unknown from {from} to {until} UTC");
             lines.push(cited_statement(text, period.cited_row_seqs.clone()));
         }
         if !self.input.unreadable_journal_row_ids.is_empty() {
@@ -486,39 +528,6 @@ impl<'a> PostmortemBuilder<'a> {
         }
         lines
     }
-}
-
-/// Picks the incident's root cause from those in the journal. While the incident is at its worst, this is the latest
-/// root cause. Afterwards it is the one that lasted longest at the worst level.
-fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
-    // Each root with its node, the level of the incident at that time, and how long the root lasted at that level.
-    let mut roots: Vec<(FindingKeyJson, Option<HealthLevel>, i64)> = Vec::new();
-    let mut changes = Vec::new();
-    JournalHistory::replay(input.rows, |replayed, at_ms, _| {
-        changes
-            .push((at_ms, replayed.cluster(&input.cluster_and_mode.cluster.name).root_cause_and_level(input.incident)));
-    });
-    let ends = changes.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([input.journal_end_ms]);
-    for ((from_ms, root), until_ms) in changes.iter().zip(ends) {
-        let Some((root, level)) = root else { continue };
-        let lasted_ms = until_ms.saturating_sub(*from_ms);
-        match roots.iter_mut().find(|(known, severity, _)| known.finding == root.finding && severity == level) {
-            Some((_, _, known_ms)) => *known_ms += lasted_ms,
-            None => roots.push((root.clone(), *level, lasted_ms)),
-        }
-    }
-    // When the cause is gone, the remaining findings have another root, which may last longer at a lower level.
-    let (longest, worst, longest_ms) = roots.iter().max_by_key(|(_, severity, lasted_ms)| (*severity, *lasted_ms))?;
-    if let Some((_, Some((newest, level)))) = changes.pop()
-        && level == *worst
-    {
-        return Some(newest);
-    }
-    // Prefer a deeper cause of the longest root, but only if it was the root for at least a quarter as long.
-    let is_underlying = |(root, _, lasted_ms): &&(FindingKeyJson, Option<HealthLevel>, i64)| {
-        is_underlying_cause(&root.finding, &longest.finding) && lasted_ms.saturating_mul(4) >= *longest_ms
-    };
-    Some(roots.iter().find(is_underlying).map_or(longest, |(root, ..)| root).clone())
 }
 
 /// Builds an incident with only these findings.
@@ -545,7 +554,7 @@ fn earliest_failure_ms(findings: &BTreeMap<FindingKey, RaisedFinding>, latest_ms
 
 /// Capitalizes a clause that starts a sentence, unless it starts with a name such as `etcd` or `cp1`.
 fn capitalize_plain_word(mut clause: String) -> String {
-    const PLAIN_WORDS: [&str; 9] = ["a", "an", "the", "all", "more", "most", "some", "root", "workers"];
+    const PLAIN_WORDS: [&str; 10] = ["a", "an", "the", "all", "more", "most", "not", "some", "requests", "workers"];
     if clause.split_once(' ').is_some_and(|(word, _)| PLAIN_WORDS.contains(&word)) {
         clause[..1].make_ascii_uppercase();
     }

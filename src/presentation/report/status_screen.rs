@@ -398,7 +398,7 @@ pub fn render_status_screen(
     if let Some(plan) = &state.etcd_restore_plan {
         let hint = match plan.source_node {
             Some(_) => "If that is not possible, run `defib explain` for the restore procedure.",
-            None => "If that is not possible, see `defib explain` before you restore.",
+            None => "If that is not possible, run `defib explain` before you restore etcd.",
         };
         page.push_with_hanging_indent(
             &with_label("etcd", &format!("{} {hint}", plan.step_before_restore), invocation),
@@ -581,7 +581,7 @@ fn describe_skipped_check_scopes(scopes: &BTreeSet<&str>) -> String {
     if nodes.is_empty() {
         "could not run".to_owned()
     } else if scopes.contains(CLUSTER_SCOPE) {
-        format!("({} and cluster-wide) could not run", nodes.join(", "))
+        format!("could not run for {} and the cluster", nodes.join(", "))
     } else {
         format!("could not run for {}", join_with_and(&nodes))
     }

@@ -28,6 +28,8 @@ const BACKOFF_REPORT_FACTOR: u32 = 4;
 /// Safety checks whose first failure explains why defib does nothing. Failures of other checks follow from facts that
 /// the timeline already shows.
 const EXPLANATORY_SAFETY_CHECKS: [&str; 3] = ["quorum", "no-ready-apiserver", "vm-hangs"];
+/// Starts an entry about defib itself. The rest of that entry has its own subject.
+pub(super) const WARNING_PREFIX: &str = "warning: ";
 
 /// A finished timeline entry.
 #[derive(Debug)]
@@ -146,14 +148,19 @@ impl TimelineBuilder {
     pub fn on_vip_availability_change(&mut self, at: UnixMs, node: Option<&str>) {
         let Some(node) = node else { return self.push(at, TimelineEvent::ApiLost) };
         match self.retract(&TimelineEvent::ApiLost) {
-            None => self
-                .push(at, TimelineEvent::Text("cluster", format!("✓ the API is reachable through the VIP on {node}"))),
+            None => self.push(
+                at,
+                TimelineEvent::Text("cluster", format!("✓ the API is reachable through the VIP (held by {node})")),
+            ),
             Some(since) if self.reported_since_scenario_event.insert("brief outage".to_owned()) => {
-                let text = format!("✗ the VIP was unreachable for {}", HumanDuration(at.duration_since(since)));
+                let text = format!(
+                    "✗ the API was unreachable through the VIP for {}",
+                    HumanDuration(at.duration_since(since))
+                );
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(since) if self.reported_since_scenario_event.insert("intermittent outages".to_owned()) => {
-                let text = "✗ the API at the VIP is failing intermittently".to_owned();
+                let text = "✗ the API is intermittently unreachable through the VIP".to_owned();
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(_) => self.omitted_event_count += 1,
@@ -249,9 +256,9 @@ impl TimelineBuilder {
             RecordBody::ApiserverRouteChange(route) => {
                 let text = match route.ready_apiservers.first() {
                     Some(node) if route.bypasses_vip => {
-                        format!("detected that the API is reachable on {node} but not through the VIP")
+                        format!("bypassed the VIP and connected directly to the API server on {node}")
                     }
-                    _ => "confirmed that the VIP has been healthy for 30s".to_owned(),
+                    _ => "switched back to the VIP, which had been healthy for 30s".to_owned(),
                 };
                 // Report only the first switch to the direct route (entry 0) and the first switch back (entry 1).
                 let is_first =
@@ -437,7 +444,7 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs }: PendingEntry) -> Tim
         TimelineEvent::ApiLost => ("cluster", "✗ the API is unreachable through the VIP".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
         TimelineEvent::Finding(finding, nodes) if is_about_defib(&finding) => {
-            ("defib", format!("raised a warning: {}", title(&finding, &nodes)))
+            ("defib", format!("{WARNING_PREFIX}{}", title(&finding, &nodes)))
         }
         TimelineEvent::Finding(finding, nodes) => ("defib", format!("detected that {}", title(&finding, &nodes))),
         TimelineEvent::IntermittentFinding(finding, nodes) => {

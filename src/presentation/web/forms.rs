@@ -16,8 +16,6 @@ use super::request_guard::FormData;
 pub(super) const NONCE_FIELD: &str = "number";
 /// The checkbox whose value lists the fingerprints of the follow-up plans, separated by commas.
 pub(super) const FOLLOW_UPS_FIELD: &str = "follow_ups";
-/// Appended to the user's name in the journal.
-pub(super) const DASHBOARD_USER_SUFFIX: &str = "on the dashboard";
 /// Number of results kept for resubmitted forms.
 const MAX_RESULTS: usize = 64;
 
@@ -135,18 +133,23 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
         .map_err(|error| format!("invalid duration {text:?} ({error}); use a value such as 30m"))
 }
 
+/// Names who sent a command from the dashboard. A read-only session has no user, but can request a preview.
+pub(super) fn requester_name(session_user: Option<&str>) -> String {
+    format!("{} on the dashboard", session_user.unwrap_or("an operator"))
+}
+
 /// Renders the engine's reply as one sentence.
 pub(super) fn reply_text(reply: &CommandReply) -> String {
     match reply {
         CommandReply::Done(text) | CommandReply::NothingToDo(text) | CommandReply::Refused(text) => text.clone(),
         CommandReply::Preview(_) => "no action was requested".to_owned(),
-        CommandReply::RunStarted { run_id } => format!("{run_id} is in progress"),
+        CommandReply::RunStarted { run_id } => format!("run {run_id} is in progress"),
         CommandReply::Blocked(preview) => {
             let blockers = preview
                 .plans
                 .first()
                 .map(|plan| plan.check_results.blockers.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "));
-            format!("blocked, so no action was taken. {}", blockers.unwrap_or_default())
+            format!("the repair is blocked, so no action was taken. {}", blockers.unwrap_or_default())
         }
         CommandReply::PlanChanged(_) => {
             "no action was taken because the plan changed; review the plan again".to_owned()
@@ -157,6 +160,12 @@ pub(super) fn reply_text(reply: &CommandReply) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requester_is_named_without_a_session() {
+        assert_eq!(requester_name(Some("ann@ops")), "ann@ops on the dashboard");
+        assert_eq!(requester_name(None), "an operator on the dashboard");
+    }
 
     #[test]
     fn resubmitted_form_runs_once() {

@@ -85,7 +85,7 @@ impl MetricsListener {
                 return Some(auth);
             }
             Ok(Some(Err(error))) => format_error_chain(&error),
-            _ => format!("reading its files timed out after {} s", HEADER_READ_TIMEOUT.as_secs()),
+            _ => format!("reading the token and TLS files timed out after {} s", HEADER_READ_TIMEOUT.as_secs()),
         };
         let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
         if last_error.as_ref() != Some(&message) {

@@ -110,5 +110,5 @@ fn not_ready_reason(hub: &StatusHub) -> Option<String> {
     if not_ready.is_empty() {
         return None;
     }
-    Some(format!("not checked yet, or the journal is unavailable: {}", not_ready.join(", ")))
+    Some(format!("defib has not checked these clusters yet, or its journal is unavailable: {}", not_ready.join(", ")))
 }

@@ -9,6 +9,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus, describe_follow_ups};
+use defib_engine::observation::ClusterChangeKind;
 use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, UnblockCondition};
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
@@ -24,6 +25,7 @@ type ActivityAndNote = (String, Option<String>);
 
 const REPAIR_MANUALLY: &str = "Repair the cluster manually.";
 const NO_REPAIR: &str = "has no automatic repair for this problem.";
+const NO_FURTHER_REPAIR: &str = "has no further automatic repair for this problem.";
 
 /// Returns the text that follows the label `defib`, and the same as complete sentences.
 pub(super) fn describe_defib_activity(
@@ -40,7 +42,10 @@ pub(super) fn describe_defib_activity(
         let text = context.add_cluster_flag_to_commands(&text);
         return (text.clone(), vec![capitalize(&text)]);
     }
-    let (activity, note) = describe_unpaused_activity(context, status);
+    let (mut activity, note) = describe_unpaused_activity(context, status);
+    if activity == NO_REPAIR && has_acted_since_problem_began(status) {
+        NO_FURTHER_REPAIR.clone_into(&mut activity);
+    }
     let sentences = |first: String| -> Vec<String> {
         [first].iter().chain(&note).map(|sentence| context.add_cluster_flag_to_commands(sentence)).collect()
     };
@@ -48,12 +53,20 @@ pub(super) fn describe_defib_activity(
     (sentences(activity).join(" "), with_subject)
 }
 
+/// Returns whether defib has run an action since the latest of the open problems began.
+fn has_acted_since_problem_began(status: &ClusterStatus) -> bool {
+    let problems = status.findings.iter().filter(|finding| finding.severity != Severity::Advice);
+    let Some(began_at_ms) = problems.map(|finding| finding.started_at.0).max() else { return false };
+    let mut changes = status.recent_changes.iter();
+    changes.any(|change| matches!(change.kind, ClusterChangeKind::DefibAction) && change.latest_at.0 >= began_at_ms)
+}
+
 fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> ActivityAndNote {
     if let Some(run) = &status.active_run {
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
             return (
-                format!("{phase} ({} on {}, run ID {}).", run.playbook, run.node, run.id),
+                format!("{phase} ({} on {}, run {}).", run.playbook, run.node, run.id),
                 describe_approved_follow_ups(status),
             );
         }
@@ -113,11 +126,15 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNot
     // For a lab-tested playbook, the headline's first step already has this command.
     let recover_hint = playbook_awaiting_recover_command(mode, status)
         .is_none()
-        .then(|| "To start the repair, use `defib recover`.".to_owned());
+        .then(|| "To start the repair manually, run `defib recover`.".to_owned());
     match (status.effective_mode(mode), &status.unreadable_credentials, ready) {
         (OperatingMode::Observe, Some(unreadable_credentials), _) => (
-            format!("is only observing until its credentials are fixed ({unreadable_credentials})."),
-            Some(if ready.is_some() { format!("It would run {runnable}.") } else { REPAIR_MANUALLY.to_owned() }),
+            format!("is only observing until its credentials are fixed: {unreadable_credentials}."),
+            Some(if ready.is_some() {
+                format!("Otherwise, defib would run {runnable}.")
+            } else {
+                REPAIR_MANUALLY.to_owned()
+            }),
         ),
         (OperatingMode::Observe, None, None) => {
             ("takes no action in observe mode.".to_owned(), Some(REPAIR_MANUALLY.to_owned()))

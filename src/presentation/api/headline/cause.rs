@@ -17,7 +17,7 @@ use defib_engine::observation::ProbeConfigPrerequisite;
 use defib_engine::platform::Platform;
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_engine::time::HumanDuration;
-use defib_journal::CauseTextParts;
+use defib_journal::{CauseTextParts, HeadlineTextParts};
 
 use super::{component_of, finding_title, finding_title_on_platform, is_worker_rule, oom_killed_nodes};
 use crate::api::health_level::{self, HealthLevel};
@@ -75,12 +75,15 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, 
         && health_level::all_apiservers_down(status);
     if rule_only_restates_outage(rule.name) || all_apiservers_down {
         if status.component_evidence.log_quotes.iter().any(|quote| !quote.class.is_dependency_unavailable()) {
-            return Some((describe_root_cause(status, root), CauseConfidence::Unsure));
+            // An unreachable VIP is never a cause, whatever the logs show.
+            let is_only_symptom = outage_impact_of(rule.name) == Some(OutageImpact::VipUnreachable);
+            let description = CauseTextParts { is_only_symptom, ..describe_root_cause(status, root) };
+            return Some((description, CauseConfidence::Unsure));
         }
         // The kubelet is not at fault for a process that it keeps restarting.
         let is_restarting = matches!(rule.component, Component::ControllerManager | Component::Scheduler)
             && status.finding_facts_and_steps.iter().any(|context| context.key == *root && context.is_intermittent);
-        let hint = unchecked_hint.filter(|_| !is_restarting).unwrap_or_else(|| symptom_hint(rule).to_owned());
+        let hint = unchecked_hint.filter(|_| !is_restarting);
         return Some(unidentified_cause(describe_root_cause(status, root), hint));
     }
     let description = describe_root_cause(status, root);
@@ -103,17 +106,18 @@ fn describe_unreachable_apiservers(
     evidence: WorkingApiEvidence,
 ) -> (CauseTextParts, CauseConfidence) {
     let mut description = describe_root_cause(status, root);
-    description.title = Some("defib's requests to the API servers fail".to_owned());
+    description.title = Some("defib's requests to the API servers are failing".to_owned());
     let note = match evidence {
         WorkingApiEvidence::VipReady => "However, the API is ready at the VIP",
-        WorkingApiEvidence::NodeLeasesRenewed => "However, kubelets still renew their leases",
+        WorkingApiEvidence::NodeLeasesRenewed => "However, kubelets are still renewing their leases",
     };
     description.notes.insert(0, note.to_owned());
-    unidentified_cause(description, "check the network path from defib's host".to_owned())
+    unidentified_cause(description, Some("check the network path from defib's host".to_owned()))
 }
 
-fn unidentified_cause(symptom: CauseTextParts, hint: String) -> (CauseTextParts, CauseConfidence) {
-    (CauseTextParts { is_only_symptom: true, hint: Some(hint), ..symptom }, CauseConfidence::Unsure)
+/// `hint` is only for what the troubleshooting steps do not cover, such as a cause that defib could not check.
+fn unidentified_cause(symptom: CauseTextParts, hint: Option<String>) -> (CauseTextParts, CauseConfidence) {
+    (CauseTextParts { is_only_symptom: true, hint, ..symptom }, CauseConfidence::Unsure)
 }
 
 /// Returns the heading of a cause and the text below it, which may be empty.
@@ -138,9 +142,20 @@ pub(super) fn cause_text(cause: &CauseTextParts) -> String {
     if detail.is_empty() {
         return heading;
     }
-    let separator =
-        if (cause.evidence.is_empty() || cause.title.is_none()) && !cause.is_only_symptom { '.' } else { ':' };
+    if cause.is_only_symptom {
+        return format!("{heading}. Symptom: {detail}");
+    }
+    let separator = if cause.evidence.is_empty() || cause.title.is_none() { '.' } else { ':' };
     format!("{heading}{separator} {detail}")
+}
+
+/// Removes a symptom's title if the headline has the same words and there is evidence to show instead.
+pub(super) fn omit_title_named_in_headline(mut cause: CauseTextParts, headline: &HeadlineTextParts) -> CauseTextParts {
+    let is_named = |title: &String| *title == headline.statement || Some(title) == headline.reason.as_ref();
+    if cause.is_only_symptom && !cause.evidence.is_empty() && cause.title.as_ref().is_some_and(is_named) {
+        cause.title = None;
+    }
+    cause
 }
 
 /// Describes the evidence for the top risk, which the troubleshooting steps refer to. Omits the risk's title if the
@@ -167,11 +182,11 @@ pub(super) fn describe_risk(status: &ClusterStatus, top_risk: &Finding) -> Optio
     };
     let notes = related_facts(status, &top_risk.key);
     let description = CauseTextParts { title, evidence, notes, ..CauseTextParts::default() };
-    Some(match risk_hint(rule) {
-        Some(hint) => unidentified_cause(description, hint.to_owned()),
-        None if in_headline && is_confirmed_by_probes(status, top_risk) => (description, CauseConfidence::Certain),
-        None => (description, CauseConfidence::Likely),
-    })
+    if is_risk_only_symptom(rule) {
+        return Some(unidentified_cause(description, None));
+    }
+    let is_certain = in_headline && is_confirmed_by_probes(status, top_risk);
+    Some((description, if is_certain { CauseConfidence::Certain } else { CauseConfidence::Likely }))
 }
 
 fn related_facts(status: &ClusterStatus, key: &FindingKey) -> Vec<String> {
@@ -184,22 +199,18 @@ fn is_confirmed_by_probes(status: &ClusterStatus, finding: &Finding) -> bool {
     finding.last_observed_at_if_stale.is_none() && !status.findings_from_unauthenticated_logs.contains(&finding.key)
 }
 
-/// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
-fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
-    Some(match (rule.component, rule.failure_mode) {
-        (Component::NodeLeases, FailureMode::SymptomOfOtherFault) => "check the kubelet logs on an affected node",
-        (Component::Machine, FailureMode::SymptomOfOtherFault | FailureMode::ResourceExhaustedOrFaulty) => {
-            "check the logs of the node and its host"
-        }
-        (Component::TalosApi, FailureMode::SymptomOfOtherFault) => "check the node's console",
-        (Component::Vip, FailureMode::SymptomOfOtherFault) => "check the logs of the VIP manager",
-        (Component::EtcdQuorum, FailureMode::Slow) => "check the etcd logs",
-        (Component::Apiserver, FailureMode::Slow) => "check that API server's logs",
-        (Component::Host, FailureMode::Unavailable) | (Component::Vm, FailureMode::Unresponsive) => {
-            "check the host's console"
-        }
-        _ => return None,
-    })
+/// Returns whether a risk is only a symptom. Otherwise its evidence is its reason.
+fn is_risk_only_symptom(rule: &DiagnosisRule) -> bool {
+    matches!(
+        (rule.component, rule.failure_mode),
+        (
+            Component::NodeLeases | Component::Machine | Component::TalosApi | Component::Vip,
+            FailureMode::SymptomOfOtherFault
+        ) | (Component::Machine, FailureMode::ResourceExhaustedOrFaulty)
+            | (Component::EtcdQuorum | Component::Apiserver, FailureMode::Slow)
+            | (Component::Host, FailureMode::Unavailable)
+            | (Component::Vm, FailureMode::Unresponsive)
+    )
 }
 
 /// Returns whether the finding only says that the cluster or defib's network is down, without saying why. As a root
@@ -213,26 +224,6 @@ pub(crate) fn rule_only_restates_outage(finding: &str) -> bool {
 
 fn outage_impact_of(finding: &str) -> Option<OutageImpact> {
     Some(diagnosis::find_rule(finding)?.outage_impact()?.0)
-}
-
-/// Returns how to find a symptom's cause once defib has checked all that it can. The commands are in the steps.
-fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
-    match outage_impact_of(rule.name) {
-        Some(OutageImpact::VipUnreachable) => "check the VIP manager and the network path to the VIP",
-        Some(OutageImpact::VipRequestsFail) => "check the logs of the API server or proxy behind the VIP",
-        Some(OutageImpact::NoEtcdWrites) => "check the etcd logs for slow or unreachable members",
-        Some(OutageImpact::InconsistentData) => "compare the status of the etcd members",
-        Some(OutageImpact::NodesNotReady) => "check the kubelet logs on an affected node",
-        Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => {
-            "check the logs of the last container that ran"
-        }
-        None if rule.component == Component::DefibNetwork => {
-            "check the network link, routes and firewall on defib's host"
-        }
-        Some(OutageImpact::ClientsRejectApiServers | OutageImpact::NoApiServer) | None => {
-            "check an API server's logs and failed readiness checks"
-        }
-    }
 }
 
 /// Returns how to check a possible cause of `root` that defib could not evaluate, if there is one.
@@ -271,7 +262,7 @@ fn how_to_check(
 ) -> Option<String> {
     let component = rule.component.spec().name;
     if is_within_debounce_delay(&unknown.reason) {
-        return Some(format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key])));
+        return Some(format!("check whether {}", finding_title(&[&unknown.key])));
     }
     if !unknown.severity.is_outage_or_degraded() {
         return None;

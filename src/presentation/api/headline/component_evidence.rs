@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use defib_engine::finding::FindingKey;
 use defib_engine::interface::component_evidence::{ConfigDifference, DifferenceKind, LogQuote, NodeDifference};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::HumanDuration;
@@ -32,17 +33,27 @@ pub(super) fn failing_node_version_differs(status: &ClusterStatus) -> bool {
     })
 }
 
-/// Starts with `trigger`, a change shortly before the fault, and omits the differences that it already names.
-pub(super) fn describe_differences(status: &ClusterStatus, trigger: Option<String>) -> Vec<String> {
-    let is_in_trigger = |difference: &NodeDifference| {
+/// Starts with `trigger`, a change shortly before the fault, and omits the differences that it or the
+/// evidence for `root` already names.
+pub(super) fn describe_differences(
+    status: &ClusterStatus,
+    root: Option<&FindingKey>,
+    trigger: Option<String>,
+) -> Vec<String> {
+    let is_already_named = |difference: &NodeDifference| {
         let name = match &difference.kind {
             DifferenceKind::Config(program, _) => program.name(),
             DifferenceKind::Version { software, .. } => software,
-            DifferenceKind::ClockOffset { .. } | DifferenceKind::RecentBoot { .. } => return false,
+            DifferenceKind::ClockOffset { .. } => {
+                return root.is_some_and(|root| {
+                    root.rule_name == "clock-skewed" && root.subject.node() == Some(&difference.node)
+                });
+            }
+            DifferenceKind::RecentBoot { .. } => return false,
         };
         trigger.as_ref().is_some_and(|trigger| trigger.starts_with(name))
     };
-    let differences = status.component_evidence.differences.iter().filter(|difference| !is_in_trigger(difference));
+    let differences = status.component_evidence.differences.iter().filter(|difference| !is_already_named(difference));
     let texts = Vec::from_iter(differences.map(describe_difference));
     trigger.into_iter().chain(texts).take(MAX_DIFFERENCES).collect()
 }
@@ -66,7 +77,7 @@ fn describe_difference(NodeDifference { node, kind }: &NodeDifference) -> String
         DifferenceKind::ClockOffset { offset_ms } => {
             let offset = HumanDuration(Duration::from_secs(offset_ms.unsigned_abs() / 1_000));
             let direction = if *offset_ms > 0 { "ahead of" } else { "behind" };
-            format!("the clock on {node} is {offset} {direction} the healthy nodes")
+            format!("the clock on {node} is {offset} {direction} the clocks on the healthy nodes")
         }
         DifferenceKind::RecentBoot { booted_at } => {
             format!("{node} booted at {}", wall_clock::format_utc_time_of_day(booted_at.0))

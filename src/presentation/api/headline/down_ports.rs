@@ -8,6 +8,10 @@ use defib_engine::observation::NodeName;
 
 const TALOS_REBOOT_COMMAND: &str = ": `talosctl -n {address} reboot`";
 const REBOOT_WITHOUT_TALOS: &str = " (use its console or hypervisor)";
+/// The beginnings of the sentences that only explain the result of the preceding command.
+const RESULT_EXPLANATIONS: [&str; 3] = ["If that works", "Look for large numbers", "If a process"];
+/// The beginning of a step that already says that etcd must be running.
+const AFTER_ETCD_STARTS: &str = "When etcd is running";
 /// These run in a shell on the node, unless the step names its hypervisor host.
 const SHELL_COMMANDS: [&str; 8] =
     ["`journalctl ", "`systemctl ", "crictl ", "`kubeadm ", "`tail ", "`df ", "`ps ", "`ss "];
@@ -104,7 +108,8 @@ impl NodeReachability<'_> {
         step
     }
 
-    /// Replaces the first sentence with an unusable command, and removes the later ones that have one.
+    /// Replaces the first sentence with an unusable command, and removes the later ones that have one or that
+    /// explain its result.
     fn replace_unusable_commands(self, step: &str) -> String {
         let mut sentences = step.strip_suffix('.').unwrap_or(step).split(". ");
         let mut kept = Vec::new();
@@ -115,7 +120,8 @@ impl NodeReachability<'_> {
                 break;
             }
         }
-        kept.extend(sentences.filter(|rest| self.alternative_to(rest).is_none()));
+        let explains_result = |rest: &str| RESULT_EXPLANATIONS.iter().any(|start| rest.starts_with(start));
+        kept.extend(sentences.filter(|rest| self.alternative_to(rest).is_none() && !explains_result(rest)));
         kept.join(". ") + "."
     }
 
@@ -131,7 +137,7 @@ impl NodeReachability<'_> {
         } else if (uses("talosctl", "-n ") || uses("talosctl", "-e "))
             && self.is_down_everywhere(ObservedNodeCondition::NodeAccessDown)
         {
-            Some("No Talos API is responding, so check the node consoles, and the firewall between defib and the nodes")
+            Some("No Talos API is responding, so check the node consoles and any firewall between defib and the nodes")
         } else if uses("kubectl", "-s https://{address}:")
             && self.has_condition(self.node, ObservedNodeCondition::ApiserverPortDown)
         {
@@ -140,7 +146,7 @@ impl NodeReachability<'_> {
             && !self.status.is_own_network_down
             && self.is_down_everywhere(ObservedNodeCondition::ApiserverPortDown)
         {
-            Some("No API server is responding, so check the logs and settings on the node itself")
+            Some("No API server is responding, so check the control plane logs directly on the nodes")
         } else {
             None
         }
@@ -153,13 +159,13 @@ impl NodeReachability<'_> {
             .any(|command| step.contains(command));
         let needs_shell = SHELL_COMMANDS.iter().any(|command| step.contains(command)) && !step.contains("-host}");
         if needs_etcd && self.is_down_everywhere(ObservedNodeCondition::EtcdPortDown) {
-            Some("No etcd member is responding, so get one running first.")
+            (!step.starts_with(AFTER_ETCD_STARTS)).then_some("No etcd member is responding, so get one running first.")
         } else if needs_etcd
             && !has_command(step, "defib", "")
             && !step.contains("{other}")
             && self.has_condition(self.node, ObservedNodeCondition::EtcdPortDown)
         {
-            Some("etcd on {node} is not responding, so use another member or get this one running first.")
+            Some("etcd on {node} is not responding, so use another member or get this member running first.")
         } else if needs_shell && self.has_condition(self.node, ObservedNodeCondition::NodeAccessDown) {
             Some("defib cannot reach {node} over SSH, so use the node's console.")
         } else {
@@ -218,6 +224,14 @@ mod tests {
                 assert!(!step.contains(command), "{step}");
             }
             assert!(!step.contains("`etcdctl") || step.contains("use another member"), "{step}");
+        }
+    }
+
+    #[test]
+    fn result_explanations_are_removed_with_their_command() {
+        let steps = adapt_all_steps(&["cp1", "cp2"]);
+        for start in RESULT_EXPLANATIONS {
+            assert!(steps.iter().any(|(template, step)| template.contains(start) && !step.contains(start)), "{start}");
         }
     }
 

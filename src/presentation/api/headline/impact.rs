@@ -15,10 +15,13 @@ use crate::api::health_level::{self, HealthLevel};
 /// The text used if defib cannot evaluate the cluster.
 pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "unknown.";
 
+/// Only a possibility, so it follows an actual failure of the control plane.
+const LOW_MEMORY_IMPACT: &str = "pods on workers that are low on memory may be evicted or OOM-killed";
+
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
     ("nodes-lost", "pods on unreachable workers receive no traffic"),
-    ("workers-memory-short", "pods on workers that are out of memory may be evicted or OOM-killed"),
+    ("workers-memory-short", LOW_MEMORY_IMPACT),
     ("nodes-flapping", "pods on flapping nodes intermittently lose traffic"),
 ];
 
@@ -39,6 +42,7 @@ pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Opt
         }
         (None, Some(failure)) => format!("{failure}. Existing pods keep running."),
         (Some(pods), None) => format!("{pods}. Other pods and kubectl are working."),
+        (Some(pods), Some(failure)) if pods == LOW_MEMORY_IMPACT => format!("{failure}; {pods}."),
         (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
     })
 }
@@ -121,7 +125,7 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
     } else if no_api || no_quorum || no_vip && writes_or_controllers_down {
         "API requests and pod scheduling fail"
     } else if has(OutageImpact::NoEtcdWrites) {
-        "all API writes, scheduling and pod replacement fail"
+        "all API writes fail, so pods cannot be scheduled or replaced"
     } else if has(OutageImpact::InconsistentData) {
         "each write reaches only one of the clusters"
     } else if no_vip {

@@ -18,7 +18,7 @@ pub(super) fn steps_for_quotes(status: &ClusterStatus, platform: Platform) -> Ve
 
 fn step_for_quote(quote: &LogQuote, platform: Platform) -> Option<String> {
     let (problem, advice) = advice::problem_and_advice(quote, platform)?;
-    Some(format!("{} on {} logs {problem}. {advice}.", quote.program.name(), quote.node))
+    Some(format!("The {} logs on {} show {problem}. {advice}.", quote.program.name(), quote.node))
 }
 
 /// Whether the best quote names a kind of problem, so that the steps need not list what the logs might say.

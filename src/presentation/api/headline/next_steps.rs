@@ -17,13 +17,13 @@ const SHARED_CAUSE_STEP: &str = "Before you restart a node, look for a shared ca
     pressure, a webhook, the load balancer, the network or power.";
 /// An overloaded API server can still renew some leases, so the other steps follow.
 const CHECK_NETWORK_PATH_STEP: &str = "If the API works from other hosts, restart nothing. Look for a firewall or \
-    proxy that blocks defib, or outdated node addresses in its configuration.";
+    proxy that blocks defib, or for outdated node addresses in defib's configuration.";
 const FAILOVER_STEP: &str = "The endpoint has not failed over to a ready API server. Check the VIP manager or the load \
-    balancer. If the endpoint is the address of one node, point it to a healthy node.";
+    balancer. If the endpoint is the address of one node, point the endpoint to a healthy node.";
 const RELEASE_VIP_STEP: &str = "The endpoint has not failed over to a ready API server. If the failed node still holds \
     the VIP, stop its VIP manager (for the Talos VIP, reboot the node if the other nodes are healthy). Otherwise, \
     check the load balancer.";
-const REVERT_STEP: &str = "Unless the evidence points elsewhere, revert the recent version or configuration change.";
+const REVERT_STEP: &str = "If you find no other cause, revert the recent configuration or version change.";
 /// The Talos VIP is the slowest to fail over.
 const MAX_FAILOVER_TIME: Duration = Duration::from_secs(75);
 /// A running node releases the VIP without waiting for a lease to expire.
@@ -32,6 +32,7 @@ const MAX_VIP_RELEASE_TIME: Duration = Duration::from_secs(45);
 pub const RECOVER_SUGGESTION_PREFIX: &str = "Let defib repair this.";
 /// The end of that step.
 pub const MANUAL_ALTERNATIVE_SUFFIX: &str = " Or repair it manually.";
+const PROPER_NOUNS: [&str; 4] = ["Kubernetes", "Linux", "Proxmox", "Talos"];
 /// The command suggested if defib cannot tell whether the API works.
 const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 
@@ -79,7 +80,7 @@ pub(super) fn build_next_steps(
     }
     let quote_steps = log_quote_steps(cluster_and_mode, status, root_cause, is_root_open);
     if node_under_repair.is_some() {
-        steps.extend(quote_steps.first().map(|step| format!("Do this only if the repair fails. {step}")));
+        steps.extend(quote_steps.first().map(|step| format!("Continue only if the repair fails. {step}")));
     } else {
         if can_quote_explain_root && follows_config_change && status.root_cause().is_some() {
             add_revert_step(&quote_steps, &mut root_steps);
@@ -101,6 +102,7 @@ pub(super) fn build_next_steps(
         steps.extend(failover_step.map(str::to_owned));
     }
     steps.extend(root_steps);
+    omit_running_playbook(&mut steps, status);
     merge_equal_steps(steps, &cluster_and_mode.cluster.nodes)
 }
 
@@ -124,8 +126,9 @@ fn log_quote_steps(
 
 /// Makes the advice to revert a change the second step, unless one of the first two steps already gives it.
 fn add_revert_step(quote_steps: &[String], root_steps: &mut Vec<String>) {
-    let advises_revert =
-        |step: &String| ["revert", "Revert", "roll back", "return to"].iter().any(|text| step.contains(text));
+    let advises_revert = |step: &String| {
+        ["revert", "Revert", "roll back", "Roll back", "return to"].iter().any(|text| step.contains(text))
+    };
     if !quote_steps.iter().chain(root_steps.iter()).take(2).any(advises_revert) {
         let index = if quote_steps.is_empty() { root_steps.len().min(1) } else { 0 };
         root_steps.insert(index, REVERT_STEP.to_owned());
@@ -135,10 +138,25 @@ fn add_revert_step(quote_steps: &[String], root_steps: &mut Vec<String>) {
 /// Takes the templates with their rendered steps. Adds `node` to each step that does not name it.
 fn label_with_node(steps: Vec<(String, String)>, node: Option<&String>) -> Vec<String> {
     let label = |(template, step): (String, String)| match node {
-        Some(node) if !template.contains("{node}") => format!("({node}) {step}"),
+        Some(node) if !template.contains("{node}") => format!("For {node}, {}", lowercase_first_word(&step)),
         _ => step,
     };
     steps.into_iter().map(label).collect()
+}
+
+/// Lowercases the first word, unless it is an acronym or a proper noun.
+fn lowercase_first_word(step: &str) -> String {
+    let (word, rest) = step.split_at(step.find([' ', ',']).unwrap_or(step.len()));
+    let is_plain = word.chars().skip(1).all(|letter| letter.is_ascii_lowercase());
+    if is_plain && !PROPER_NOUNS.contains(&word) { word.to_lowercase() + rest } else { step.to_owned() }
+}
+
+/// Removes the steps that would start the playbook that is already running.
+fn omit_running_playbook(steps: &mut Vec<String>, status: &ClusterStatus) {
+    let Some(run) = status.active_run.as_ref().filter(|run| run.modifies_node) else { return };
+    // A command with `--node` is for another node, because the node under repair has no steps.
+    let command = format!("defib recover --playbook {}", run.playbook);
+    steps.retain(|step| commands_in(step).all(|candidate| candidate != command));
 }
 
 /// Returns the steps that come before any manual repair.

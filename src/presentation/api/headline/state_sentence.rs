@@ -7,7 +7,7 @@ use defib_engine::diagnosis::{self, Component, DiagnosisRule, NODE_NOT_READY_FIN
 use defib_engine::finding::{FindingKey, NodeImpact, Severity, StackLayer};
 use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
-use defib_engine::observation::{ProbeFailure, ProbeKind};
+use defib_engine::observation::{ProbeFailure, ProbeKind, UnknownStateCause};
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_journal::HeadlineTextParts;
 
@@ -24,7 +24,8 @@ pub(super) fn describe_state(
 ) -> HeadlineTextParts {
     let names_flapping_nodes = level == HealthLevel::Degraded && !flapping_findings(status).is_empty();
     let instability_note = if status.recent_outage_count > 1 {
-        Some(format!("There were {} recent outages.", status.recent_outage_count))
+        // The period is the engine's `RECENT_OUTAGE_WINDOW`.
+        Some(format!("There were {} outages in the last 10 minutes.", status.recent_outage_count))
     } else if level != HealthLevel::Risk
         && !names_flapping_nodes
         && !status.currently_clear_flapping_findings.is_empty()
@@ -40,7 +41,7 @@ pub(super) fn describe_state(
         HealthLevel::Healthy => with_notes("All monitored components are healthy", monitoring_gaps(status)),
         HealthLevel::Unknown if status.is_own_network_down => with_notes(
             "defib has lost network connectivity",
-            ["defib cannot reach the cluster, and its connectivity test also failed.".to_owned()],
+            ["The cluster and the test addresses outside it are all unreachable.".to_owned()],
         ),
         HealthLevel::Unknown => {
             let unknown_outages =
@@ -55,7 +56,13 @@ pub(super) fn describe_state(
                 )
             });
             let mut parts = HeadlineTextParts::from_statement("defib cannot tell whether the cluster is available");
-            parts.reason = unknown.map(|unknown| unknown.reason.to_string());
+            parts.reason = unknown.map(|unknown| match super::cause::innermost_reason(&unknown.reason) {
+                // The full text would repeat "defib cannot" and "because".
+                UnknownVerdictReason::DefibSideFailure {
+                    cause: cause @ UnknownStateCause::Unauthorized(_), ..
+                } => cause.to_string(),
+                _ => unknown.reason.to_string(),
+            });
             parts.full_sentence.extend(parts.reason.iter().map(|reason| format!(": {reason}")));
             parts
         }
@@ -123,14 +130,14 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     let total = status.apiserver_nodes().count();
     Some(match health_level::surviving_apiserver_count(status) {
         Some(1) if total > 1 => match status.api_route.ready_apiserver_nodes.as_slice() {
-            [only] => format!("Only the API server on {only} is healthy, so do not restart {only}."),
+            [only] => format!("Only the API server on {only} is ready, so do not restart {only}."),
             _ => "Only one API server is healthy. If it fails, the API goes down.".to_owned(),
         },
         Some(remaining) if remaining > 1 => {
             let lost = health_level::failed_apiserver_nodes(status);
             let working: Vec<&str> =
                 status.apiserver_nodes().filter(|node| !lost.contains(node)).map(String::as_str).collect();
-            format!("Do not restart {} (the only healthy API servers).", working.join(" or "))
+            format!("Do not restart {}, which run the only working API servers.", working.join(" or "))
         }
         _ => "Control plane redundancy is reduced.".to_owned(),
     })
@@ -261,15 +268,24 @@ fn flapping_findings(status: &ClusterStatus) -> Vec<&FindingKey> {
 fn describe_risks(status: &ClusterStatus, risks: &[&Finding]) -> Option<(String, Option<String>)> {
     let by_finding =
         |finding: &'_ Finding| (finding.key.rule_name, status.currently_clear_flapping_findings.contains(&finding.key));
-    let risks = group_by_key(risks.iter().copied().map(|finding| (by_finding(finding), &finding.key)));
+    let distinct_risks = risks.iter().copied().filter(|finding| !restates_top_risk(finding, risks));
+    let risks = group_by_key(distinct_risks.map(|finding| (by_finding(finding), &finding.key)));
     let mut clauses = risks.iter().map(|((_, is_intermittent), keys)| risk_clause(keys, *is_intermittent));
     let first = clauses.next()??;
     let others = clauses.next().flatten().map(|second| match risks.len() {
         2 => format!("Also, {second}."),
-        3 => format!("Also, {second}. There is 1 more risk."),
-        count => format!("Also, {second}. There are {} more risks.", count - 2),
+        3 => format!("Also, {second} (plus 1 other risk)."),
+        count => format!("Also, {second} (plus {} other risks).", count - 2),
     });
     Some((first, others))
+}
+
+/// Returns whether the finding reports an expiring certificate file on the node whose certificate is the top risk.
+fn restates_top_risk(finding: &Finding, risks: &[&Finding]) -> bool {
+    finding.key.rule_name == "certificate-file-expiring"
+        && risks
+            .first()
+            .is_some_and(|top| top.key.rule_name == "certificate-expiring" && top.key.subject == finding.key.subject)
 }
 
 /// Names one risk with all its nodes.
@@ -279,7 +295,7 @@ fn risk_clause(keys: &[&FindingKey], is_intermittent: bool) -> Option<String> {
     } else if keys.iter().copied().all(is_apiserver_failure) {
         describe_flapping(keys)
     } else {
-        Some(finding_title(keys) + " (intermittent, currently clear)")
+        Some(finding_title(keys) + " (intermittently, but not right now)")
     }
 }
 

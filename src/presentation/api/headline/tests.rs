@@ -151,7 +151,7 @@ fn impact_text_matches_open_findings() {
         (&["certificate-expired"], nothing_works),
         (&["etcd-quorum-lost"], nothing_works),
         (&["etcd-no-space", "vip-lost"], nothing_works),
-        (&["etcd-no-space"], "all API writes, scheduling and pod replacement fail."),
+        (&["etcd-no-space"], "all API writes fail, so pods cannot be scheduled or replaced."),
         (&["vip-lost"], "API requests through the VIP fail. Existing pods keep running."),
         (&["node-leases-stopped"], "pods on NotReady nodes receive no traffic; the API is up."),
         (&["vip-lost", "node-leases-stopped"], "receive no traffic; API requests through the VIP fail"),
@@ -162,6 +162,7 @@ fn impact_text_matches_open_findings() {
         (&["scheduler-down"], "new pods stay Pending, but kubectl works. Existing pods keep running."),
         (&["nodes-lost"], "pods on unreachable workers receive no traffic. Other pods and kubectl are working."),
         (&["scheduler-down", "nodes-lost"], "pods on unreachable workers receive no traffic; new pods stay Pending"),
+        (&["vip-lost", "workers-memory-short"], "through the VIP fail; pods on workers that are low on memory"),
         (&["machine-unreachable cp2"], "pods on cp2 may be affected. Other pods and kubectl are working."),
         (&["apiserver-down cp1"], "none right now. Workloads and kubectl are working normally."),
         (&["etcd-near-quota cp1"], "none right now. Workloads and kubectl are working normally."),
@@ -201,18 +202,15 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
             self_explaining.push(rule.name);
         } else {
             assert_eq!(confidence.as_deref(), Some("unsure"), "{cause}");
-            assert!(
-                cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, "),
-                "{cause}"
-            );
+            assert!(cause.starts_with("root cause not identified yet. Symptom: "), "{cause}");
         }
     }
     assert_eq!(self_explaining, ["etcd-corrupt", "etcd-no-space", "certificate-expired", "load-balancer-down"]);
     let hung = headline_of(&incident_status(&["apiserver-hung cp1", "apiserver-hung cp2", "apiserver-hung cp3"]));
     assert!(
-        hung.cause_description
-            .unwrap()
-            .starts_with("root cause not identified yet: the API servers on cp1, cp2 and cp3 are unresponsive")
+        hung.cause_description.unwrap().starts_with(
+            "root cause not identified yet. Symptom: the API servers on cp1, cp2 and cp3 are unresponsive"
+        )
     );
 }
 
@@ -234,7 +232,7 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     assert!(confidence == CauseConfidence::Unsure && hint.starts_with("add an `etcd` credential so that"), "{hint}");
     let (confidence, hint) =
         cause_with("machine-memory-short cp1", UnknownVerdictReason::PendingDebounce(String::new()));
-    assert!(confidence == CauseConfidence::Unsure && hint.ends_with("confirms that cp1 is low on memory"), "{hint}");
+    assert!(confidence == CauseConfidence::Unsure && hint.contains("whether cp1 is low on memory"), "{hint}");
     // These do not lower the confidence: a finding on another node, a risk, and an effect of the root cause.
     for unknown in ["kubelet-down cp2", "machine-memory-short cp1", "scheduler-down"] {
         let reason = UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices);
@@ -260,8 +258,7 @@ fn every_risk_has_a_reason_that_is_not_its_own_title() {
         let cause = cause.unwrap();
         let title = rule.render_title(&["cp1"]);
         assert!(state_description.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
-        let is_unidentified =
-            cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, ");
+        let is_unidentified = cause.starts_with("root cause not identified yet. Symptom: ");
         assert_eq!(confidence.as_deref(), Some(if is_unidentified { "unsure" } else { "certain" }), "{cause}");
     }
 }
@@ -285,10 +282,7 @@ fn second_risk_is_named() {
 fn risk_reason_names_its_node() {
     let risk_cause = |finding_specs| headline_of(&risk_status(finding_specs)).cause_description.unwrap();
     assert_eq!(risk_cause(&["machine-memory-short cp1", "machine-memory-short cp2"]), "on cp1, evidence");
-    assert!(
-        risk_cause(&["machine-rebooted cp1"])
-            .starts_with("root cause not identified yet: evidence. To investigate, check the logs")
-    );
+    assert_eq!(risk_cause(&["machine-rebooted cp1"]), "root cause not identified yet. Symptom: evidence");
     assert_eq!(
         headline_of(&ClusterStatus { is_own_network_down: true, ..risk_status(&["machine-disk-low cp1"]) })
             .cause_description,
@@ -394,7 +388,7 @@ fn restart_warning_names_healthy_nodes() {
     assert!(
         headline_of(&status)
             .state_description
-            .contains("cp2 is unhealthy. Do not restart cp1 or cp3 (the only healthy API servers).")
+            .contains("cp2 is unhealthy. Do not restart cp1 or cp3, which run the only working API servers.")
     );
 }
 
@@ -452,4 +446,35 @@ fn flapping_is_attributed_to_the_api_server_only_if_nothing_else_flaps() {
         let description = headline_of(&status).state_description;
         assert!(description.contains(expected), "{description}");
     }
+}
+
+#[test]
+fn symptom_title_is_omitted_if_the_headline_names_it() {
+    let headline = headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["observer-isolated"]) });
+    assert_eq!(headline.cause_text_parts.unwrap().title, None);
+    assert!(headline.cause_description.unwrap().contains("defib has lost network connectivity"));
+}
+
+#[test]
+fn expiring_certificate_is_named_once_per_node() {
+    let has_note = |file_finding| {
+        headline_of(&risk_status(&["certificate-expiring cp1", file_finding])).state_description.contains("Also, ")
+    };
+    assert!(!has_note("certificate-file-expiring cp1") && has_note("certificate-file-expiring cp2"));
+}
+
+#[test]
+fn missing_repair_acknowledges_an_earlier_action() {
+    let mut status = risk_status(&["host-starved cp1"]);
+    assert_eq!(headline_of(&status).current_activity_text, "has no automatic repair for this problem.");
+    let at = UnixMs(status.findings[0].started_at.0 + 1_000);
+    status.recent_changes = [ClusterChange {
+        kind: ClusterChangeKind::DefibAction,
+        node: None,
+        earliest_at: at,
+        latest_at: at,
+        description: "defib ran it".to_owned(),
+    }]
+    .into();
+    assert_eq!(headline_of(&status).current_activity_text, "has no further automatic repair for this problem.");
 }

@@ -184,7 +184,7 @@ fn recovery_names_the_root_cause_and_the_fix() {
         fixture.state.root_cause = None;
         fixture.run_at_health_level(30, HealthLevel::Healthy);
         let text = fixture.poll().unwrap().text;
-        assert!(text.ends_with(&format!("\nRoot cause (resolved): {cause}.\nResolution: {resolution}")), "{text}");
+        assert!(text.ends_with(&format!("\nRoot cause (resolved): \"{cause}\".\nResolution: {resolution}")), "{text}");
 
         // The next outage inherits neither.
         fixture.run_at_health_level(60, HealthLevel::Outage);
@@ -445,5 +445,5 @@ fn simultaneous_outages_share_an_ack_token_whatever_their_causes() {
 #[test]
 fn recovery_with_remaining_risks_leads_with_the_recovery() {
     let status = title_status_with_suffix(NotificationEvent::Recovered, HealthLevel::Risk, ", recovered after 5s");
-    assert_eq!(status, "recovered after 5s, but risks remain");
+    assert_eq!(status, "Recovered after 5s, but risks remain");
 }

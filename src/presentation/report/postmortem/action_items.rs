@@ -1,6 +1,6 @@
 //! What remains to be done after an incident.
 
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::ClusterStatus;
@@ -38,13 +38,16 @@ impl<'a> PostmortemBuilder<'a> {
             && let Some(key) = restore::parse_finding_key(&root.finding, &root.scope)
             && !unresolved.iter().any(|(open_key, _)| open_key.rule_name == key.rule_name)
         {
-            let is_risk = diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity == Severity::Risk);
-            let purpose = if is_risk { "To prevent a recurrence" } else { "If the problem returns" };
-            push_item(
-                format!("Finding: {}. {purpose}, follow these steps", self.root_cause_title(root)),
-                &key,
-                self.row_seqs_that_raised_finding(key.rule_name),
-            );
+            // The steps for an unresponsive component restart it, which prevents nothing.
+            let has_preventive_steps = diagnosis::find_rule(key.rule_name)
+                .is_some_and(|rule| rule.severity == Severity::Risk && rule.failure_mode != FailureMode::Unresponsive);
+            let title = self.root_cause_title(root);
+            let purpose = match (has_preventive_steps, self.ended_at_ms) {
+                (true, _) => format!("To prevent a recurrence of the problem \"{title}\""),
+                (false, Some(_)) => format!("If the problem \"{title}\" recurs"),
+                (false, None) => format!("To troubleshoot the problem \"{title}\""),
+            };
+            push_item(format!("{purpose}, follow these steps"), &key, self.row_seqs_that_raised_finding(key.rule_name));
         }
         if self.last_incident_record.has_state(IncidentState::PlaybookExhausted) {
             let text = "defib has no more repairs to try. Run `defib explain` to see which playbook needs `defib ack`";

@@ -88,10 +88,7 @@ impl IncidentRun<'_> {
                     format!("The run {}, so its result is not known yet: {}", describe_run_outcome(run), run.text),
                     row,
                 ),
-                _ => nested(
-                    format!("The run {} and did not fix the problem: {}", describe_run_outcome(run), run.text),
-                    row,
-                ),
+                _ => nested(format!("The run {}: {}", describe_run_outcome(run), run.text), row),
             },
             None => nested("defib recorded no result for this run".to_owned(), row),
         });
@@ -119,9 +116,9 @@ pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_row_seqs: [i64; 
     let mutating_runs = || runs.iter().filter(|run| run.is_mutating).enumerate();
     let last_success = mutating_runs().filter(|(_, run)| run.succeeded() == Some(true)).map(|(index, _)| index).last();
     let outcomes = [
-        (Some(true), "the run succeeded", "all runs succeeded"),
-        (Some(false), "the run did not fix the problem", "none of the runs fixed the problem"),
-        (None, "the result is not known yet", "the results are not known yet"),
+        (Some(true), "succeeded", "all succeeded"),
+        (Some(false), "did not fix the problem", "none fixed the problem"),
+        (None, "result not known yet", "results not known yet"),
     ];
     let mut clauses = Vec::new();
     let mut rows = Vec::new();
@@ -191,6 +188,8 @@ struct TimedBlocker<'a> {
 struct BlockerSummary<'a> {
     /// The text of the check's longest-lasting blocker.
     text: &'a str,
+    /// The node of that blocker.
+    node: &'a str,
     longest_ms: i64,
     /// The total time on each node.
     blocked_ms_by_node: BTreeMap<&'a str, i64>,
@@ -200,6 +199,13 @@ struct BlockerSummary<'a> {
 impl BlockerSummary<'_> {
     fn duration_ms(&self) -> i64 {
         self.blocked_ms_by_node.values().copied().max().unwrap_or_default()
+    }
+
+    /// Lists the blocked nodes that the text applies to. A text that names its own node does not apply to the others.
+    fn node_names(&self) -> String {
+        let is_about_own_node = self.text.contains(self.node);
+        let nodes = self.blocked_ms_by_node.keys().filter(|node| !is_about_own_node || self.text.contains(**node));
+        join_with_and(&Vec::from_iter(nodes))
     }
 }
 
@@ -221,6 +227,7 @@ pub(super) fn blocked_playbook_statements(
         if duration_ms > reason.longest_ms {
             reason.longest_ms = duration_ms;
             reason.text = blocker.text.as_str();
+            reason.node = blocker.node.as_str();
         }
     }
     let playbooks: BTreeSet<&str> = reasons.keys().map(|(playbook, _)| *playbook).collect();
@@ -242,17 +249,14 @@ pub(super) fn blocked_playbook_statements(
     main_reasons.sort_by_key(|(_, blocked)| std::cmp::Reverse(max_duration(blocked)));
     main_reasons.retain(|(_, blocked)| max_duration(blocked) >= MIN_BLOCKED_MS);
     let lines = main_reasons.iter().take(MAX_REASONS).map(|(text, blocked)| {
-        let nodes = |summary: &BlockerSummary<'_>| join_with_and(&Vec::from_iter(summary.blocked_ms_by_node.keys()));
-        let labels: Vec<String> = group_by_key(blocked.iter().map(|(playbook, summary)| (nodes(summary), *playbook)))
-            .iter()
-            .map(|(node_names, playbooks)| format!("{} on {node_names}", join_with_and(playbooks)))
-            .collect();
+        let labels: Vec<String> =
+            group_by_key(blocked.iter().map(|(playbook, summary)| (summary.node_names(), *playbook)))
+                .iter()
+                .map(|(node_names, playbooks)| format!("{} on {node_names}", join_with_and(playbooks)))
+                .collect();
         let duration = format_duration(max_duration(blocked));
         let row_seqs = blocked.iter().flat_map(|(_, summary)| summary.row_seqs.clone());
-        cited_statement(
-            format!("For {duration}, defib could not run {} because {text}", labels.join(", or ")),
-            row_seqs,
-        )
+        cited_statement(format!("{}: blocked for {duration} because {text}", labels.join("; ")), row_seqs)
     });
     lines.collect()
 }

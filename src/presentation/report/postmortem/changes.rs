@@ -62,14 +62,18 @@ impl PostmortemBuilder<'_> {
     fn change_statement(&self, (seq, change): &ChangeRow, is_possible_trigger: bool) -> ReportStatement {
         let prefix = if is_possible_trigger { "Possible trigger: " } else { "" };
         let is_imprecise = change.latest_at.0.saturating_sub(change.earliest_at.0) > MAX_UNCERTAINTY_MS;
-        let since = if is_imprecise {
-            format!(" (sometime after {})", self.format_time(change.earliest_at.0))
+        let time_range = if is_imprecise {
+            format!(
+                " (between {} and {})",
+                self.format_time(change.earliest_at.0),
+                self.format_time(change.latest_at.0)
+            )
         } else {
             String::new()
         };
         ReportStatement {
             at_ms: Some(change.latest_at.0),
-            ..cited_statement(format!("{prefix}{}{since}", change.description), [*seq])
+            ..cited_statement(format!("{prefix}{}{time_range}", change.description), [*seq])
         }
     }
 
@@ -86,11 +90,8 @@ impl PostmortemBuilder<'_> {
                 format!(". \"Events before the incident\" lists {}", pluralize(count as u64, "more possible trigger"))
             }
         };
-        let text = format!(
-            "Possible trigger (unconfirmed): {}, {}{others}",
-            first.description,
-            onset.format_time_before_fault(first)
-        );
+        let text =
+            format!("Possible trigger: {} ({}){others}", first.description, onset.format_time_before_fault(first));
         Some(cited_statement(text, [*seq]))
     }
 

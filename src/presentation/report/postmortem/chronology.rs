@@ -12,7 +12,7 @@ use crate::api::{HealthLevel, ReportStatement, group_by_key};
 use crate::journal_replay::{JournalHistory, RaisedFinding};
 use crate::plural::pluralize;
 use crate::report::status_screen::finding_title;
-use crate::report::timeline::{TimelineBuilder, TimelineEntry};
+use crate::report::timeline::{TimelineBuilder, TimelineEntry, WARNING_PREFIX};
 
 const MAX_TIMELINE_LINES: usize = 60;
 
@@ -65,11 +65,12 @@ impl PostmortemBuilder<'_> {
         timeline.drain_all();
         let mut lines: Vec<ReportStatement> = Vec::new();
         let to_statement = |entry: TimelineEntry| {
-            let subject = if entry.actor == "defib" { "defib " } else { "" };
-            ReportStatement {
-                at_ms: Some(entry.at.0),
-                ..cited_statement(format!("{subject}{}", entry.text), entry.cited_row_seqs)
-            }
+            let text = match entry.text.strip_prefix(WARNING_PREFIX) {
+                Some(warning) => format!("Warning: {warning}"),
+                None if entry.actor == "defib" => format!("defib {}", entry.text),
+                None => entry.text,
+            };
+            ReportStatement { at_ms: Some(entry.at.0), ..cited_statement(text, entry.cited_row_seqs) }
         };
         for row in rows {
             let statement_at_row =

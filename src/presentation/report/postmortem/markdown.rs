@@ -27,17 +27,21 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
         statements.iter().flat_map(|statement| bullet(statement, is_log, report.began_at_ms, invocation)).collect()
     };
     lines.extend(list(&report.summary, false));
+    let is_in_summary = |statement: &ReportStatement| {
+        report.summary.iter().any(|summary| summary.text.starts_with(statement.text.trim_end_matches('.')))
+    };
+    let impact: &[ReportStatement] = if report.impact.iter().all(is_in_summary) { &[] } else { &report.impact };
     let sections: [(&str, &[ReportStatement]); _] = [
-        ("Impact", &report.impact),
+        ("Impact", impact),
         ("Root cause", &report.cause_statements),
         ("Causal chain", &report.causal_chain),
         ("Events before the incident", &report.preceding_changes),
         ("Timeline (UTC)", &report.timeline),
         (LOG_HEADING, &report.node_logs),
         ("Actions taken", &report.actions_taken),
-        ("Playbooks that were ready but not allowed to run", &report.playbooks_lacking_permission),
+        ("Playbooks that would have run if allowed", &report.playbooks_lacking_permission),
         ("Blocked playbooks", &report.blocked_playbooks),
-        ("Gaps in the data", &report.journal_gaps),
+        ("Monitoring gaps", &report.journal_gaps),
         ("Action items", &report.follow_ups),
     ];
     for (heading, statements) in sections.into_iter().filter(|(_, statements)| !statements.is_empty()) {

@@ -110,7 +110,7 @@ fn reports_gap_when_defib_crashes_during_outage() {
         (10_000_000, Some(10_250_000), 100_000)
     );
     assert!(
-        joined_text(&postmortem.journal_gaps).contains("has no data from 02:47:40 to 02:50:10 UTC"),
+        joined_text(&postmortem.journal_gaps).contains("status was unknown from 02:47:40 to 02:50:10 UTC"),
         "{:#?}",
         postmortem.journal_gaps
     );
@@ -137,7 +137,7 @@ fn own_network_failure_is_a_gap_not_an_outage() {
     let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert_eq!(postmortem.outage_duration_ms, 0, "{postmortem:#?}");
     assert!(
-        joined_text(&postmortem.journal_gaps).contains("has no data from 00:16:40 to 00:18:20 UTC"),
+        joined_text(&postmortem.journal_gaps).contains("status was unknown from 00:16:40 to 00:18:20 UTC"),
         "{:#?}",
         postmortem.journal_gaps
     );
@@ -173,9 +173,43 @@ fn residual_finding_is_not_the_root_cause() {
     let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert!(joined_text(&postmortem.summary).contains("Root cause: cp3 is unreachable."), "{postmortem:#?}");
     assert!(
-        joined_text(&postmortem.follow_ups).starts_with("Finding: cp3 is unreachable. If the problem returns, follow"),
+        joined_text(&postmortem.follow_ups).starts_with("If the problem \"cp3 is unreachable\" recurs, follow"),
         "{postmortem:#?}"
     );
+}
+
+/// The API server on cp1 is down from 100 s to 1000 s. `cause` on cp1 is the root cause for part of that time.
+fn root_cause_with_interim_cause(cause: &str, (from_s, until_s): (i64, i64), action: Option<&str>) -> String {
+    let down = ("apiserver-down", "cp1");
+    let mut rows = vec![finding_row(1, 100, "apiserver-down", "cp1", "raised"), incident_row(2, 101, &[down])];
+    if let Some(action) = action {
+        let start = json!({"run": "R-1", "incident": "I-1", "playbook": "p", "node": "cp1"});
+        rows.push(row(3, from_s - 2, "decision", start));
+        rows.push(row(4, from_s - 1, "outcome", json!({"run": "R-1", "action": action, "outcome": "done"})));
+    }
+    rows.extend([
+        finding_row(5, from_s, cause, "cp1", "raised"),
+        incident_row(6, from_s, &[(cause, "cp1"), down]),
+        finding_row(7, until_s, cause, "cp1", "cleared"),
+        incident_row(8, until_s, &[down]),
+        finding_row(9, 1_000, "apiserver-down", "cp1", "cleared"),
+        incident_row(10, 1_000, &[]),
+    ]);
+    postmortem_from_rows(&rows, &[]).unwrap().root_cause.unwrap().finding
+}
+
+#[test]
+fn deeper_cause_replaces_a_longer_lasting_effect() {
+    assert_eq!(root_cause_with_interim_cause("kubelet-wedged", (280, 600), None), "kubelet-wedged");
+    assert_eq!(root_cause_with_interim_cause("machine-unreachable", (105, 160), None), "machine-unreachable");
+}
+
+#[test]
+fn reboot_during_the_incident_is_not_the_root_cause() {
+    assert_eq!(root_cause_with_interim_cause("machine-unreachable", (900, 960), None), "apiserver-down");
+    for action in ["reboot-node default on cp1", "reset-vm on cp1"] {
+        assert_eq!(root_cause_with_interim_cause("machine-unreachable", (200, 990), Some(action)), "apiserver-down");
+    }
 }
 
 #[test]
@@ -248,21 +282,15 @@ fn long_standing_risk_does_not_start_the_incident() {
 
 #[test]
 fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
-    let unknown = "(the result is not known yet)";
+    let unknown = "(result not known yet)";
     for (run_outcomes, expected) in [
         (&[""][..], format!("defib ran p0 on cp1 {unknown}")),
         (&["cut-off"], format!("defib ran p0 on cp1 {unknown}")),
-        (
-            &["failed", ""],
-            format!("defib ran p0 on cp1 (the run did not fix the problem). It also ran p1 on cp1 {unknown}"),
-        ),
-        (
-            &["failed", "recovered", ""],
-            format!("defib ran p1 on cp1 (the run succeeded). It also ran p2 on cp1 {unknown}"),
-        ),
+        (&["failed", ""], format!("defib ran p0 on cp1 (did not fix the problem). It also ran p1 on cp1 {unknown}")),
+        (&["failed", "recovered", ""], format!("defib ran p1 on cp1 (succeeded). It also ran p2 on cp1 {unknown}")),
         (
             &["helped", "failed"],
-            "defib ran p0 on cp1 (the run succeeded). It also ran p1 on cp1 (the run did not fix the problem)".into(),
+            "defib ran p0 on cp1 (succeeded). It also ran p1 on cp1 (did not fix the problem)".into(),
         ),
     ] {
         let down = [("apiserver-down", "cp1")];
@@ -283,7 +311,7 @@ fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
             postmortem.summary
         );
         assert_eq!(
-            joined_text(&postmortem.actions_taken).contains("did not fix the problem"),
+            joined_text(&postmortem.actions_taken).contains("The run failed"),
             run_outcomes.contains(&"failed"),
             "{:#?}",
             postmortem.actions_taken
@@ -315,12 +343,12 @@ fn lists_changes_and_marks_suspects() {
     let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     let before = [
         "Possible trigger: defib restarted the kubelet on cp3.",
-        "Possible trigger: new Helm release a/b (sometime after 02:33:40).",
+        "Possible trigger: new Helm release a/b (between 02:33:40 and 02:34:40).",
         "cp2 got one.",
-        "Possible trigger: new namespace late (sometime after 02:46:00).",
+        "Possible trigger: new namespace late (between 02:46:00 and 02:47:00).",
     ];
     assert_eq!(joined_text(&postmortem.preceding_changes), before.join("\n"));
-    let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m before the problem began. \"Events before \
+    let suspect = "Possible trigger: new Helm release a/b (12m before the problem began). \"Events before \
         the incident\" lists 2 more possible triggers.";
     assert!(
         postmortem.summary.iter().any(|statement| statement.text == suspect && statement.cited_row_seqs == [3]),
@@ -351,6 +379,7 @@ fn timeline_omits_the_root_cause_of_a_concurrent_incident() {
     ];
     let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert!(joined_text(&postmortem.summary).contains("Root cause: not identified"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.cause_statements).starts_with("Not identified. Symptom: the "), "{postmortem:#?}");
     let timeline = joined_text(&postmortem.timeline);
     assert!(timeline.contains("the QEMU process for cp1") && !timeline.contains("root cause"), "{timeline}");
 }

@@ -9,6 +9,13 @@ use crate::report::terminal_page::{TerminalPage, TitledList};
 
 /// Maximum number of consequences below the root cause. `explain` lists the whole causal chain.
 const MAX_CONSEQUENCES: usize = 3;
+/// Root causes, each with the findings on the same node that its title or evidence already states.
+const IMPLIED_CONSEQUENCES: [(&str, &[&str]); 4] = [
+    ("machine-frozen", &["etcd-member-hung", "apiserver-hung"]),
+    ("machine-unconfigured", &["etcd-member-down", "apiserver-down"]),
+    ("machine-starting", &["machine-booting"]),
+    ("vm-destroyed", &["vm-stopped"]),
+];
 
 impl ClusterStateJson {
     /// Returns the headline, such as `✗ OUTAGE (prod, for 48s): the Kubernetes API is down`, which has only the first
@@ -33,6 +40,10 @@ impl ClusterStateJson {
             // Keep the risk, and drop the statement that the API is up.
             (Some(problem), _) if is_long && level == HealthLevel::Risk => (line(problem), None),
             (Some(problem), _) if is_long => (line(&parts.statement), Some(("but", problem))),
+            // The reason for an unknown state may be a bare error, which cannot follow "because".
+            (_, Some(reason)) if is_long && level == HealthLevel::Unknown => {
+                (line(&parts.statement), Some(("reason", reason)))
+            }
             (_, Some(reason)) if is_long => (line(&parts.statement), Some(("because", reason))),
             _ => (line(&parts.full_sentence), None),
         }
@@ -79,7 +90,7 @@ impl ClusterStateJson {
 
     /// Adds the differences and the log quotes. The first difference and two quotes outrank the later steps.
     pub(super) fn push_differences_and_log_quotes(&self, page: &mut TerminalPage) {
-        let rows = [("differs", &self.headline.differences, 1), ("log", &self.headline.log_quotes, 2)];
+        let rows = [("context", &self.headline.differences, 1), ("log", &self.headline.log_quotes, 2)];
         for (label, texts, priority_count) in rows {
             let [mut first, mut further] = [(); 2].map(|()| TitledList::without_entry_count("", "further evidence"));
             for (index, text) in texts.iter().enumerate() {
@@ -119,6 +130,11 @@ impl ClusterStateJson {
     /// Lists the first effects of the root cause, and the last.
     fn consequences(&self) -> Vec<String> {
         let mut effects = self.findings_between_root_and_outage();
+        if let Some(root) = &self.root_cause
+            && let Some((_, implied)) = IMPLIED_CONSEQUENCES.iter().find(|(cause, _)| *cause == root.finding)
+        {
+            effects.retain(|effect| effect.scope != root.scope || !implied.contains(&effect.finding.as_str()));
+        }
         if effects.len() > MAX_CONSEQUENCES {
             effects.drain(MAX_CONSEQUENCES - 1..effects.len() - 1);
         }

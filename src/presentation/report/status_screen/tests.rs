@@ -166,7 +166,7 @@ fn unwrap_lines(text: &str) -> String {
 fn cluster_wide_checks_are_not_listed_like_a_node() {
     let describe = |scopes: &[&str]| describe_skipped_check_scopes(&scopes.iter().copied().collect());
     assert_eq!(describe(&[CLUSTER_SCOPE]), "could not run");
-    assert_eq!(describe(&["cp1", CLUSTER_SCOPE]), "(cp1 and cluster-wide) could not run");
+    assert_eq!(describe(&["cp1", CLUSTER_SCOPE]), "could not run for cp1 and the cluster");
     assert_eq!(describe(&["cp1", "cp2"]), "could not run for cp1 and cp2");
 }
 

@@ -29,10 +29,8 @@ impl DashboardSite {
             ignore_limits,
             ..RecoveryRequest::default()
         };
-        let result = self
-            .hub
-            .send_command(forms::DASHBOARD_USER_SUFFIX.to_owned(), OperatorCommandPayload::Preview(request))
-            .await;
+        let user = forms::requester_name(self.login_tokens.session_user(headers).as_deref());
+        let result = self.hub.send_command(user, OperatorCommandPayload::Preview(request)).await;
         let preview = match &result {
             Ok(CommandReply::Preview(preview)) => Ok(preview),
             Ok(reply) => Err(forms::reply_text(reply)),
@@ -68,7 +66,7 @@ impl DashboardSite {
         };
         let session_user = self.login_tokens.session_user(headers).ok_or(RequestRejection::NotLoggedIn);
         let user = match self.guard.check_csrf(headers, &form).and(session_user) {
-            Ok(user) => format!("{user} {}", forms::DASHBOARD_USER_SUFFIX),
+            Ok(user) => forms::requester_name(Some(&user)),
             Err(error) => return reject(StatusCode::FORBIDDEN, error.to_string()),
         };
         if !self.hub.settings().clusters.iter().any(|cluster| cluster.name == name) {

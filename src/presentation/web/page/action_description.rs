@@ -31,19 +31,19 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
         "No. Compaction deletes old key revisions. defib saves a snapshot first.",
     ),
     ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
-    ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member can only be removed."),
+    ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member cannot be demoted."),
     ("remove-learner", "Remove the etcd learner on {node}", "No. The node must join etcd again."),
     ("restart-server", "Restart k3s or RKE2 and its etcd on {node}", NOTHING_TO_UNDO),
     (
         "remove-vip",
         "Remove the stale VIP from {node}",
-        "Not needed. kube-vip adds it again if the node gets the lease.",
+        "Not needed. kube-vip adds the VIP again if the node acquires the lease.",
     ),
     ("announce-vip", "Announce the VIP from {node}", NOTHING_TO_UNDO),
     (
         "renew-certificates",
         "Renew the certificates on {node}",
-        "Only on kubeadm, where the old ones are saved in /etc/kubernetes/tmp.",
+        "Only on kubeadm, where the old certificates are saved in /etc/kubernetes/tmp.",
     ),
     ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
     ("reboot-node", "Reboot {node}", REBOOT_UNDO),
@@ -54,7 +54,7 @@ const ACTION_TEXTS: &[(&str, &str, &str)] = &[
         "Reset {node}'s VM",
         "No. The VM stops immediately and loses any data that is not yet written to disk.",
     ),
-    ("prioritise-vm", "Raise the CPU priority of {node}'s VM", "Yes. defib shows the command afterward."),
+    ("prioritise-vm", "Raise the CPU priority of {node}'s VM", "Yes. defib shows the undo command afterward."),
 ];
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.

@@ -37,7 +37,7 @@ pub(super) fn render_active_pauses(ctx: &ClusterPageContext<'_>) -> Markup {
                     ")"
                 }
             }
-            @if can_resume { button.resume type="submit" form="resume" { "Resume " (ctx.cluster.name) } }
+            @if can_resume { button.resume type="submit" form="resume" { "Resume repairs on " (ctx.cluster.name) } }
         }
     }
 }
@@ -54,7 +54,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     (command_form(name, "pause", token, &html! {
                         label { "Reason " input name="reason" required="" maxlength="200" size="28"; }
                         label { "Duration " input name="for" required="" value="30m" size="5"; }
-                        button type="submit" { "Pause " (name) }
+                        button type="submit" { "Pause repairs on " (name) }
                     }))
                 }
                 form #resume method="post" action={ (urls::cluster_url(name)) "/resume" } hidden="" {

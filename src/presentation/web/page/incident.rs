@@ -101,9 +101,12 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
     let (duration, caption) = match outage_duration_ms {
         0 => (
             components::saturating_duration_between(*began_at_ms, ended_at_ms.unwrap_or(timestamps.evaluated_at_ms)),
-            if ended_at_ms.is_some() { "in total" } else { "elapsed" },
+            if ended_at_ms.is_some() { "in total" } else { "so far" },
         ),
-        _ => (Duration::from_millis(*outage_duration_ms), "of downtime"),
+        _ => (
+            Duration::from_millis(*outage_duration_ms),
+            if ended_at_ms.is_some() { "of downtime" } else { "of downtime so far" },
+        ),
     };
     let status = match report.close_reason {
         None => "ongoing",
@@ -123,7 +126,7 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
             }
             p.since {
                 span.ago { (components::format_whole_seconds(duration)) } " "
-                span.from { (caption) @if ended_at_ms.is_none() { " so far" } }
+                span.from { (caption) }
             }
             ul.about {
                 li.scripted { button.link type="button" data-copy-address="" { "Copy link" } }

@@ -120,8 +120,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                 @for reason in observe_only_reasons {
                     p.warning { "! defib is only observing. " (components::capitalize(reason)) }
                 }
-                @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
-                    recovers." } }
+                @if journal_down { p.warning { "! defib takes no action until its journal is writable again." } }
             }
         }
     }
@@ -160,9 +159,9 @@ fn render_vip_bypass(route: &ApiRouteJson) -> Markup {
         p.route {
             "defib has been bypassing the VIP"
             @if let Some(since) = route.vip_bypassed_since_ms { " since " (components::render_time(since)) }
-            ". It switches back once the VIP has been healthy for " (HumanDuration(VIP_FAILBACK_DELAY)) ". "
+            " and will switch back once the VIP has been healthy for " (HumanDuration(VIP_FAILBACK_DELAY)) ". "
             @match route.ready_apiservers.first() {
-                Some(first) => { "Meanwhile, connect directly to " b { (first) } "." }
+                Some(first) => { "If you cannot reach the VIP, connect directly to " b { (first) } "." }
                 None => "No API server is ready.",
             }
             @let access = route.describe_apiserver_access();

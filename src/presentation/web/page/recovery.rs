@@ -7,8 +7,10 @@
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::status::ClusterStatus;
+use defib_engine::observation::ProbeKind;
+use defib_engine::reason::{MessageValue, ReasonMessage};
 use defib_engine::safety::blocker;
-use defib_engine::safety::blocker::UnblockCondition;
+use defib_engine::safety::blocker::{Blocker, UnblockCondition};
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::MonotonicTime;
 use maud::{Markup, html};
@@ -80,6 +82,7 @@ pub(in super::super) fn render_recovery_page(
                 @match (preview, recommended) {
                     (Err(reason), _) => p.warning { (reason) },
                     (_, Some(recommended)) => (recovery_page.recommended_plan_card(recommended, plans)),
+                    _ if headline.health_level == HealthLevel::Healthy => h2.action-title { "No repair needed" },
                     _ => {
                         h2.action-title { "No automatic repair available" }
                         p { "None of the playbooks applies right now." }
@@ -194,7 +197,7 @@ impl RecoveryPage<'_> {
                             @let reason = components::to_sentence(&blocker.reason.to_string());
                             p {
                                 (components::render_inline_code(&reason))
-                                (components::render_inline_code(&self.unblock_sentence(&blocker.unblock_condition)))
+                                (components::render_inline_code(&self.unblock_sentence(blocker)))
                                 @if blocker.check_name != blocker::TRIGGER_FINDING_CHECK_NAME {
                                     " " span.quiet { "(safety check: " code { (blocker.check_name) } ")" }
                                 }
@@ -207,9 +210,12 @@ impl RecoveryPage<'_> {
     }
 
     /// Says how long a check blocks the plan, after a space. Empty if the check's reason already says what must change.
-    fn unblock_sentence(&self, condition: &UnblockCondition) -> String {
-        let text = condition.describe(self.engine_time);
-        match condition {
+    fn unblock_sentence(&self, blocker: &Blocker) -> String {
+        let text = blocker.unblock_condition.describe(self.engine_time);
+        match &blocker.unblock_condition {
+            UnblockCondition::ProbeConfigured(probe) if reports_unconfigured_probe(&blocker.reason, *probe) => {
+                String::new()
+            }
             UnblockCondition::ClusterStateChange
             | UnblockCondition::ManualMaintenanceEnds
             | UnblockCondition::ProbeReturnsResult(_)
@@ -300,8 +306,8 @@ fn follow_up_checkbox(first_plan: &RecoveryPlan, follow_ups: &[&RecoveryPlan]) -
                 }
             }
             p.quiet {
-                "Repairs run one at a time, each after all safety checks. defib stops if a repair fails, the cluster \
-                 gets worse, repairs are paused or a new root cause appears, and after 30 minutes."
+                "Repairs run one at a time, and each must pass all safety checks. defib stops after 30 minutes, or \
+                 sooner if a repair fails, the cluster gets worse, repairs are paused or a new root cause appears."
             }
         }
     }
@@ -312,9 +318,31 @@ fn override_warnings(plan: &RecoveryPlan) -> Markup {
     html! {
         @for passed in plan.check_results.passed_checks.iter().filter(|passed| passed.is_overridden) {
             dt { "Warning" }
-            dd.warning { "The safety check " code { (passed.check_name) } " will be " (passed.reason) "." }
+            dd.warning {
+                "Running this repair overrides the safety check " code { (passed.check_name) } ". "
+                (components::render_inline_code(&components::to_sentence(&overridden_condition(&passed.reason))))
+            }
         }
     }
+}
+
+/// Returns why an overridden check would block an automatic run. The engine wraps that reason as the only value, `why`,
+/// unless the check describes the override itself.
+fn overridden_condition(reason: &ReasonMessage) -> String {
+    let values: Vec<(&str, &MessageValue)> = reason.values().collect();
+    match values.as_slice() {
+        [("why", condition)] => condition.to_string(),
+        _ => reason.to_string(),
+    }
+}
+
+/// Returns whether `reason` already says that `probe` is not configured.
+fn reports_unconfigured_probe(reason: &ReasonMessage, probe: ProbeKind) -> bool {
+    reason.values().any(|(_, value)| match value {
+        MessageValue::Unknown(cause) => cause.unconfigured_probe() == Some(probe),
+        MessageValue::JoinedReasons(_, reasons) => reasons.iter().any(|part| reports_unconfigured_probe(part, probe)),
+        MessageValue::Text(_) | MessageValue::Count(_) | MessageValue::Duration(_) => false,
+    })
 }
 
 /// Renders the checks that passed (CSS class `holds`), and the playbook's steps, limits and success condition.
@@ -355,4 +383,30 @@ fn unblocking_options(plan: &RecoveryPlan, options: RecoverOptions) -> Option<Re
         }
     }
     if needed == options { None } else { Some(needed) }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::reason::{ToMessageValue, UnknownVerdictReason};
+
+    use super::*;
+
+    fn wrap(template: &'static str, why: &impl ToMessageValue) -> ReasonMessage {
+        ReasonMessage::new(template, vec![("why", why.to_value())])
+    }
+
+    #[test]
+    fn override_warning_gives_only_the_condition() {
+        let condition = ReasonMessage::new("cp1 held the VIP", Vec::new());
+        assert_eq!(overridden_condition(&wrap("overridden by the operator; {why}", &condition)), "cp1 held the VIP");
+        assert_eq!(overridden_condition(&condition), "cp1 held the VIP");
+    }
+
+    #[test]
+    fn unconfigured_probe_is_found_in_a_nested_reason() {
+        let unknown = wrap("the state is unknown ({why})", &UnknownVerdictReason::NotConfigured(ProbeKind::Vip));
+        let reason = wrap("{why}", &unknown);
+        assert!(reports_unconfigured_probe(&reason, ProbeKind::Vip));
+        assert!(!reports_unconfigured_probe(&reason, ProbeKind::Apiserver));
+    }
 }

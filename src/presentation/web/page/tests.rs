@@ -306,7 +306,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "cp2 2 of 2 per 1h used; the playbook must wait another 24m",
         "▼ crash-looping",
         "? unknown",
-        "The apiserver-down check could not run for cp3: request timed out while checking the containers",
+        "The apiserver-down check could not run for cp3: the probe for the containers failed (request timed out)",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
@@ -333,8 +333,8 @@ fn unevaluated_or_unknown_is_never_green() {
     let text = strip_tags(&page);
     assert!(
         text.contains(
-            "? Unknown defib cannot tell whether the cluster is available: request timed out while \
-        checking the containers"
+            "? Unknown defib cannot tell whether the cluster is available: the probe for the containers failed \
+             (request timed out)"
         ),
         "{text}"
     );
@@ -385,7 +385,7 @@ fn progress_shows_finished_running_and_approved_runs_above_the_cause() {
         … Nextprioritise on cp3, if it is still needed.";
     assert!(strip_tags(above_cause).contains(expected), "{}", strip_tags(above_cause));
     assert!(above_cause.contains(r#"aria-label="Copy qm set 102 --cpuunits 100""#), "{above_cause}");
-    assert!(strip_tags(rest).contains("defib acts (restart-kubelet on cp1, run ID R-3). Next, if still needed: prio"));
+    assert!(strip_tags(rest).contains("defib acts (restart-kubelet on cp1, run R-3). Next, if still needed: prio"));
     assert!(!page.contains("Review repair"), "the repair is already approved");
 }
 
@@ -539,9 +539,9 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
     let expected =
         "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt; (since 03:13:07Z, until 03:24:07Z)";
     assert!(strip_tags(&page).contains(expected), "{page}");
-    assert!(page.contains(r#"form="resume">Resume prod"#) && page.contains(r#"<form id="resume""#));
+    assert!(page.contains(r#"form="resume">Resume repairs on prod"#) && page.contains(r#"<form id="resume""#));
     let unpaused = render_page(&prod_cluster(), Some(&healthy_status()), &[], Duration::ZERO);
-    assert!(!unpaused.contains("Resume prod") && unpaused.contains("Pause prod"));
+    assert!(!unpaused.contains("Resume repairs") && unpaused.contains("Pause repairs on prod"));
 }
 
 fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCondition)>) -> RecoveryPlan {
@@ -574,7 +574,7 @@ fn recovery_page_warns_about_overridden_checks() {
     let mut plan = restart_kubelet_plan("cp1", None);
     plan.check_results
         .passed_checks
-        .push(PassedCheck { is_overridden: true, ..passed_check("undisturbed", "overridden") });
+        .push(PassedCheck { is_overridden: true, ..passed_check("undisturbed", "cp1 rebooted") });
     let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: vec![plan] };
     let page = render_recovery_page(
         &prod_cluster(),
@@ -585,8 +585,8 @@ fn recovery_page_warns_about_overridden_checks() {
         (Ok(&preview), Default::default()),
         None,
     );
-    assert!(page.contains("The safety check <code>undisturbed</code> will be overridden."), "{page}");
-    assert!(!page.contains("The safety check <code>fresh"), "{page}");
+    assert!(page.contains("overrides the safety check <code>undisturbed</code>. cp1 rebooted."), "{page}");
+    assert!(!page.contains("overrides the safety check <code>fresh"), "{page}");
 }
 
 #[test]
@@ -708,8 +708,8 @@ fn direct_route_shows_node_and_start() {
             Duration::ZERO,
         ))
     };
-    let expected = "defib has been bypassing the VIP since 03:13:07Z. It switches back once the VIP has been \
-        healthy for 30s. Meanwhile, connect directly to cp2.";
+    let expected = "defib has been bypassing the VIP since 03:13:07Z and will switch back once the VIP has been \
+        healthy for 30s. If you cannot reach the VIP, connect directly to cp2.";
     assert!(text(direct.clone()).contains(expected));
     assert!(
         text(ApiRoute { ready_apiserver_nodes: Vec::new(), ..direct })
@@ -734,8 +734,8 @@ fn activity_text_reflects_blockers() {
     assert_eq!(activity_text(vec![]), "is about to run restart-kubelet (tested only in simulation) on cp1.");
     assert_eq!(
         activity_text(vec![blocker("authority")]),
-        "is ready to run restart-kubelet (tested only in simulation) on cp1, but it is so. To start the repair, use \
-         `defib recover`."
+        "is ready to run restart-kubelet (tested only in simulation) on cp1, but it is so. To start the repair \
+         manually, run `defib recover`."
     );
     let blocked = "cannot run restart-kubelet on cp1 because it is so.";
     assert_eq!(activity_text(vec![blocker("quorum")]), blocked);
@@ -767,7 +767,7 @@ fn live_sections_are_stable_and_contain_no_token() {
     let first = at(0);
     assert_eq!(first.sections, at(2).sections, "only the script advances the displayed times");
     let html: String = first.sections.into_iter().map(|(_, text)| text).collect();
-    assert!(html.contains("Resume prod") && !html.contains("secret") && !html.contains("<form"), "{html}");
+    assert!(html.contains("Resume repairs on prod") && !html.contains("secret") && !html.contains("<form"), "{html}");
     assert!(
         first.browser_tab_markup.starts_with("<main class=\"outage\" data-title=\"✗ Outage · prod · defib\""),
         "{}",
