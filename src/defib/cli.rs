@@ -95,8 +95,8 @@ struct CliArgs {
 enum CliCommand {
     /// Check all clusters once and show problems and root causes
     ///
-    /// This command is read-only and does not require the daemon. It takes up to about 5 seconds, or a few seconds more
-    /// if Proxmox rejects a token.
+    /// This command is read-only and does not require the daemon. It usually finishes within 5 seconds (slightly longer
+    /// if Proxmox rejects a token).
     ///
     /// If there is no defib.yaml, or you pass --kubeconfig, --context or --node, defib uses your kubeconfig. It
     /// discovers the control plane nodes and caches their addresses for use when the API is down.
@@ -526,7 +526,10 @@ fn require_configured_node(name: &str, cluster: &ClusterConfig) -> Result<(), Cl
 fn report_journal_error(error: &JournalError) -> CliExit {
     match error {
         JournalError::Missing(_) => {
-            print_error(&format!("defib: {error}; `defib run` may never have been started with this configuration"));
+            print_error(&format!(
+                "defib: {error}; `defib run` creates the journal. If defib has run before, check that you are using \
+                 the same configuration file"
+            ));
             CliExit::StateUnknown
         }
         JournalError::DataLost { .. } => {

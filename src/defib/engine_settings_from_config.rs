@@ -212,11 +212,11 @@ fn disallowed_playbook_reasons<'a>(
                 "it requires an SSH key for repairs (see `defib node install --operator`)".to_owned()
             }
             NotAllowedReason::UntestedOnPlatform => format!(
-                "it has not been tested on {}; to allow it, move it from `arm` to `arm-unproven`",
+                "it has not been tested on {}. To allow it, move it from `arm` to `arm-unproven`",
                 cluster.platform().display_name()
             ),
             NotAllowedReason::TestedOnlyInSimulation => {
-                format!("{test_evidence}; to allow it, move it from `arm` to `arm-unproven`")
+                format!("it has been {test_evidence}. To allow it, move it from `arm` to `arm-unproven`")
             }
         };
         Some(format!("defib will not run {name} automatically: {reason}"))
@@ -350,8 +350,8 @@ mod tests {
     fn allowlist_accepts_only_proven_playbooks() {
         let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, reboot-runtime, revive-vip]", &[]);
         assert_eq!(allowed, ["restart-kubelet"]);
-        let unproven = "lab: defib will not run reboot-runtime automatically: tested only in simulation or with \
-            mock components; to allow it, move it from `arm` to `arm-unproven`";
+        let unproven = "lab: defib will not run reboot-runtime automatically: it has been tested only in simulation \
+            or with mock components. To allow it, move it from `arm` to `arm-unproven`";
         assert_eq!(messages[1], unproven);
         assert!(messages[0].starts_with("lab: defib will not run revive-vip automatically: "), "{messages:?}");
         assert_eq!(messages.len(), 2);

@@ -208,6 +208,18 @@ impl FaultKind {
         HYPERVISOR_FAULTS.iter().any(|(kind, _)| *kind == self)
     }
 
+    /// Whether the fault is on the node that it names, rather than on defib, the hypervisor API or several nodes.
+    pub fn affects_one_node(self) -> bool {
+        !matches!(
+            self,
+            FaultKind::IsolateDefib
+                | FaultKind::OtherNodesUnreachableFromDefib
+                | FaultKind::SwapNodeAddresses
+                | FaultKind::ApiserversRejectKubeletWrites
+                | FaultKind::HypervisorApiHung
+        )
+    }
+
     /// The public name.
     pub fn name(self) -> &'static str {
         FaultKind::all_with_names().find(|(kind, _)| *kind == self).map_or("", |(_, name)| name)
@@ -255,7 +267,7 @@ impl FaultKind {
                 "a middlebox accepts defib's connections to the API server but drops the traffic"
             }
             FaultKind::OtherNodesUnreachableFromDefib => "all nodes are healthy, but defib can reach only one of them",
-            FaultKind::HangDefibProbes => "defib's own etcd and API server probes hang",
+            FaultKind::HangDefibProbes => "defib's probes of the node's etcd and API server hang",
             FaultKind::VmStopped => "the VM stops unexpectedly",
             FaultKind::VmStoppedByOperator => "an operator stops the VM",
             FaultKind::VmPaused => "the VM is left paused",
@@ -281,7 +293,7 @@ impl FaultKind {
             FaultKind::ApiserverCertExpired => "the API server certificate expires, so clients reject it",
             FaultKind::EtcdCertExpired => "the etcd certificate expires, so API servers cannot open new connections",
             FaultKind::ApiserverOverloaded => "the API server is overloaded and rejects requests with HTTP 429",
-            FaultKind::HypervisorApiHung => "the hypervisor API hangs while the node stays healthy",
+            FaultKind::HypervisorApiHung => "the hypervisor API hangs while the nodes stay healthy",
         }
     }
 

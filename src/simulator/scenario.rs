@@ -244,15 +244,20 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
     let exposing_fault = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.to_owned() });
     let suffix =
         exposing_fault.as_ref().map_or(String::new(), |fault| format!(", and then {}", fault.kind.description()));
+    let (on_node, target_sentence) = if kind.affects_one_node() {
+        (format!(" on {node}"), format!(". The fault is injected on {node}, {role}"))
+    } else {
+        (String::new(), String::new())
+    };
     let mut injection =
-        inject_at(0, kind, &[node], &format!("fault injected on {node}: {}{suffix}", kind.description()));
+        inject_at(0, kind, &[node], &format!("fault injected{on_node}: {}{suffix}", kind.description()));
     injection.faults.extend(exposing_fault);
     Scenario {
         name: name.to_owned(),
-        description: format!("{}{suffix}. The fault is injected on {node}, {role}", kind.description()),
+        description: format!("{}{suffix}{target_sentence}", kind.description()),
         vip_provider: SimulatedVipProvider::KubeVip,
         node_count_on_first_hypervisor_host: if kind.is_hypervisor_fault() { Some(1) } else { None },
-        events: vec![injection, clear_at(duration_s, kind, &[node], &format!("fault removed from {node}"))],
+        events: vec![injection, clear_at(duration_s, kind, &[node], &format!("fault injection ended{on_node}"))],
         recovery_start_event_index: 0,
         expected_findings: expected_findings(kind),
         is_outage_preventable: false,
@@ -262,6 +267,13 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_the_node_only_if_the_fault_is_on_it() {
+        let first_event = |name| find_scenario(name).unwrap().events.remove(0).text;
+        assert_eq!(first_event("hang-etcd"), "fault injected on cp1: etcd hangs");
+        assert_eq!(first_event("isolate"), "fault injected: defib loses all network connectivity");
+    }
 
     #[test]
     fn names_are_unique_events_are_ordered_and_expected_findings_exist() {

@@ -215,7 +215,8 @@ fn all_credential_errors_are_reported_together_with_locations() {
     // The daemon reports the same and observes with what it has. It starts nothing until the credentials are readable.
     let mut daemon = env.start_daemon();
     wait_until("the cluster is only observed", || {
-        env.stdout_of(&["status"]).contains("observing only: cannot read defib's ")
+        let status = collapse_whitespace(&env.stdout_of(&["status"]));
+        ["observing only", "are fixed"].iter().any(|lead| status.contains(&format!("{lead}: cannot read defib's ")))
     });
     let (_, explained, _) = env.run_defib(&["explain"]);
     assert!(explained.contains("Repairs are disabled until this is fixed (cannot read defib's"), "{explained}");

@@ -13,7 +13,7 @@ fn config_check_reports_every_error_or_a_summary() {
     let (code, stdout, stderr) = env.run_defib(&["config", "check"]);
     assert_eq!((code, stderr.as_str()), (0, ""));
     assert!(
-        stdout.ends_with("defib.yaml is valid (act mode); prod (1 node, allowed playbooks: restart-kubelet)\n"),
+        stdout.ends_with("defib.yaml is valid (act mode). Cluster \"prod\" has 1 node and allows restart-kubelet.\n"),
         "{stdout}"
     );
 
@@ -212,10 +212,10 @@ fn ineffective_playbook_allowlist_suggests_fix() {
         env.run_defib(&["config", "check", "--without-credentials"])
     };
     let (code, stdout, stderr) = check("arm: [revive-vip, restart-kubelet]");
-    assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("to fix this, "), "{stderr}");
+    assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("review the playbooks"), "{stderr}");
     let lines = stderr.split_once("in cluster \"prod\", set `").unwrap().1;
     let (code, stdout, stderr) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
-    assert!(code == 0 && stdout.contains("allowed playbooks: restart-kubelet, revive-vip"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("allows restart-kubelet, revive-vip"), "{stdout}{stderr}");
 }
 
 #[test]

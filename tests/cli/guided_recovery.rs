@@ -91,7 +91,7 @@ fn revert_checks_every_precondition() {
         ("saved_at=0", "--config-backup"),
         ("diff=-a owner=rancher", "Rancher manages"),
         ("diff=-a owner=cluster-api", "Cluster API manages"),
-        ("diff=-a upgraded_at=200", "program was replaced"),
+        ("diff=-a upgraded_at=200", "binary was replaced"),
         ("diff=-a failed_after=901", "may not be the cause"),
         ("diff=-a failed_after=unchanged", "already failing"),
         ("diff=-a reverted_before=true", "/k3s/rejected-ab/reverted"),

@@ -107,7 +107,8 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     };
     wait_until("the OOM kill is detected", || finding().is_some());
     let text = finding().unwrap();
-    assert!(text.contains("once") && text.contains("1470 MiB") && text.contains("unverified"), "{text}");
+    let is_single_kill = text.contains(" ago while using 1470 MiB");
+    assert!(is_single_kill && text.contains("unverified"), "{text}");
     wait_until("the lines are saved as evidence", || {
         let stdout = env.stdout_of(&["evidence", "--full"]);
         stdout.contains("kernel error: Out of memory") && stdout.contains("kubelet warn: run")

@@ -230,7 +230,7 @@ fn rehearsal_notifications_are_complete_and_labeled() {
     let duration = recovery.headers["title"]
         .strip_prefix("REHEARSAL for cluster \"model\": Healthy, recovered after an outage of ");
     assert!(duration.is_some_and(|duration| duration.starts_with("1m")), "{recovery:#?}");
-    let cause = format!("\nRoot cause: unknown. Symptom (resolved): {symptom}.\n");
+    let cause = format!("\nRoot cause: unknown. Symptom (resolved): \"{symptom}\".\n");
     let fix = "\nResolution: defib fixed the problem by running revive-vip on cp";
     assert!(recovery.body.contains(&cause) && recovery.body.contains(fix), "{recovery:#?}");
 

@@ -16,8 +16,8 @@ fn playbooks_are_listed_shown_and_linted() {
     let (code, text, _) = env.run_defib(&["playbook", "show", "restart-kubelet"]);
     assert!(
         code == 0
-            && text.starts_with("# Testing: repaired an injected fault on real control plane components;")
-            && text.replace("\n# ", " ").contains("components; tested "),
+            && text.starts_with("# Testing: verified with an injected fault on real components,")
+            && text.replace("\n# ", " ").contains("in every `make test-lab` run"),
         "{text}"
     );
     assert!(text.contains("\n# Restart the kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");

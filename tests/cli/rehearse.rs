@@ -91,7 +91,9 @@ fn incident_b_is_diagnosed_and_left_to_the_operator() {
     assert_eq!(verdict["roots"][0]["finding"], "machine-memory-short", "{verdict:#}");
     let now = verdict["now"]["sentence"].as_str().unwrap();
     assert!(
-        now.starts_with("The API is up") && now.contains(". There were ") && now.ends_with(" recent outages."),
+        now.starts_with("The API is up")
+            && now.contains(". There were ")
+            && now.ends_with(" outages in the last 10 minutes."),
         "{verdict:#}"
     );
     assert_eq!(verdict["actions"], serde_json::json!([]), "no restart helps a machine that is too small");
@@ -187,10 +189,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
             break;
         }
     }
-    assert!(
-        collapse_whitespace(&output).contains("API was reachable directly, but") && output.contains(&listen),
-        "{output}"
-    );
+    assert!(collapse_whitespace(&output).contains("bypassed the VIP at") && output.contains(&listen), "{output}");
     let config = journal.join("defib.yaml");
     for command in ["status", "explain"] {
         let (code, stdout, stderr) =
@@ -447,7 +446,7 @@ fn printed_approve_command_works_verbatim() {
     assert_eq!(code, 0, "{text}{stderr}");
     let rest = collapse_whitespace(&lines.collect::<Vec<_>>().join(" "));
     assert!(
-        rest.contains("ran revive-vip on cp") && rest.contains("this playbook is tested only in simulation"),
+        rest.contains("ran revive-vip on cp") && rest.contains("this playbook has been tested only in simulation"),
         "{rest}"
     );
     assert!(child.0.wait().unwrap().success());

@@ -54,7 +54,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     );
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(blocker["check"], "when", "{report:#}");
-    assert!(blocker["text"].as_str().unwrap().contains("(the playbook waits 10m)"), "{blocker}");
+    assert!(blocker["text"].as_str().unwrap().contains("(minimum 10m)"), "{blocker}");
 
     let (code, report) = replay(file, &["--mode", "observe"]);
     assert_eq!(
@@ -106,7 +106,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .and_then(|blocker| blocker[0].as_object());
     let [text, unblock_condition] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
     assert!(
-        text.starts_with("apiserver-hung has only lasted ") && text.ends_with("s (the playbook waits 30s)"),
+        text.starts_with("apiserver-hung has been active for only ") && text.ends_with("s (minimum 30s)"),
         "{text}"
     );
     assert_eq!(blocker.unwrap()["check"], "when");

@@ -34,7 +34,7 @@ fn report_summarizes_the_outage() {
         "- Outage of 11 seconds",
         "\"The Kubernetes API is down because etcd has lost quorum\"",
         "- Root cause: cp1, cp2 and cp3 are starved of CPU by the hypervisor.",
-        "- defib ran prioritise-control-plane on cp1, cp2 and cp3; reset-frozen-vm on cp3 (all runs succeeded).",
+        "- defib ran prioritise-control-plane on cp1, cp2 and cp3; reset-frozen-vm on cp3 (all succeeded).",
         "- The incident was resolved by 00:14:",
     ];
     let back_off_summary = [
@@ -42,8 +42,8 @@ fn report_summarizes_the_outage() {
         "- Outage of 5 minutes 59 seconds",
         "\"The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum\"",
         "- Root cause: cp3 is unreachable.",
-        "- defib ran restart-kubelet on cp1 (the run succeeded).",
-        "- The cluster had not fully recovered when monitoring stopped at 00:17:15 UTC. The API is up, but",
+        "- defib ran restart-kubelet on cp1 (succeeded).",
+        "- The cluster had not fully recovered when monitoring stopped at 00:17:15 UTC. Last status: \"The API is up",
     ];
     for (scenario, summary) in [("incident-a", cpu_starvation_summary), ("back-off", back_off_summary)] {
         let journal = journal_of_simulated_outage(dir.path(), &[scenario]);
@@ -160,7 +160,7 @@ fn missing_incident_error_lists_the_available_ones() {
     assert!(
         code == 0
             && stdout.starts_with("# Incident I-1 in cluster \"lab\"")
-            && stderr.contains("showing I-1, the latest incident (cluster \"lab\")"),
+            && stderr.contains("showing incident I-1 (cluster \"lab\")"),
         "{stderr}"
     );
 

@@ -106,14 +106,14 @@ fn check_vip_loss(e2e: &E2eContext, browser: &mut HeadlessBrowser) {
         TIMEOUT,
         &format!(
             "{} && {}",
-            page_contains_js("Meanwhile, connect directly to cp"),
+            page_contains_js("If you cannot reach the VIP, connect directly to cp"),
             page_contains_js("defib has been bypassing the VIP since ")
         ),
     );
     browser.screenshot("vip-lost");
     e2e.lab.clear_faults_and_recover().unwrap();
     let vip_route_restored_js =
-        format!("{} && !{}", page_is_healthy_js(), page_contains_js("Meanwhile, connect directly to"));
+        format!("{} && !{}", page_is_healthy_js(), page_contains_js("If you cannot reach the VIP"));
     browser.wait_until("the page shows the VIP route again", 2 * TIMEOUT, &vip_route_restored_js);
 }
 
@@ -142,11 +142,13 @@ fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report_url: &s
     assert_eq!(browser.evaluate_js(&has_marked_graphs), json!(true), "the incident is marked in its graphs");
     browser.screenshot("incident");
     let recovery = format!("{CLUSTER_PAGE_URL}/recover");
-    for (address, needle) in [(report_url, "Timeline (UTC)"), (recovery.as_str(), "No automatic repair available")] {
+    // The second heading appears if the cluster is at risk, which `page_is_healthy_js` allows.
+    let no_repair = ["No repair needed", "No automatic repair available"];
+    for (address, needles) in [(report_url, &["Timeline (UTC)"][..]), (recovery.as_str(), &no_repair[..])] {
         // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
-        wait_until(needle, TIMEOUT, || {
+        wait_until(needles[0], TIMEOUT, || {
             browser.navigate(address);
-            browser.evaluate_js(&page_contains_js(needle)) == true
+            needles.iter().any(|needle| browser.evaluate_js(&page_contains_js(needle)) == true)
         });
         browser.assert_accessible(address);
         browser.assert_fits_width(NARROWEST_PHONE_WIDTH);

@@ -67,7 +67,9 @@ fn check_log_quote_and_new_flag(e2e: &E2eContext) {
     for node in LabNode::CONTROL_PLANES {
         e2e.lab.talosctl(node, &["patch", "mc", "--mode", "no-reboot", "-p", patch]).unwrap();
     }
-    for (key, text) in [("log_quotes", "unknown flag: --removed-flag"), ("differences", "new option --removed-flag")] {
+    for (key, text) in
+        [("log_quotes", "unknown flag: --removed-flag"), ("differences", "had option --removed-flag added")]
+    {
         wait_until(text, TIMEOUT, || e2e.run_status_json(&config)[key].to_string().contains(text));
     }
     assert!(!e2e.run_status_json(&config).to_string().contains("hidden-value"));

@@ -68,9 +68,7 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
         .for_each(|text| print_error(&format!("defib: {text}")));
     let corrections = engine_settings_from_config::playbook_allowlist_corrections(config, playbooks);
     for correction in &corrections {
-        print_error(&format!(
-            "defib: to fix this, review the playbooks with `defib playbook list`. Then, {correction}"
-        ));
+        print_error(&format!("defib: review the playbooks with `defib playbook list`. Then, {correction}"));
     }
     if !corrections.is_empty() || problems.iter().any(|problem| !problem.is_warning) {
         return CliExit::UsageError;
@@ -79,10 +77,11 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
         let allowed: Vec<&str> = engine_settings_from_config::allowed_playbooks(cluster, playbooks)
             .map(|playbook| playbook.name.as_str())
             .collect();
-        let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
-        format!("{} ({}, allowed playbooks: {allowed})", cluster.name, pluralize(cluster.nodes.len(), "node"))
+        let allowed = if allowed.is_empty() { "no playbooks".to_owned() } else { allowed.join(", ") };
+        let nodes = pluralize(cluster.nodes.len(), "node");
+        format!("Cluster \"{}\" has {nodes} and allows {allowed}.", cluster.name)
     };
     let clusters: Vec<String> = config.clusters.iter().map(describe_cluster).collect();
-    print_line(&format!("{} is valid ({} mode); {}", config.file.display(), config.mode, clusters.join(", ")));
+    print_line(&format!("{} is valid ({} mode). {}", config.file.display(), config.mode, clusters.join(" ")));
     CliExit::Success
 }

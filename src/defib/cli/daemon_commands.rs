@@ -19,9 +19,9 @@ use super::{
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Pause all clusters for two hours\n  \
+                  # Pause repairs on all clusters for two hours\n  \
                   defib pause --reason 'host maintenance' --for 2h\n\n  \
-                  # Pause one cluster\n  \
+                  # Pause repairs on one cluster\n  \
                   defib pause --reason 'debugging etcd' --for 30m --cluster prod\n\nTo pause without the CLI, \
                   write the reason to a file named `pause` in the journal directory. Remove the file to \
                   resume.\n\nExit \
@@ -47,9 +47,9 @@ pub(super) struct PauseArgs {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Resume all clusters\n  \
+                  # Resume repairs on all clusters\n  \
                   defib resume\n\n  \
-                  # Resume one cluster\n  \
+                  # Resume repairs on one cluster\n  \
                   defib resume --cluster prod\n\nIf defib was paused with a pause file, remove that file \
                   instead.\n\nExit codes:\n  \
                   0  resumed, or no `defib pause` was in effect\n  \
@@ -138,19 +138,20 @@ pub(super) struct DashboardArgs {
                   # Approve proposal R-3, with all its runs\n  \
                   defib approve R-3 --all\n\n  \
                   # Approve only its first run\n  \
-                  defib approve R-3\n\nA proposal can cover further low-risk repairs, such as the same one on \
+                  defib approve R-3\n\nA proposal can include low-risk follow-up runs, such as the same repair on \
                   other nodes. They run one at a time, and only if they are still needed. \
                   Before each run, defib repeats all safety checks, including the rate \
                   limits. To cancel the remaining runs, use `defib pause`.\n\nExit codes:\n  \
                   0  the run has started\n  \
                   2  usage error\n  \
-                  3  blocked, or there is no such proposal, or there are several\n  \
+                  3  blocked, proposal not found, or RUN is required\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct ApproveArgs {
-    /// ID of the proposed run, such as R-3 (default: the only proposal, with --all; required for disruptive repairs)
+    /// ID of the proposed run, such as R-3. Required for disruptive repairs, or if several proposals are pending. If
+    /// omitted, defib approves the pending proposal and its follow-up runs
     #[arg(value_name = "RUN")]
     run: Option<String>,
-    /// Also approve the proposal's further runs
+    /// Also approve the proposal's follow-up runs
     #[arg(long)]
     all: bool,
     /// Cluster name (required with RUN if multiple clusters are configured)

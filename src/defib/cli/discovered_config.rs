@@ -145,7 +145,7 @@ fn replace_steps_for_endpoint(state: &mut ClusterStateJson, reason: EndpointOnly
             "Check the proxy, or bypass it with a kubeconfig that points to the cluster directly."
         }
         EndpointOnlyReason::NodesUnreachable => {
-            "Run defib on a host that reaches the control plane nodes, or name a reachable address of each node: \
+            "Run defib on a host that can reach the control plane nodes, or pass a reachable address for each node: \
              `defib check --node ADDRESS`."
         }
         EndpointOnlyReason::UnverifiedTls

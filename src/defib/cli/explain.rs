@@ -219,7 +219,8 @@ fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, comm
     let mut notices = plan_display::render_daemon_notices(state);
     let may_repair = state.mode != "observe" && state.pauses.is_empty() && !state.lacks_node_access();
     if may_repair && state.headline.health_level != HealthLevel::Healthy {
-        notices.push("  note    Run `defib pause --reason \"manual restart\"` before you restart a node.".to_owned());
+        let note = "If you need to restart a node, run `defib pause --reason \"manual restart\"` first.";
+        notices.push(format!("  note    {note}"));
     }
     let playbook_lines = render_playbooks(explanation, args);
     let max_lines = if state.headline.health_level == HealthLevel::Outage && !args.all {

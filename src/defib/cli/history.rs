@@ -89,7 +89,7 @@ fn list_history(
     if !damaged.is_empty() {
         let journal = config.journal_dir.components().as_path().display();
         print_error(&format!(
-            "defib: skipped unreadable entries in the journal in {journal}; found {}",
+            "defib: skipped unreadable entries in the journal (directory {journal}); found {}",
             damaged.join(", ")
         ));
     }
@@ -178,7 +178,8 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
         let journal = config.journal_dir.components().as_path().display();
         print_error(&match page.unreadable_rows.count {
             0 => format!(
-                "defib: entry {seq} not found in the journal in {journal}; run `defib history` to list recent entries"
+                "defib: entry {seq} not found in the journal (directory {journal}); run `defib history` to list recent \
+                 entries"
             ),
             _ => format!(
                 "defib: entry {seq} of the journal in {journal} is corrupt; run `defib history` to list the other \

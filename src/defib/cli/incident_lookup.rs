@@ -88,8 +88,8 @@ impl IncidentSelector {
             journaled_incidents.iter().find(|incident| incident.had_outage).or(journaled_incidents.first())
         else {
             print_error(&format!(
-                "defib: no incidents found in the journal in {journal}{damage_note}; run `defib history` to list all \
-                 events"
+                "defib: no incidents found in the journal (directory {journal}){damage_note}; run `defib history` to \
+                 list all events"
             ));
             return Err(CliExit::StateUnknown);
         };
@@ -104,13 +104,12 @@ impl IncidentSelector {
             let others: Vec<IncidentListEntry> =
                 journaled_incidents.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
             if !others.is_empty() {
-                let kind = if newest.had_outage { "outage" } else { "incident" };
                 let id = &newest.id;
+                let shown =
+                    if newest.had_outage { format!("{id}, the latest outage") } else { format!("incident {id}") };
                 let cluster = &newest.cluster;
                 let others = label_list(&others);
-                print_error(&format!(
-                    "defib: showing {id}, the latest {kind} (cluster \"{cluster}\"). Other incidents: {others}"
-                ));
+                print_error(&format!("defib: showing {shown} (cluster \"{cluster}\"). Other incidents: {others}"));
             }
             return Ok(newest);
         };
@@ -121,7 +120,7 @@ impl IncidentSelector {
             [] => {
                 let others = format!("the most recent are {}", label_list(journaled_incidents));
                 Err(report_usage_error(&format!(
-                    "incident {requested} not found in the journal in {journal}; {others}{damage_note}"
+                    "incident {requested} not found in the journal (directory {journal}); {others}{damage_note}"
                 )))
             }
             ambiguous => {

@@ -82,8 +82,8 @@ pub(super) struct InitArgs {
     /// Talos control plane node to query instead of the talosconfig endpoints (can be repeated)
     #[arg(short, long = "endpoint", value_name = "ADDRESS")]
     endpoints: Vec<String>,
-    /// Path to a kubeconfig. On Talos, it must contain a client certificate, and defib uses the context that is named
-    /// after the Talos cluster (default: the current context)
+    /// Path to a kubeconfig. On Talos, it must contain a client certificate, and defib uses the context named after the
+    /// Talos cluster, or else the current context
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Output file, or `-` for stdout
@@ -163,11 +163,11 @@ pub(super) fn main(args: &InitArgs) -> CliExit {
 }
 
 fn init_without_talosconfig(args: &InitArgs) -> CliExit {
-    let no_talosconfig = "no talosconfig found (TALOSCONFIG is not set and ~/.talos/config does not exist)";
+    let searched = "TALOSCONFIG is not set and ~/.talos/config does not exist";
     if args.offline || !args.endpoints.is_empty() {
         return report_usage_error(&format!(
-            "{no_talosconfig}. Specify one with --talosconfig FILE. If you do not use Talos, omit --offline and \
-             --endpoint"
+            "no talosconfig found ({searched}). Specify one with --talosconfig FILE. If you do not use Talos, omit \
+             --offline and --endpoint"
         ));
     }
     let kubeconfig = KubeconfigArgs {
@@ -177,7 +177,7 @@ fn init_without_talosconfig(args: &InitArgs) -> CliExit {
     };
     if !args.no_talos && args.kubeconfig.is_none() && !kubeconfig.has_kubeconfig_file() {
         return report_usage_error(&format!(
-            "{no_talosconfig}, and no kubeconfig either. Specify one with --kubeconfig FILE or --talosconfig FILE"
+            "no kubeconfig or talosconfig found ({searched}). Pass --kubeconfig FILE or --talosconfig FILE"
         ));
     }
     from_kubeconfig::run(args, &kubeconfig).err().unwrap_or(CliExit::Success)

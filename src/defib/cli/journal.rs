@@ -41,8 +41,8 @@ pub(super) struct JournalArgs {
 enum JournalSubcommand {
     /// Print a cluster's pauses, rate limit usage and disabled repairs
     ///
-    /// First remove `arm` and `arm-unproven` from the cluster, or remove the cluster, and reload defib. This command is
-    /// read-only. The output is JSON and contains no credentials.
+    /// Before you export, remove the cluster's `arm` and `arm-unproven` keys (or its whole entry) from defib.yaml and
+    /// reload defib. This command is read-only. The output is JSON and contains no credentials.
     Export {
         /// Cluster name
         #[arg(long, value_name = "NAME")]

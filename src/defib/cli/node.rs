@@ -62,7 +62,7 @@ struct NodeSetupArgs {
     cluster: Option<String>,
     #[command(flatten)]
     login: AdminLoginArgs,
-    /// Print the shell script for the nodes instead of running it, for example for Ansible
+    /// Print the shell script instead of running it on the nodes (for tools such as Ansible)
     #[arg(long)]
     print: bool,
     /// Do not ask for confirmation

@@ -134,7 +134,8 @@ fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     // Printed as a YAML comment, so that the output is a valid playbook.
     let copy_note = match source.playbook.test_evidence {
         PlaybookTestEvidence::LabTested { .. } => {
-            ". A modified copy counts as untested. Add it to `arm-unproven` in defib.yaml instead of `arm`"
+            ". If you edit this playbook, defib treats it as untested, so move it from `arm` to `arm-unproven` in \
+             defib.yaml"
         }
         _ => "",
     };

@@ -39,6 +39,8 @@ use crate::{config_file_checks, engine_settings_from_config};
 const DEFAULT_DURATION_SECS: f64 = 10.0;
 /// At a higher speed, an outage may be over before anybody is notified.
 const MAX_NOTIFY_SPEED: f64 = 10.0;
+/// The speed that the header of a faster rehearsal suggests.
+const SUGGESTED_SLOW_SPEED: f64 = 10.0;
 /// The usual time from the last event to the end of a scenario.
 const SECS_AFTER_LAST_SCENARIO_EVENT: f64 = 60.0;
 /// The simulated cluster's configuration, next to its journal.
@@ -496,10 +498,13 @@ fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String>
         lines.extend(wrap_words(paragraph, 0, TERMINAL_COLUMNS));
         lines.push(String::new());
     }
-    lines.push("To watch it live, run this in a second terminal:".to_owned());
+    lines.push("To watch the simulation, run this in a second terminal:".to_owned());
     lines.push(format!("  defib --config {} top", shell_quote(&dir.config_path())));
-    lines.push("To slow it down and keep the journal:".to_owned());
-    lines.push(format!("  defib rehearse {name} --speed 10 --journal DIR\n"));
+    if rehearsal.speed_factor.is_none_or(|factor| factor > SUGGESTED_SLOW_SPEED) {
+        lines.push("To rerun more slowly and keep the journal:".to_owned());
+        lines.push(format!("  defib rehearse {name} --speed {SUGGESTED_SLOW_SPEED} --journal DIR"));
+    }
+    lines.push(String::new());
     lines.push(format!("Running in {mode} mode at {speed} (seed {seed})."));
     if mode == OperatingMode::Ask && rehearsal.speed_factor.is_some() {
         lines.push("The simulation slows to real time while defib waits for your approval.".to_owned());

@@ -13,7 +13,7 @@ use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::record::RunOutcome;
 use defib_engine::interface::settings::OperatingMode;
 use defib_journal::{JournalReader, RecordRow, heartbeat};
-use defib_presentation::api::{ClusterStateJson, MonitoredClusterInfo};
+use defib_presentation::api::{ClusterStateJson, HealthLevel, MonitoredClusterInfo};
 use defib_presentation::journal_replay::{ClusterHistory, JournalHistory, RecordSeqAndTime};
 use defib_presentation::report::{
     TERMINAL_COLUMNS, count_terminal_rows, journal_record_line, status_screen, wrap_words,
@@ -289,12 +289,7 @@ fn render_clusters(
     states.sort_by_key(|state| Reverse(state.headline.health_level.urgency_rank()));
     let room = TERMINAL_HEIGHT.saturating_sub(count_terminal_rows(&header) + count_terminal_rows(&footer));
     let render_cluster = |state: &ClusterStateJson| {
-        status_screen::render_status_screen(
-            state,
-            &recover::plan_display::render_daemon_notices(state),
-            command_prefix,
-            room,
-        )
+        status_screen::render_status_screen(state, &notices_not_in_activity_row(state), command_prefix, room)
     };
     let lines: Vec<String> = states.iter().flat_map(render_cluster).collect();
     let last_action = if count_terminal_rows(&lines) + last_action.len() <= room || states.len() > 1 {
@@ -303,6 +298,17 @@ fn render_clusters(
         Vec::new()
     };
     [header, lines, last_action, footer].concat()
+}
+
+/// Returns the daemon's notices, except those that would repeat the `defib` row.
+fn notices_not_in_activity_row(state: &ClusterStateJson) -> Vec<String> {
+    let mut unreported = state.clone();
+    // A healthy cluster has no such row, and during a run the row describes only the run.
+    if state.headline.health_level != HealthLevel::Healthy && state.active_run.is_none() {
+        unreported.repair_regression = None;
+        unreported.observe_only_reason.take_if(|reason| state.headline.current_activity_text.contains(reason.as_str()));
+    }
+    recover::plan_display::render_daemon_notices(&unreported)
 }
 
 /// `Last repair: restart-kubelet on cp1 succeeded (2026-02-17T00:11:55Z)`.
@@ -472,7 +478,7 @@ mod tests {
         let regression = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
         let ack = |node: &str| json!({"command": "ack", "playbook": "restart-kubelet", "node": node, "by": "ann"});
         let mut rows = vec![row(3, "start", json!({"mode": "act"})), row(2, "harm", regression)];
-        let shows_regression = |rows: &[RecordRow]| rendered(rows, Platform::Talos).contains("REPAIRS ARE SUSPENDED");
+        let shows_regression = |rows: &[RecordRow]| rendered(rows, Platform::Talos).contains("suspended repairs");
         assert!(
             shows_regression(&rows)
                 && rendered(&rows, Platform::Talos).contains("`defib ack --cluster prod --playbook restart-kubelet")
@@ -481,6 +487,21 @@ mod tests {
         assert!(shows_regression(&rows), "an ack for another node must not clear it");
         rows.insert(0, row(5, "command", ack("cp1")));
         assert!(!shows_regression(&rows));
+    }
+
+    #[test]
+    fn notices_do_not_repeat_the_activity_row() {
+        let regression = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
+        let history = JournalHistory::from_rows(&[row(1, "harm", regression)]);
+        let monitored = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
+        let mut state = journaled_states(&history, monitored).remove(0);
+        state.observe_only_reason = Some("cannot read the key".to_owned());
+        let notices = |state: &ClusterStateJson| notices_not_in_activity_row(state).join("\n");
+        assert!(notices(&state).contains("observing only") && !notices(&state).contains("SUSPENDED"));
+        state.headline.current_activity_text = "is only observing (cannot read the key).".to_owned();
+        assert!(!notices(&state).contains("observing only"));
+        state.headline.health_level = HealthLevel::Healthy;
+        assert!(notices(&state).contains("observing only") && notices(&state).contains("SUSPENDED"));
     }
 
     #[test]

@@ -22,9 +22,7 @@ const VERIFICATION_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) enum Refusal {
     #[error("no control plane component on {0} fails its health check")]
     NothingFails(String),
-    #[error(
-        "{0} has no last known good configuration. To keep one in future, run `defib node install --config-backup`"
-    )]
+    #[error("{0} has no last known good configuration. To enable backups, run `defib node install --config-backup`")]
     NoBackup(String),
     #[error("the configuration of {} has not changed", join_with_and(.0))]
     Unchanged(Vec<String>),
@@ -34,7 +32,7 @@ pub(crate) enum Refusal {
     FailedBeforeChange(String),
     #[error("{} first failed {} after the change, so the change may not be the cause", .0, HumanDuration(*.1))]
     FailedLongAfterChange(String, Duration),
-    #[error("the {0} program was replaced after the backup was saved, so the old configuration may not work with it")]
+    #[error("the {0} binary was replaced after the backup was saved, so the old configuration may not work with it")]
     ProgramUpgraded(String),
     #[error("defib never reverts a change of {0}, because stored data or other nodes may depend on it")]
     ProtectedSetting(String),

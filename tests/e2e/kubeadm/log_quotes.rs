@@ -281,8 +281,9 @@ fn inject_and_await_quote(cluster: &KubeadmCluster, fault: &Fault, earlier: &[&F
     };
     let mut passed = await_screen(cluster, fault.name, "status", QUOTE_TIMEOUT, has_quote);
     if adds_option {
-        for (command, wording) in [("status", "got the new option"), ("check", "has the option")] {
-            let expected = format!("{wording} {NEW_OPTION}");
+        for (command, expected) in
+            [("status", format!("had option {NEW_OPTION} added")), ("check", format!("has the option {NEW_OPTION}"))]
+        {
             let title = format!("{} ({expected})", fault.name);
             passed &= await_screen(cluster, &title, command, FURTHER_EXPECTATION_TIMEOUT, |screen| {
                 has_quote(screen) && join_words(screen.lines().take(SCREEN_LINES)).contains(&expected)

@@ -130,7 +130,7 @@ pub(super) fn learner_makes_no_progress(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp1, write_entries);
     let voters = cluster.run_on_node(Cp1, &etcdctl("member list | grep ', false$'"));
     cluster.with_new_daemon_during_fault(|daemon| {
-        await_status_containing(cluster, "this repair needs a confirmation");
+        await_status_containing(cluster, "this repair requires confirmation");
         assert!(daemon.journaled_actions().is_empty());
         let recover = || {
             let arguments = ["recover", "--playbook", "remove-stale-learner", "--node", "cp3", "--yes"];

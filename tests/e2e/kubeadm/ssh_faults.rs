@@ -99,7 +99,7 @@ pub(super) fn dropped_responses_block_restart(cluster: &KubeadmCluster) {
     let await_lease_blocker = |goal, is_expected| {
         cluster.await_report(cluster.defib_command(&["status"]), goal, |report| {
             find_finding(report, "apiserver-hung", "cp1").is_some()
-                && ["may be serving other clients", "However, kubelets still renew their leases"]
+                && ["may be serving other clients", "However, kubelets are still renewing their leases"]
                     .iter()
                     .all(|text| report.to_string().contains(text) == is_expected)
         });

@@ -104,7 +104,7 @@ pub(super) fn delay_apiserver_shutdown(cluster: &KubeadmCluster) {
 pub(super) fn old_apiserver_keeps_port(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     let old_pid = cluster.run_on_node(Cp3, "pgrep -x kube-apiserver");
     edit_manifest(cluster, Cp3, "kube-apiserver", "s/^  name: kube-apiserver/&-new/");
-    await_status_containing(cluster, "this repair needs a confirmation");
+    await_status_containing(cluster, "this repair requires confirmation");
     // The checks block while the new container runs, which is briefly after each restart.
     recover_once(cluster, daemon, "stop-old-apiserver", Cp3);
     assert_ne!(cluster.run_on_node(Cp3, "pgrep -x kube-apiserver"), old_pid);

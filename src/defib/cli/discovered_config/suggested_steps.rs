@@ -5,7 +5,8 @@
 /// The commands that need neither a configuration file nor a daemon.
 const STANDALONE_COMMANDS: [&str; 4] = ["check", "audit", "top", "init"];
 /// Replaces a step that renews or replaces defib's own credential.
-const CREDENTIAL_STEP: &str = "defib uses the credential in your kubeconfig. To give defib its own, run `defib init`.";
+const CREDENTIAL_STEP: &str =
+    "defib uses the credential in your kubeconfig. To create a dedicated one, run `defib init`.";
 
 /// Rewrites the steps, and removes those that cannot work. `kubectl_flags` selects the cluster in `kubectl`, and
 /// `init_command` replaces `init`.
@@ -88,7 +89,7 @@ mod tests {
             "Do not run `cp a. b` yet.",
             "Repair the member. `defib check` shows why it is unavailable.",
             "Run `kubectl --context prod get nodes`, or on the node `kubectl --kubeconfig admin.conf get nodes`.",
-            "defib uses the credential in your kubeconfig. To give defib its own, run `defib init --no-talos`.",
+            "defib uses the credential in your kubeconfig. To create a dedicated one, run `defib init --no-talos`.",
         ];
         assert_eq!(steps, expected);
     }

@@ -11,7 +11,7 @@ use crate::cli::admin_login_args::AdminLoginArgs;
 use crate::cli::playbook::report_playbook_not_found;
 use crate::cli::{CliExit, OutputFormat, parse_duration, report_usage_error, require_configured_node};
 
-const GUIDED_HEADING: &str = "Repairs through your own SSH login (require a terminal)";
+const GUIDED_HEADING: &str = "Repairs that use your SSH login (interactive only)";
 const PLAYBOOK_ONLY_ARGS: [&str; 8] =
     ["playbook", "node", "all", "yes", "until_healthy", "ignore_limits", "confirm", "output"];
 
@@ -75,12 +75,12 @@ pub(in crate::cli) struct RecoverArgs {
     /// Name of the target node, to confirm a reboot or --pass-limits without a prompt
     #[arg(long, value_name = "NODE")]
     pub(super) confirm: Option<String>,
-    /// Declare that this node has failed, if only one of the two required sources confirms it (requires a terminal;
-    /// can be repeated). With --restore-etcd, declare that it is powered off
+    /// Declare that this node has failed. Use this if a repair needs two independent sources to report the failure and
+    /// only one does (requires a terminal; can be repeated). With --restore-etcd, declare that the node is powered off
     #[arg(long = "declare-failed", value_name = "NODE", conflicts_with = "yes")]
     pub(super) declared_failed_nodes: Vec<String>,
-    /// How long to wait for safety checks to pass, and then for the cluster to recover. By default, defib waits 45s for
-    /// the checks (0s if the daemon is running) and 1m for recovery, or 6m per step of a repair through your SSH login
+    /// How long to wait for safety checks to pass (default: 45s, or 0s if the daemon is running) and for the cluster to
+    /// recover (default: 1m). Repairs that use your SSH login default to 6m per step
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
     /// Output format
@@ -90,14 +90,14 @@ pub(in crate::cli) struct RecoverArgs {
     /// snapshot and print the steps
     #[arg(long, group = "guided", help_heading = GUIDED_HEADING)]
     pub(super) restore_etcd: bool,
-    /// With --restore-etcd, restore this snapshot instead
+    /// With --restore-etcd, restore this snapshot instead of a member's data
     #[arg(long, value_name = "FILE", help_heading = GUIDED_HEADING)]
     pub(super) snapshot: Option<PathBuf>,
     /// Replace an etcd member whose data is damaged or lost (kubeadm)
     #[arg(long, value_name = "NODE", group = "guided", help_heading = GUIDED_HEADING)]
     #[arg(conflicts_with_all = ["declared_failed_nodes", "skip_trigger_wait"])]
     pub(super) replace_etcd_member: Option<String>,
-    /// Reissue API server and etcd certificates that have wrong names, and expired kubelet certificates (kubeadm)
+    /// Reissue expired kubelet certificates, and API server and etcd certificates with incorrect SANs (kubeadm)
     #[arg(long, group = "guided", help_heading = GUIDED_HEADING)]
     #[arg(conflicts_with_all = ["declared_failed_nodes", "skip_trigger_wait"])]
     pub(super) reissue_certificates: bool,

@@ -101,7 +101,7 @@ pub(crate) const SIMULATION_ONLY_PLAYBOOK_WARNING: &str =
 pub(crate) fn describe_risk_level(name: &str) -> &str {
     match ActionRiskLevel::from_name(name) {
         Some(ActionRiskLevel::ReadOnly) => "none (read-only)",
-        Some(ActionRiskLevel::AffectsOneService) => "affects a service (on k3s and RKE2, possibly etcd too)",
+        Some(ActionRiskLevel::AffectsOneService) => "low (affects one service; on k3s and RKE2, possibly etcd too)",
         Some(ActionRiskLevel::ModifiesEtcdData) => "moderate (etcd may pause briefly)",
         Some(ActionRiskLevel::InterruptsMachine) => "high (affects the whole node)",
         Some(ActionRiskLevel::ErasesMachine) => "destructive (erases the node's data)",

@@ -63,7 +63,7 @@ impl Symptoms<'_> {
         let members_cannot_connect = self.scope_of("etcd-quorum-lost").is_some() && !self.is_majority_missing;
         let is_kubelet_affected =
             self.scope_of("kubelet-certificate-expiring").is_some() && self.scope_of("kubelet-down").is_some();
-        let condition = "a certificate has wrong names, or a kubelet's certificate has expired";
+        let condition = "a certificate has incorrect SANs, or a kubelet certificate has expired";
         (self.is_on(&[Platform::Kubeadm])
             && (self.has_certificate_error || members_cannot_connect || is_kubelet_affected))
             .then(|| (condition, "--reissue-certificates".to_owned()))

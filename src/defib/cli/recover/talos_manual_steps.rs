@@ -27,7 +27,7 @@ pub(super) async fn run(args: &RecoverArgs, cluster: &ClusterConfig, state: &Clu
 
 async fn prepare_restore(args: &RecoverArgs, cluster: &ClusterConfig, state: &ClusterStateJson) {
     let Some(plan) = &state.etcd_restore_plan else {
-        print_wrapped_text("Do not restore etcd. defib has not found that a majority of its members is missing.");
+        print_wrapped_text("Do not restore etcd. defib has not confirmed that a majority of the members are down.");
         return;
     };
     let mut files = plan.copies.iter().map(|copy| etcd_backup_file(&copy.node));
@@ -70,11 +70,11 @@ fn print_revert_steps(node: &NodeConfig, headline: &ClusterHeadline) {
          use. If Omni or Cluster API manages the node, revert the change there.",
     );
     let address = node.address;
-    print_wrapped_text("To try your earlier machine configuration for ten minutes, and then to keep it:");
+    print_wrapped_text("Try your previous machine configuration for ten minutes. If it works, make it permanent:");
     print_line(&format!(
         "    talosctl -n {address} -e {address} apply-config --mode=try --timeout=10m -f controlplane.yaml"
     ));
     print_line(&format!("    talosctl -n {address} -e {address} apply-config --mode=no-reboot -f controlplane.yaml"));
-    print_wrapped_text("To undo a Talos upgrade, with a reboot, if etcd has quorum without this node:");
+    print_wrapped_text("If etcd has quorum without this node, you can undo a Talos upgrade (this reboots the node):");
     print_line(&format!("    talosctl -n {address} -e {address} rollback"));
 }

@@ -41,6 +41,9 @@ pub(super) struct RehearsalVerdict {
     /// The playbooks that ran, with their nodes, by run.
     #[serde(skip)]
     playbook_by_run: BTreeMap<String, String>,
+    /// When the current step of each run began.
+    #[serde(skip)]
+    step_start_ms_by_run: BTreeMap<String, u64>,
     /// The nodes on which each finding was open.
     #[serde(skip)]
     nodes_by_finding: BTreeMap<String, BTreeSet<String>>,
@@ -74,6 +77,8 @@ pub(super) struct RehearsalVerdict {
     vip_bypass_count: u32,
     #[serde(rename = "lost")]
     api_failed: bool,
+    #[serde(skip)]
+    outage_count: usize,
     /// How long after `recovery_start_event` the API recovered permanently.
     #[serde(rename = "restored_ms")]
     api_recovery_ms: Option<u64>,
@@ -124,6 +129,9 @@ struct RehearsalAction {
     playbook: String,
     action: String,
     outcome: String,
+    #[serde(skip)]
+    started_ms: u64,
+    /// When the action finished.
     #[serde(rename = "after_ms")]
     since_first_fault_ms: u64,
 }
@@ -161,6 +169,7 @@ impl RehearsalVerdict {
             time_to_failure_detection_ms: None,
             root_causes: Vec::new(),
             playbook_by_run: BTreeMap::new(),
+            step_start_ms_by_run: BTreeMap::new(),
             nodes_by_finding: BTreeMap::new(),
             raised_findings: Vec::new(),
             first_monitoring_gap: result.first_monitoring_gap.clone(),
@@ -173,6 +182,7 @@ impl RehearsalVerdict {
             time_to_vip_bypass_ms: None,
             vip_bypass_count: 0,
             api_failed: !downtime.is_zero(),
+            outage_count: outage_durations(&result.api_availability_changes, result.duration).count(),
             api_recovery_ms: recovery.map(to_millis),
             recovery_without_defib_ms: baseline_recovery.map(to_millis),
             recovery_speedup: match (recovery, baseline_recovery) {
@@ -242,15 +252,18 @@ impl RehearsalVerdict {
                     self.simulation_only_playbooks.insert(playbook.clone());
                 }
                 self.playbook_by_run.insert(run_start.run_id.clone(), playbook);
+                self.step_start_ms_by_run.insert(run_start.run_id.clone(), since_first_fault_ms);
             }
             RecordBody::RunScheduled(_) => self.was_run_announced = true,
             RecordBody::StepOutcome(step_outcome) if !step_outcome.is_log_collection_step() => {
                 let StepOutcomeBody { run_id: run, action, outcome_name: outcome, .. } = step_outcome;
                 let playbook = self.playbook_by_run.get(run).unwrap_or(action).clone();
+                let started_ms = self.step_start_ms_by_run.insert(run.clone(), since_first_fault_ms);
                 self.actions.push(RehearsalAction {
                     playbook,
                     action: action.clone(),
                     outcome: outcome.clone(),
+                    started_ms: started_ms.unwrap_or(since_first_fault_ms),
                     since_first_fault_ms,
                 });
             }
@@ -273,28 +286,25 @@ impl RehearsalVerdict {
     /// Renders the closing summary. `command_prefix` is the prefix for suggested commands.
     pub(super) fn render(&self, command_prefix: &str) -> Vec<String> {
         let mut rows: Vec<(&str, String)> = vec![("root cause", self.describe_cause())];
-        let describe_action =
-            |RehearsalAction { playbook, outcome, since_first_fault_ms: after_ms, .. }: &RehearsalAction| {
-                let is_unproven = self.simulation_only_playbooks.contains(playbook);
-                let unproven = if is_unproven { "; this playbook is tested only in simulation" } else { "" };
-                let outcome = match outcome.as_str() {
-                    "done" => String::new(),
-                    "unknown" => " (result unknown)".to_owned(),
-                    other => format!(" ({other})"),
-                };
-                format!("ran {playbook} at {}{outcome}{unproven}", format_seconds(*after_ms))
+        let describe_action = |RehearsalAction { playbook, outcome, started_ms, .. }: &RehearsalAction| {
+            let is_unproven = self.simulation_only_playbooks.contains(playbook);
+            let unproven = if is_unproven { "; this playbook has been tested only in simulation" } else { "" };
+            let outcome = match outcome.as_str() {
+                "done" => String::new(),
+                "unknown" => " (result unknown)".to_owned(),
+                other => format!(" ({other})"),
             };
+            format!("ran {playbook} at {}{outcome}{unproven}", format_seconds(*started_ms))
+        };
         rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
         if let Some(after_ms) = self.time_to_vip_bypass_ms {
             let after = format_seconds(after_ms);
-            let text = format!("detected at {after} that the API was reachable directly, but not through the VIP");
-            rows.push(("defib", text));
+            rows.push(("defib", format!("bypassed the VIP at {after} and connected directly to an API server")));
         }
         if self.actions.is_empty() && self.time_to_vip_bypass_ms.is_none() {
-            let reason = match (self.mode.as_str(), self.api_failed, self.api_recovery_ms) {
-                ("observe", ..) => "took no action in observe mode",
-                ("ask", ..) if self.was_run_announced => "took no action because the repair was not approved",
-                (_, true, Some(_)) => "took no action because the API recovered before a playbook could run",
+            let reason = match self.mode.as_str() {
+                "observe" => "took no action in observe mode",
+                "ask" if self.was_run_announced => "took no action because the repair was not approved",
                 _ => "took no action",
             };
             rows.push(("defib", reason.to_owned()));
@@ -302,7 +312,7 @@ impl RehearsalVerdict {
         rows.extend(self.availability_rows());
         if let Some(headline) = &self.final_state {
             rows.push((
-                "status",
+                "end state",
                 format!("{}: {}", headline.health_level.display_name().to_uppercase(), headline.state_description),
             ));
             if headline.health_level != HealthLevel::Healthy {
@@ -325,12 +335,12 @@ impl RehearsalVerdict {
             lines.extend(wrap_words(&format!("  {label:<12}{text}"), 14, TERMINAL_COLUMNS));
         }
         lines.push(String::new());
-        lines.extend(wrap_words(&format!("SIMULATION  {}", self.summary()), 12, TERMINAL_COLUMNS));
+        lines.extend(wrap_words(&format!("SIMULATION  {}.", self.summary()), 12, TERMINAL_COLUMNS));
         lines
     }
 
     /// Prefers a root cause that the scenario expects, unless that is only the outage itself. Otherwise returns the
-    /// underlying cause of the first root cause, or else the first one.
+    /// underlying cause of the first root cause, or else the first one in the lowest layer, as the timeline does.
     fn main_root_cause(&self) -> Option<&RehearsalRootCause> {
         let is_expected = |root: &&RehearsalRootCause| {
             let is_outage =
@@ -340,7 +350,10 @@ impl RehearsalVerdict {
         let first = self.root_causes.first();
         let underlies_first =
             |root: &&RehearsalRootCause| first.is_some_and(|first| is_underlying_cause(&root.finding, &first.finding));
-        self.root_causes.iter().find(is_expected).or_else(|| self.root_causes.iter().find(underlies_first)).or(first)
+        let layer =
+            |root: &&RehearsalRootCause| defib_engine::diagnosis::find_rule(&root.finding).map(|rule| rule.layer());
+        let roots = || self.root_causes.iter();
+        roots().find(is_expected).or_else(|| roots().find(underlies_first)).or_else(|| roots().min_by_key(layer))
     }
 
     fn describe_cause(&self) -> String {
@@ -351,10 +364,9 @@ impl RehearsalVerdict {
             .find(|name| self.expected_findings.contains(&name.as_str()))
             .or(self.raised_findings.first());
         let Some(finding) = self.main_root_cause().map(|root| &root.finding).or(fallback) else {
-            return match (&self.first_monitoring_gap, self.api_failed) {
-                (Some(gap), _) => format!("none found; {gap}"),
-                (None, false) => "none found; defib detected no problem and the API stayed up".to_owned(),
-                (None, true) => "none found; defib detected no problem".to_owned(),
+            return match &self.first_monitoring_gap {
+                Some(gap) => format!("none found; {gap}"),
+                None => "defib detected no problem".to_owned(),
             };
         };
         let nodes: Vec<&str> = match self.nodes_by_finding.get(finding) {
@@ -383,20 +395,24 @@ impl RehearsalVerdict {
                 // The time since the first fault would read as downtime that the fault caused.
                 Some(_) if stayed_up_without_defib => "went down and recovered".to_owned(),
                 Some(0) => format!("recovered immediately after {since}"),
+                // "Recovered" would read as one outage of this length.
+                Some(ms) if self.outage_count > 1 && self.downtime_ms < ms => {
+                    format!("last outage ended {} after {since}", format_seconds(ms))
+                }
                 Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
             let without_defib = match (self.recovery_without_defib_ms.map(format_seconds), self.recovery_speedup) {
-                (None, _) if stayed_up_without_defib => "in a run without defib, the API stayed up".to_owned(),
-                (None, _) => "in a run without defib, the API did not recover".to_owned(),
+                (None, _) if stayed_up_without_defib => "; in a run without defib, the API stayed up".to_owned(),
+                (None, _) => "; in a run without defib, the API did not recover".to_owned(),
                 (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_SPEEDUP => {
-                    format!("in a run without defib, recovery took {baseline} ({ratio:.1} times as long)")
+                    format!("; in a run without defib, recovery took {baseline} ({ratio:.1} times as long)")
                 }
                 (Some(baseline), _) if self.api_recovery_ms.map(format_seconds).as_ref() == Some(&baseline) => {
-                    "in a run without defib, recovery took just as long".to_owned()
+                    " (same as without defib)".to_owned()
                 }
-                (Some(baseline), _) => format!("in a run without defib, recovery took {baseline}"),
+                (Some(baseline), _) => format!("; in a run without defib, recovery took {baseline}"),
             };
-            rows.push(("API", format!("{with_defib}; {without_defib}")));
+            rows.push(("API", format!("{with_defib}{without_defib}")));
         }
         // For a single outage measured from its start, the total downtime equals the recovery time.
         if (self.api_recovery_ms, self.recovery_without_defib_ms)
@@ -421,11 +437,7 @@ impl RehearsalVerdict {
             (_, true, _) if !self.api_failed => "The API stayed up".to_owned(),
             (_, true, _) => {
                 let activity = match self.actions.len() {
-                    0 if self.time_to_vip_bypass_ms.is_some() => {
-                        ". While the VIP was down, defib detected that the API was still reachable directly".to_owned()
-                    }
-                    0 if self.mode == "observe" => "; defib only reported what it would do".to_owned(),
-                    0 => "; defib took no action".to_owned(),
+                    0 => "; defib made no repairs".to_owned(),
                     actions => format!("; defib took {}", pluralize(actions, "action")),
                 };
                 let is_healthy = |headline: &ClusterHeadline| {
@@ -561,6 +573,28 @@ mod tests {
         };
         assert_eq!(api_row(Vec::new()), "went down and recovered; in a run without defib, the API stayed up");
         assert!(api_row(vec![(SECOND, false)]).ends_with("in a run without defib, the API did not recover"));
+    }
+
+    #[test]
+    fn several_short_outages_do_not_read_as_one_long_outage() {
+        let scenario = scenario::find_scenario("upgrade").unwrap();
+        let changes = [(0, false), (15, true), (120, false), (122, true)];
+        let result = rehearsal_result(RehearsalEndReason::Recovered, &changes, Vec::new());
+        let baseline = (result.api_availability_changes.clone(), result.duration);
+        let rows = RehearsalVerdict::new(&scenario, OperatingMode::Act, &result, &baseline).availability_rows();
+        assert_eq!(rows[0].1, "last outage ended 122.0 s after the first fault (same as without defib)");
+    }
+
+    #[test]
+    fn root_cause_is_the_one_in_the_lowest_layer() {
+        let scenario = scenario::find_scenario("overcommit").unwrap();
+        let root = |after_s, finding: &str| {
+            record(after_s, "incident", json!({"root": finding, "root_scope": "cp1", "state": "open"}))
+        };
+        let records = vec![root(10, "etcd-slow-disk"), root(17, "host-starved"), root(30, "apiserver-down")];
+        let result = rehearsal_result(RehearsalEndReason::Recovered, &[], records);
+        let verdict = RehearsalVerdict::new(&scenario, OperatingMode::Act, &result, &(Vec::new(), SECOND));
+        assert_eq!(verdict.main_root_cause().unwrap().finding, "host-starved");
     }
 
     #[test]

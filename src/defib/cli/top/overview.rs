@@ -167,7 +167,7 @@ impl ClusterRenderer<'_> {
         }
         lines.extend(other_problems.iter().flat_map(|text| self.labeled_text("also", text)));
         lines.extend(log_quotes.iter().flat_map(|text| self.labeled_text("log", text)));
-        lines.extend(differences.iter().flat_map(|text| self.labeled_text("differs", text)));
+        lines.extend(differences.iter().flat_map(|text| self.labeled_text("context", text)));
         let recent_changes = self.cluster_state.headline.recent_changes_unless_shown();
         lines.extend(recent_changes.iter().flat_map(|text| self.labeled_text("change", text)));
         if *health_level != HealthLevel::Healthy {

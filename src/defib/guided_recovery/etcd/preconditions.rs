@@ -30,7 +30,8 @@ pub(crate) enum Refusal {
     #[error("etcd on {0} has quorum. To repair a single member, use --replace-etcd-member")]
     HasQuorum(String),
     #[error(
-        "etcd is running on {}, which is enough for quorum. Wait for it to start, or check its certificates and network",
+        "etcd is running on {}, which is enough for quorum. Wait for etcd to become ready, or check its \
+         certificates and network",
         join_with_and(.0)
     )]
     MajorityRunning(Vec<String>),
@@ -65,7 +66,7 @@ pub(crate) enum Refusal {
     OtherMembersDisagree,
     #[error("{0} is outside the running etcd cluster, but has a higher revision and may hold the only good data")]
     NewerDataOutside(String),
-    #[error("defib found no proof that the etcd data on {0} is damaged or lost; check etcd's log there")]
+    #[error("defib found no proof that the etcd data on {0} is damaged or lost; check the etcd logs on that node")]
     NoProofOfDamage(String),
 }
 

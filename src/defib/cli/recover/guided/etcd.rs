@@ -19,7 +19,9 @@ pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>) -> Result<Cli
     let store = PlanStore::open(state_dir.join("defib/etcd-recovery").join(&access.cluster.name))?;
     let exit = recover(args, access, &store).unwrap_or_else(|error| report_error(&error));
     if store.unfinished_plan_file().exists() {
-        print_error("defib: the recovery is unfinished. Rerun its command to resume it, or see docs/etcd-recovery.md");
+        print_error(
+            "defib: the recovery is unfinished. Rerun the same command to resume, or see docs/etcd-recovery.md",
+        );
     } else {
         access.remove_temporary_files(&args.declared_failed_nodes);
     }

@@ -135,7 +135,7 @@ pub(super) fn describe_step(plan: &RecoveryPlan, step: &RecoveryStep, store: &Pl
 pub(super) fn result_lines(plan: &RecoveryPlan) -> Vec<String> {
     let mut lines = vec![
         format!("✓ etcd is healthy on {}, and the Kubernetes API accepts writes.", join_names(plan.all_nodes())),
-        format!("When you have checked your objects, delete {} on the changed nodes.", old_data_dirs(plan)),
+        format!("After you have checked your Kubernetes objects, delete {} on the changed nodes.", old_data_dirs(plan)),
     ];
     if let Procedure::Restore(data) = &plan.procedure {
         lines.extend(data.powered_off_nodes.iter().map(|node| {
