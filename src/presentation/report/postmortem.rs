@@ -476,7 +476,7 @@ impl<'a> PostmortemBuilder<'a> {
             _ => headline.cause_description,
         });
         let mut cause = cause.unwrap_or_else(|| super::cause_text(&root.finding, self.root_cause_title(root)));
-        if self.began_during_own_reboot(root) {
+        if self.reboot_at_onset(root).is_some() {
             cause = format!("{}. defib was rebooting {} at the time", cause.trim_end_matches('.'), root.scope);
         }
         cited_statement(capitalize_plain_word(cause), self.row_seqs_that_raised_finding(&root.finding))

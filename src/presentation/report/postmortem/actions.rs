@@ -29,6 +29,16 @@ pub(super) struct IncidentRun<'a> {
     is_mutating: bool,
 }
 
+/// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
+pub(super) fn run_succeeded(run: &RunHistory) -> Option<bool> {
+    let (_, result) = run.end_record.as_ref()?;
+    match result.outcome()? {
+        RunOutcome::Interrupted => None,
+        RunOutcome::Recovered | RunOutcome::PartiallyRecovered => Some(true),
+        _ => Some(false),
+    }
+}
+
 impl IncidentRun<'_> {
     pub(super) fn playbook(&self) -> &str {
         &self.history.start().playbook
@@ -38,14 +48,8 @@ impl IncidentRun<'_> {
         &self.history.start().node
     }
 
-    /// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
     fn succeeded(&self) -> Option<bool> {
-        let (_, result) = self.history.end_record.as_ref()?;
-        match result.outcome()? {
-            RunOutcome::Interrupted => None,
-            RunOutcome::Recovered | RunOutcome::PartiallyRecovered => Some(true),
-            _ => Some(false),
-        }
+        run_succeeded(self.history)
     }
 
     /// Returns the sequence numbers of the journal rows that started and ended the run.

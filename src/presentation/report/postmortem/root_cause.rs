@@ -6,6 +6,7 @@ use defib_engine::finding::{FindingKey, StackLayer};
 use defib_journal::restore;
 
 use super::PostmortemBuilder;
+use super::actions::run_succeeded;
 use crate::api::{FindingKeyJson, HealthLevel};
 use crate::journal_replay::{self, JournalHistory, RunHistory};
 use crate::report::is_underlying_cause;
@@ -32,8 +33,8 @@ impl PostmortemBuilder<'_> {
             return Some(latest.key);
         }
         // An incident that consists only of defib's reboot has no other root cause.
-        if roots.iter().any(|root| !self.began_during_own_reboot(&root.key)) {
-            roots.retain(|root| !self.began_during_own_reboot(&root.key));
+        if roots.iter().any(|root| !self.is_expected_during_reboot(&root.key)) {
+            roots.retain(|root| !self.is_expected_during_reboot(&root.key));
         }
         // When the cause is gone, the remaining findings have another root, which may last longer at a lower level.
         let longest = roots.iter().max_by_key(|root| (root.level, root.lasted_ms))?;
@@ -86,7 +87,7 @@ impl PostmortemBuilder<'_> {
             let is_restart = rule.failure_mode.stops_dependents() && began_later && was_brief;
             let is_deeper = rule.layer() < effect_layer && rule.layer() != StackLayer::Defib;
             let key = roots.iter().find(|root| root.key.finding == key.rule_name)?.key.clone();
-            (is_deeper && !is_restart && !self.began_during_own_reboot(&key)).then_some((rule.layer(), key))
+            (is_deeper && !is_restart && !self.is_expected_during_reboot(&key)).then_some((rule.layer(), key))
         });
         causes.min_by_key(|(layer, _)| *layer).map(|(_, key)| key)
     }
@@ -107,14 +108,19 @@ impl PostmortemBuilder<'_> {
         reached.split_off(1)
     }
 
-    /// Whether the finding was raised while defib was rebooting or resetting its node.
-    pub(super) fn began_during_own_reboot(&self, finding: &FindingKeyJson) -> bool {
-        let Some(key) = restore::parse_finding_key(&finding.finding, &finding.scope) else { return false };
+    /// Whether the finding began during defib's reboot of its node. A reboot that failed may be the root cause.
+    fn is_expected_during_reboot(&self, finding: &FindingKeyJson) -> bool {
+        self.reboot_at_onset(finding).is_some_and(|run| run_succeeded(run) != Some(false))
+    }
+
+    /// Returns the run in which defib was rebooting or resetting the finding's node when the finding was raised.
+    pub(super) fn reboot_at_onset(&self, finding: &FindingKeyJson) -> Option<&RunHistory> {
+        let key = restore::parse_finding_key(&finding.finding, &finding.scope)?;
         // `status` names a finding seconds before the incident's row does.
         let open = self.history.open_findings();
-        let Some(raised) = self.findings.get(&key).or_else(|| open.get(&key)) else { return false };
+        let raised = self.findings.get(&key).or_else(|| open.get(&key))?;
         let mut reboots = self.history.runs.iter().filter(|run| run.start().node == finding.scope && is_reboot(run));
-        reboots.any(|run| {
+        reboots.find(|run| {
             let from_ms = run.start_position().at_ms;
             let until_ms = run.end_record.as_ref().map_or(from_ms + MAX_REBOOT_MS, |(end, _)| end.at_ms);
             (from_ms..=until_ms).contains(&raised.raised_at_ms)

@@ -179,10 +179,11 @@ fn residual_finding_is_not_the_root_cause() {
 }
 
 /// The API server on cp1 is down from 100 s to 1000 s. `cause` on cp1 is the root cause for part of that time.
-fn root_cause_with_interim_cause(cause: &str, (from_s, until_s): (i64, i64), action: Option<&str>) -> String {
+/// `run` is the action and the outcome of a run that spans that part.
+fn root_cause_with_interim_cause(cause: &str, (from_s, until_s): (i64, i64), run: Option<(&str, &str)>) -> String {
     let down = ("apiserver-down", "cp1");
     let mut rows = vec![finding_row(1, 100, "apiserver-down", "cp1", "raised"), incident_row(2, 101, &[down])];
-    if let Some(action) = action {
+    if let Some((action, _)) = run {
         let start = json!({"run": "R-1", "incident": "I-1", "playbook": "p", "node": "cp1"});
         rows.push(row(3, from_s - 2, "decision", start));
         rows.push(row(4, from_s - 1, "outcome", json!({"run": "R-1", "action": action, "outcome": "done"})));
@@ -192,9 +193,9 @@ fn root_cause_with_interim_cause(cause: &str, (from_s, until_s): (i64, i64), act
         incident_row(6, from_s, &[(cause, "cp1"), down]),
         finding_row(7, until_s, cause, "cp1", "cleared"),
         incident_row(8, until_s, &[down]),
-        finding_row(9, 1_000, "apiserver-down", "cp1", "cleared"),
-        incident_row(10, 1_000, &[]),
     ]);
+    rows.extend(run.map(|(_, outcome)| row(9, until_s + 1, "run", json!({"run": "R-1", "state": outcome}))));
+    rows.extend([finding_row(10, 1_000, "apiserver-down", "cp1", "cleared"), incident_row(11, 1_000, &[])]);
     postmortem_from_rows(&rows, &[]).unwrap().root_cause.unwrap().finding
 }
 
@@ -205,10 +206,13 @@ fn deeper_cause_replaces_a_longer_lasting_effect() {
 }
 
 #[test]
-fn reboot_during_the_incident_is_not_the_root_cause() {
+fn reboot_during_the_incident_is_the_root_cause_only_if_it_failed() {
     assert_eq!(root_cause_with_interim_cause("machine-unreachable", (900, 960), None), "apiserver-down");
     for action in ["reboot-node default on cp1", "reset-vm on cp1"] {
-        assert_eq!(root_cause_with_interim_cause("machine-unreachable", (200, 990), Some(action)), "apiserver-down");
+        let root_cause =
+            |outcome| root_cause_with_interim_cause("machine-unreachable", (200, 990), Some((action, outcome)));
+        assert_eq!(root_cause("recovered"), "apiserver-down");
+        assert_eq!(root_cause("failed"), "machine-unreachable");
     }
 }
 
