@@ -280,7 +280,7 @@ groups:
           description: |-
             On Talos:
             If the Proxmox host is under high load, throttle the noisiest neighbor VM: `qm set VMID --cpulimit CORES`. Then wait a minute.
-            If NODE stays frozen, reset its VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
+            If NODE stays frozen, press its reset button or reset the VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
             If NODE freezes again, check its storage.
             On kubeadm:
             Power-cycle NODE from its hypervisor or console.
@@ -515,7 +515,7 @@ groups:
             On kubeadm:
             On NODE, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.
             Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            If the kubelet is running, check the node conditions: `kubectl describe node NODE`. For x509 or Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and MTU to the API server.
+            If the kubelet and containerd are running, check the node conditions: `kubectl describe node NODE`. For x509 or Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and MTU to the API server.
           runbook_url: http://127.0.0.1:9870/findings#node-not-ready
 
       - alert: ControlPlaneHaproxyDown

@@ -210,25 +210,7 @@ fn check_cluster_settled(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage {
     let NodeService { id, state_name, .. } = service;
     let id = id.trim_end_matches(".service");
-    match service.state {
-        ServiceState::Stopping => {
-            reason!(
-                "the {service} service on {node} is still in the {state} state",
-                service = id,
-                node,
-                state = state_name
-            )
-        }
-        _ if state_name.eq_ignore_ascii_case("starting") => {
-            reason!("the {service} service on {node} is still {state}", service = id, node, state = "starting")
-        }
-        _ => reason!(
-            "the {service} service on {node} is still starting ({state})",
-            service = id,
-            node,
-            state = state_name
-        ),
-    }
+    reason!("the {service} service on {node} is still in the {state} state", service = id, node, state = state_name)
 }
 
 /// Checks that neither the boot stage nor Cluster API indicates maintenance on a node.

@@ -86,8 +86,8 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
             let reason = reason!("{host} does not report who stopped {node}'s VM", host, node);
             return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));
         }
-        (Some(VmStopInitiator::User(_)), _) if ctx.view.observations.nodes_with_destroyed_vm.contains(node) => {
-            return block(reason!("{node}'s VM on {host} was destroyed", node, host));
+        (Some(VmStopInitiator::User(who)), _) if ctx.view.observations.nodes_with_destroyed_vm.contains(node) => {
+            return block(reason!("{who} stopped {node}'s VM on {host}, and its deletion has begun", who, node, host));
         }
         (Some(VmStopInitiator::User(user)), _) => {
             return block(reason!(

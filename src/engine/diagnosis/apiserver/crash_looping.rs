@@ -73,11 +73,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     if lookup.has_target_process_responded() {
         return RuleVerdict::ConditionAbsent;
     }
-    let Some(failure) = lookup.failure() else {
+    if lookup.failure().is_none_or(|failure| !failure.proves_machine_up()) {
         return RuleVerdict::Unknown(reason!("defib cannot reach this node's API server").into());
-    };
-    if !failure.proves_machine_up() {
-        return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver));
     }
     let window = view.threshold_duration(&START_COUNT_WINDOW);
     let start_count =

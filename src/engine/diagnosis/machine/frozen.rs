@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "If {own-host} is under high load, throttle the noisiest neighbor VM: `qm set {neighbour} --cpulimit \
          {cores}`. Then wait a minute.",
-        "If {node} stays frozen, reset its VM on {own-host}: `qm reset {vm}`. Do not use \
+        "If {node} stays frozen, press its reset button or reset the VM on {own-host}: `qm reset {vm}`. Do not use \
          `talosctl reset`, which erases the node.",
         "If {node} freezes again, check its storage.",
     ],

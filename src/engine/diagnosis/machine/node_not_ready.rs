@@ -34,9 +34,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps_override: &[
         "On {node}, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.",
         "Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
-        "If the kubelet is running, check the node conditions: `kubectl describe node {node}`. For x509 or \
-         Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and MTU to \
-         the API server.",
+        "If the kubelet and containerd are running, check the node conditions: `kubectl describe node {node}`. For \
+         x509 or Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and \
+         MTU to the API server.",
     ],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
