@@ -13,6 +13,7 @@
 #   pictures tools for the pictures in the documentation
 #
 # All but `build` install Debian or Ubuntu packages, as root or with sudo. If neither works, the script lists them.
+# It never removes a package.
 set -euo pipefail
 
 purpose=${1:-lab}
@@ -73,6 +74,8 @@ esac
 
 missing=()
 for package in "${packages[@]}"; do
+  # Docker's containerd.io has both programs, and conflicts with the packages of these names.
+  if [[ $package =~ ^(containerd|runc)$ ]] && command -v "$package" > /dev/null; then continue; fi
   [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2> /dev/null || true)" = installed ] || missing+=("$package")
 done
 if [ "$purpose" = judges ] || [ "$purpose" = pictures ]; then
@@ -100,7 +103,8 @@ for index in "${!missing[@]}"; do
   [ "${missing[index]}" != chromium-headless-shell ] || [ -n "$(apt-cache policy chromium-headless-shell)" ] || unset 'missing[index]'
 done
 # The system-wide services are not needed, because the lab runs one containerd per node.
-"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" > /dev/null
+"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --no-remove \
+  "${missing[@]}" > /dev/null || fail "cannot install the packages. To see why, run as root: apt-get install ${missing[*]}"
 # The tests start their own Prometheus, Alertmanager, blackbox_exporter and HAProxy.
 for service in prometheus prometheus-alertmanager prometheus-blackbox-exporter haproxy; do
   if [[ " ${missing[*]} " = *" $service "* ]] && [ -d /run/systemd/system ]; then

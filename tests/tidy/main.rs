@@ -18,6 +18,7 @@ mod reference_pages;
 mod rust_tokenizer;
 mod scenario_coverage;
 mod serialized_key_stability;
+mod setup_script;
 
 use std::path::{Path, PathBuf};
 
