@@ -58,7 +58,9 @@ expect() { grep -qF -- "$1" "$work/output" || { echo "missing from the output: $
 
 if [ ! -d "$rootfs" ]; then
   step "bootstrapping $PRETTY_NAME in $rootfs (first run only)"
-  mirror=$(apt-get indextargets --format '$(REPO_URI)' "Created-By: Packages" "Codename: $VERSION_CODENAME" | sort | head -n 1)
+  # Third-party repositories use the distribution's codename too, so also select by origin.
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' "Created-By: Packages" "Origin: ${ID^}" \
+    "Codename: $VERSION_CODENAME" | sort | head -n 1)
   # debootstrap cannot read apt's mirror lists (mirror+file:), but has a default mirror.
   [[ $mirror != mirror* ]] || mirror=
   mkdir -p "$(dirname "$rootfs")"
