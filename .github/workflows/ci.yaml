@@ -16,7 +16,8 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    # The runner has no caches, so it also builds the dependencies and the lab's programs.
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
         with:
