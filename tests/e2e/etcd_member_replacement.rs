@@ -114,7 +114,7 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
     });
     let recover = |config: &TestConfig, extra_args: &str| {
         let line = format!(
-            "recover --playbook replace-corrupt-member --node cp3 --waive-for --wait 6m --output json{extra_args}"
+            "recover --playbook replace-corrupt-member --node cp3 --skip-wait --wait 6m --output json{extra_args}"
         );
         let output = e2e.run_defib(config, &line.split(' ').collect::<Vec<_>>());
         let stderr = String::from_utf8_lossy(&output.stderr);

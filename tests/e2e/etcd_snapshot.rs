@@ -45,7 +45,7 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
         assert_eq!(output.status.code(), Some(EXIT_REJECTED), "{output:?}");
         let screen = stdout_and_stderr(&output);
         println!("{screen}");
-        screen
+        Vec::from_iter(screen.split_whitespace()).join(" ")
     };
     let mutating_calls_before = e2e.mutating_talos_call_count();
     assert!(recover(&["--restore-etcd"]).contains("Do not restore etcd"));

@@ -282,7 +282,7 @@ fn drill_kubelet_fails_at_boot(e2e: &E2eContext, config: &TestConfig) {
     assert!(talosctl(&["get", "machinestatus"]).contains("booting"));
     wait_until("no safety check blocks start-kubelet", TIMEOUT, || {
         let plan = e2e
-            .run_defib(config, &["recover", "--playbook", "start-kubelet", "--waive-for", "--dry-run", "-o", "json"]);
+            .run_defib(config, &["recover", "--playbook", "start-kubelet", "--skip-wait", "--dry-run", "-o", "json"]);
         plan.status.success()
             && serde_json::from_slice::<serde_json::Value>(&plan.stdout).unwrap()["plan"]["node"] == "cp3"
     });

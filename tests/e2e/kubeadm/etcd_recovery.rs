@@ -14,7 +14,7 @@ use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, shell_on_defib_host};
 use crate::support::wait_until;
 
-const RESTORE: &str = "--restore-etcd --waive-for";
+const RESTORE: &str = "--restore-etcd --skip-wait";
 const ETCDCTL: &str = "/root/etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/peer.crt \
                        --key /etc/kubernetes/pki/etcd/peer.key";
 const OVERWRITE_DATABASE: &str = "head -c 1M /dev/urandom > member/snap/db";

@@ -255,5 +255,6 @@ pub(super) fn two_nodes_powered_off(cluster: &KubeadmCluster) {
 /// Leaves the certificates expired. The daemon's connections must be opened with those certificates.
 pub(super) fn certificates_expire(cluster: &KubeadmCluster) {
     issue_short_lived_certificates(cluster);
-    cluster.with_new_daemon(|_| await_cause(cluster, "certificate-expired", "cluster", "certificates have expired"));
+    let cause = "the API server certificates have expired";
+    cluster.with_new_daemon(|_| await_cause(cluster, "certificate-expired", "cluster", cause));
 }

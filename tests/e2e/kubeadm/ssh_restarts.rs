@@ -119,7 +119,7 @@ pub(super) fn kubelet_is_stopped(cluster: &KubeadmCluster, daemon: &DaemonProces
 
 /// Repeats `defib recover` until no safety check blocks the playbook.
 fn recover_once(cluster: &KubeadmCluster, daemon: &DaemonProcess, playbook: &str, node: LabNode) {
-    let recover = ["recover", "--playbook", playbook, "--waive-for", "--yes"];
+    let recover = ["recover", "--playbook", playbook, "--skip-wait", "--yes"];
     wait_until(&format!("defib runs {playbook}"), TIMEOUT, || {
         cluster.log(&stdout_and_stderr(&cluster.defib_command(&recover).output().unwrap()));
         !daemon.journaled_actions().is_empty()

@@ -13,7 +13,7 @@ const AUTOMATIC_RUN_TIMEOUT: Duration = Duration::from_secs(12 * 60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StartedBy {
     Daemon,
-    /// With `defib recover --waive-for`.
+    /// With `defib recover --skip-wait`.
     Operator,
 }
 
@@ -89,7 +89,7 @@ impl<'a> RepairRound<'a> {
 
     /// Repeats `defib recover` until the finding is open and no safety check blocks the playbook.
     fn recover(&self, playbook: &str, node: LabNode) {
-        let command = format!("recover --playbook {playbook} --node {node} --confirm {node} --waive-for --yes");
+        let command = format!("recover --playbook {playbook} --node {node} --confirm {node} --skip-wait --yes");
         let started = Instant::now();
         wait_until(&command, Duration::MAX, || {
             let output = self.output_of(&command);

@@ -225,8 +225,8 @@ impl DefibInstance {
     }
 
     fn spawn_recover(&self, context: &DrillContext<'_>, node: LabNode) -> Result<DefibProcess, DrillError> {
-        // `--waive-for` skips the playbook's `for` delay.
-        let args = ["recover", "--yes", "--waive-for", "--wait", "60s", "--playbook", "restart-kubelet", "--node"];
+        // `--skip-wait` skips the playbook's `for` delay.
+        let args = ["recover", "--yes", "--skip-wait", "--wait", "60s", "--playbook", "restart-kubelet", "--node"];
         context.spawn_defib_with_config(&self.config, &[&args[..], &[node.name()]].concat(), &self.log)
     }
 
