@@ -188,8 +188,8 @@ impl ClusterModel {
             raft_term: self.etcd.raft_term,
             raft_index: self.etcd.commit_index,
             raft_applied_index: self.etcd.commit_index,
-            db_size_bytes: 40_000_000,
-            db_in_use_bytes: 30_000_000,
+            db_size_bytes: if node.faults.etcd_quota_reached { 2_000_000_000 } else { 40_000_000 },
+            db_in_use_bytes: if node.faults.etcd_quota_reached { 1_990_000_000 } else { 30_000_000 },
             errors,
             version: "3.6.16".to_owned(),
             ..EtcdStatus::default()

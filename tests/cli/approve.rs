@@ -87,6 +87,15 @@ fn disruptive_repair_is_approved_only_by_its_run_id() {
 }
 
 #[test]
+fn graph_of_a_full_database_is_at_the_quota() {
+    let rehearsal = WaitingRehearsal::start("no-space");
+    wait_until("the legend shows the full database", || {
+        let page = rehearsal.http("GET /clusters/model", "", "");
+        page.contains("Peaks of etcd database size: cp1 1.9 GiB")
+    });
+}
+
+#[test]
 fn dashboard_confirmation_covers_the_listed_repairs() {
     let rehearsal = WaitingRehearsal::start_with_plan();
     let (_, link, _) = rehearsal.run_defib(&["dashboard"]);
