@@ -123,7 +123,7 @@ pub(super) fn build_next_steps(
         steps.extend(failover_step.map(|step| with_talos_vip_note(step, cluster_and_mode, status)));
     }
     steps.extend(root.steps);
-    omit_running_playbook(&mut steps, status);
+    omit_running_or_proposed_playbook(&mut steps, status);
     merge_equal_steps(steps, &cluster_and_mode.cluster.nodes)
 }
 
@@ -172,11 +172,13 @@ fn lowercase_first_word(step: &str) -> String {
     if is_plain && !PROPER_NOUNS.contains(&word) { word.to_lowercase() + rest } else { step.to_owned() }
 }
 
-/// Removes the steps that would start the playbook that is already running.
-fn omit_running_playbook(steps: &mut Vec<String>, status: &ClusterStatus) {
-    let Some(run) = status.active_run.as_ref().filter(|run| run.modifies_node) else { return };
+/// Removes the steps that would start the playbook that is already running, or that another step approves.
+fn omit_running_or_proposed_playbook(steps: &mut Vec<String>, status: &ClusterStatus) {
+    let running = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.playbook);
+    let proposed = || approval_step(status).and(status.proposed_run.as_ref()).map(|proposal| &proposal.playbook);
+    let Some(playbook) = running.or_else(proposed) else { return };
     // A command with `--node` is for another node, because the node under repair has no steps.
-    let command = format!("defib recover --playbook {}", run.playbook);
+    let command = format!("defib recover --playbook {playbook}");
     steps.retain(|step| commands_in(step).all(|candidate| candidate != command));
 }
 
