@@ -112,7 +112,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             .any(|decision| decision.lacks_only_operator_permission && !decision.is_inapplicable_or_read_only);
     html! {
         section id=(SECTION_ID) data-live="" aria-label="Next steps" {
-            (render_repair_and_manual_steps(state, recommends_repair))
+            (render_repair_and_manual_steps(ctx, recommends_repair))
             @if state.api_route.bypasses_vip { (render_vip_bypass(&state.api_route)) }
             div.defib {
                 h2 { "What defib is doing" }
@@ -127,10 +127,21 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 }
 
 /// Renders defib's repair and the manual steps as two alternatives.
-fn render_repair_and_manual_steps(state: &ClusterStateJson, recommends_repair: bool) -> Markup {
+fn render_repair_and_manual_steps(ctx: &ClusterPageContext<'_>, recommends_repair: bool) -> Markup {
+    let state = ctx.state;
     let (repair_steps, manual_steps): (Vec<&String>, Vec<&String>) =
         state.headline.next_steps.iter().partition(|step| step.starts_with(RECOVER_SUGGESTION_PREFIX));
     let has_repair = recommends_repair || !repair_steps.is_empty();
+    // If a run modifies its node, the first step already says to wait for it.
+    let is_repairing = match &state.active_run {
+        Some(run) => !run.modifies_node && !ctx.cluster.playbooks.is_read_only(&run.playbook),
+        None => !state.approved_follow_ups.is_empty(),
+    };
+    let manual_heading = match (has_repair, is_repairing) {
+        (true, _) => "Or repair it manually",
+        (false, true) => "If the repair does not help",
+        (false, false) => "Next steps",
+    };
     html! {
         @if has_repair {
             div.you.repair {
@@ -146,7 +157,7 @@ fn render_repair_and_manual_steps(state: &ClusterStateJson, recommends_repair: b
         }
         @if !manual_steps.is_empty() {
             div.you {
-                div.top { h2 { @if has_repair { "Or repair it manually" } @else { "Next steps" } } }
+                div.top { h2 { (manual_heading) } }
                 (components::render_operator_steps(manual_steps))
             }
         }
