@@ -61,6 +61,8 @@ pub struct StatusHubSettings {
     pub missing_journal_reason: Option<String>,
     /// Whether the clusters are simulated. Every reader is informed of this.
     pub simulated: bool,
+    /// The command line that reaches this instance, if plain `defib` would reach another. The dashboard shows it.
+    pub cli_invocation: Option<String>,
     /// Addresses for testing defib's own connectivity are configured.
     pub checks_own_connectivity: bool,
 }

@@ -206,6 +206,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
     let rehearsal = RehearsalConfig {
         engine_settings,
         journal_dir: dir.path.clone(),
+        cli_invocation: format!("defib --config {}", shell_quote(&dir.config_path())),
         dashboard_address,
         speed_factor,
         // At maximum speed, a temporary journal is removed before anyone could replay it.
@@ -277,7 +278,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     let playbooks = PlaybookCatalog::new(&rehearsal.engine_settings.playbooks);
     let mut printer = RehearsalPrinter {
         is_text: args.output == OutputFormat::Text,
-        command_prefix: format!("defib --config {}", shell_quote(&dir.config_path())),
+        command_prefix: rehearsal.cli_invocation.clone(),
         timeline: if args.all { None } else { Some(TimelineBuilder::new(playbooks, args.show_blockers)) },
         lines: Vec::new(),
         pending_proposal: None,

@@ -70,6 +70,8 @@ pub struct RehearsalConfig {
     pub engine_settings: FleetSettings,
     /// The journal's directory. It must not contain a journal yet.
     pub journal_dir: PathBuf,
+    /// The command line that reaches this rehearsal instead of a real daemon.
+    pub cli_invocation: String,
     /// Whether to record the engine's input beside the journal, for `defib replay`.
     pub saves_recordings: bool,
     /// Where the dashboard is served. `None` disables the dashboard.
@@ -161,7 +163,7 @@ pub async fn run_rehearsal(
     let inputs = DaemonInputs {
         clock,
         settings,
-        hub_settings: hub_settings(settings),
+        hub_settings: hub_settings(&rehearsal),
         pauses_and_limits: PauseAndLimitStore::new(SavedState::default(), Vec::new(), clock.now()),
         journal: Ok(journal),
         journal_dir: &rehearsal.journal_dir,
@@ -359,7 +361,7 @@ impl SimulationLoop<'_> {
         let is_healthy = status.is_none_or(|status| !status.has_outage_or_degradation());
         let end_reason = self.progress.detect_end_reason(now, is_repair_running, is_healthy)?;
         let mut result = self.progress.to_result(end_reason, now);
-        if let Some(cluster) = hub_settings(settings).clusters.first()
+        if let Some(cluster) = hub_settings(self.config).clusters.first()
             && let Some(status) = status
         {
             let cluster_info = cluster.with_operating_mode(settings.mode);
@@ -406,7 +408,8 @@ pub fn simulate_without_defib(scenario: &Scenario, seed: u64) -> (Vec<(Duration,
     (std::mem::take(&mut progress.api_availability_changes), now.duration_since(progress.first_event_at))
 }
 
-fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
+fn hub_settings(rehearsal: &RehearsalConfig) -> StatusHubSettings {
+    let settings = &rehearsal.engine_settings;
     let clusters = settings.clusters.iter().map(|(name, cluster)| MonitoredClusterInfo {
         name: name.clone(),
         nodes: cluster.nodes.clone(),
@@ -424,6 +427,7 @@ fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
     StatusHubSettings {
         clusters: clusters.collect(),
         simulated: true,
+        cli_invocation: Some(rehearsal.cli_invocation.clone()),
         checks_own_connectivity: true,
         ..super::hub_settings::hub_settings_without_clusters(settings)
     }

@@ -150,7 +150,7 @@ impl DashboardSite {
         }
         match path.split('/').collect::<Vec<_>>().as_slice() {
             ["", ""] => self.render_on_blocking_pool(DashboardSite::index_page).await,
-            ["", "findings"] => html_response(
+            ["", "findings"] => self.html_response(
                 StatusCode::OK,
                 page::render_findings_reference(&self.cluster_summaries(), self.page_timestamps()),
             ),
@@ -215,7 +215,7 @@ impl DashboardSite {
         if let [only] = self.hub.settings().clusters.as_slice() {
             return redirect(&format!("/clusters/{}", url_encode(&only.name)));
         }
-        html_response(
+        self.html_response(
             StatusCode::OK,
             page::render_overview_page(
                 &self.cluster_summaries(),
@@ -263,11 +263,11 @@ impl DashboardSite {
         let back_url = format!("/clusters/{}", url_encode(name));
         match read {
             Ok(Some((report, ..))) if as_markdown => {
-                let lines = postmortem::render_markdown(&report, "defib");
+                let lines = postmortem::render_markdown(&report, settings.cli_invocation.as_deref().unwrap_or("defib"));
                 let lines = lines.iter().map(|line| format!("{}\n", sanitize::escape_invisible_chars(line)));
                 text_response(StatusCode::OK, TEXT, lines.collect::<String>())
             }
-            Ok(Some((report, incidents, reader))) => html_response(
+            Ok(Some((report, incidents, reader))) => self.html_response(
                 StatusCode::OK,
                 page::render_incident_page(
                     cluster,
@@ -284,9 +284,9 @@ impl DashboardSite {
                     "defib has no record of incident {id} for {name}. If the incident just started, reload this \
                      page in 5 seconds."
                 );
-                html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back_url))
+                self.html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back_url))
             }
-            Err(error) => html_response(
+            Err(error) => self.html_response(
                 StatusCode::SERVICE_UNAVAILABLE,
                 self.message_page("Cannot read the journal", &error.to_string(), &back_url),
             ),
@@ -327,6 +327,18 @@ impl DashboardSite {
         }
     }
 
+    fn html_response(&self, status: StatusCode, page: String) -> HttpResponse {
+        text_response(status, HTML, self.with_cli_invocation(page))
+    }
+
+    /// Makes the defib commands in `html` reach this instance.
+    fn with_cli_invocation(&self, html: String) -> String {
+        match &self.hub.settings().cli_invocation {
+            Some(invocation) => page::substitute_cli_invocation(&html, invocation),
+            None => html,
+        }
+    }
+
     fn message_page(&self, title: &str, text: &str, back_url: &str) -> String {
         page::render_message_page(title, text, back_url, self.hub.settings().simulated)
     }
@@ -338,7 +350,7 @@ impl DashboardSite {
     }
 
     fn not_found(&self) -> HttpResponse {
-        html_response(
+        self.html_response(
             StatusCode::NOT_FOUND,
             self.message_page("Not found", "This page or cluster does not exist.", "/"),
         )
@@ -351,7 +363,7 @@ impl DashboardSite {
         else {
             let message = "This link has already been used or is more than 5 minutes old. Run `defib dashboard` to \
                 get a new link.";
-            return html_response(StatusCode::FORBIDDEN, self.message_page("Login failed", message, "/"));
+            return self.html_response(StatusCode::FORBIDDEN, self.message_page("Login failed", message, "/"));
         };
         let mut response = redirect("/");
         response.headers_mut().insert(SET_COOKIE, cookie);
@@ -372,7 +384,7 @@ impl DashboardSite {
             })
         });
         match page {
-            Some(page) => html_response(StatusCode::OK, page),
+            Some(page) => self.html_response(StatusCode::OK, page),
             None => self.not_found(),
         }
     }
@@ -392,7 +404,7 @@ impl DashboardSite {
             )
         };
         match self.render_pool.run(page).await {
-            Some(Some(page)) => html_response(StatusCode::OK, page),
+            Some(Some(page)) => self.html_response(StatusCode::OK, page),
             _ => self.not_found(),
         }
     }
@@ -413,7 +425,9 @@ impl DashboardSite {
                 })
             }
         };
-        self.render_pool.run(render).await?
+        let PageUpdate { browser_tab_markup, sections } = self.render_pool.run(render).await??;
+        let sections = sections.into_iter().map(|(id, html)| (id, self.with_cli_invocation(html))).collect();
+        Some(PageUpdate { browser_tab_markup, sections })
     }
 
     /// Builds a cluster's page context and passes it to `render`. `None` if there is no such cluster. Reads the
@@ -503,8 +517,4 @@ fn redirect(address: &str) -> HttpResponse {
         response.headers_mut().insert(LOCATION, address);
     }
     response
-}
-
-fn html_response(status: StatusCode, body: String) -> HttpResponse {
-    text_response(status, HTML, body)
 }

@@ -36,6 +36,7 @@ mod urls;
 
 use std::time::Duration;
 
+pub(super) use components::substitute_cli_invocation;
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;

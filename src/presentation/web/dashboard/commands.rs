@@ -8,7 +8,7 @@ use hyper::header::HeaderMap;
 use super::super::forms::{self, RecoverOptions};
 use super::super::request_guard::{FormData, RequestRejection, url_decode, url_encode};
 use super::super::{HttpResponse, page};
-use super::{DashboardSite, FORM_RESULT_QUERY_PARAM, html_response, redirect};
+use super::{DashboardSite, FORM_RESULT_QUERY_PARAM, redirect};
 
 /// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
 const MAX_NONCE_BYTES: usize = 96;
@@ -38,7 +38,7 @@ impl DashboardSite {
         };
         let (_, status) = self.hub.latest_status(name);
         let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
-        html_response(
+        self.html_response(
             StatusCode::OK,
             page::render_recovery_page(
                 cluster,
@@ -59,8 +59,9 @@ impl DashboardSite {
             return self.not_found();
         };
         let back_url = format!("/clusters/{}", url_encode(name));
-        let reject =
-            |status, message: String| html_response(status, self.message_page("No action taken", &message, &back_url));
+        let reject = |status, message: String| {
+            self.html_response(status, self.message_page("No action taken", &message, &back_url))
+        };
         let Some(form) = FormData::read_from_body(body).await else {
             return reject(StatusCode::BAD_REQUEST, "the form was too large or the request timed out".to_owned());
         };
@@ -76,7 +77,7 @@ impl DashboardSite {
             Ok(command) => command,
             Err(message) if action == "recover" => {
                 let review_url = format!("{back_url}/recover{}", RecoverOptions::from_form(&form).query_string());
-                return html_response(
+                return self.html_response(
                     StatusCode::UNPROCESSABLE_ENTITY,
                     self.message_page("No action taken", &message, &review_url),
                 );

@@ -55,10 +55,10 @@ pub(super) fn render_inline_code(text: &str) -> Markup {
     }
 }
 
-/// Renders a cause. If it consists of `title` and evidence, the evidence goes below the title.
-pub(super) fn render_cause(cause: &str, title: &str) -> Markup {
-    let evidence = cause.strip_prefix(title).and_then(|rest| rest.strip_prefix(':'));
-    let (title, evidence) = evidence.map_or((cause, ""), |evidence| (title, evidence.trim_start()));
+/// Renders the first clause of a cause as its title, and the rest below it.
+pub(super) fn render_cause(cause: &str) -> Markup {
+    let splits = [": ", ". "].into_iter().filter_map(|separator| cause.split_once(separator));
+    let (title, evidence) = splits.min_by_key(|(title, _)| title.len()).unwrap_or((cause, ""));
     render_title_and_evidence(title, evidence)
 }
 
@@ -123,6 +123,14 @@ pub(super) fn render_copyable_command(command: &str, own_line: bool) -> Markup {
     }
 }
 
+/// Replaces `defib` at the start of each command in rendered HTML, and in the label of its copy button.
+pub(in super::super) fn substitute_cli_invocation(rendered: &str, invocation: &str) -> String {
+    let escaped = html! { (invocation) }.into_string();
+    ["<code>", r#"<code tabindex="0">"#, r#"aria-label="Copy "#].iter().fold(rendered.to_owned(), |rendered, tag| {
+        rendered.replace(&format!("{tag}defib "), &format!("{tag}{escaped} "))
+    })
+}
+
 /// The time between two timestamps; zero if the second is earlier.
 pub(super) fn saturating_duration_between(from_ms: i64, until_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(until_ms.saturating_sub(from_ms)).unwrap_or(0))
@@ -131,6 +139,25 @@ pub(super) fn saturating_duration_between(from_ms: i64, until_ms: i64) -> Durati
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn invocation_is_escaped_and_replaces_only_defib_commands() {
+        let step = render_operator_step("defib waits. Run `defib approve`, not `qm list` or `defib ack`.");
+        let page = substitute_cli_invocation(&step.into_string(), "defib --config '<a>'");
+        assert_eq!(page.matches("defib --config '&lt;a&gt;' a").count(), 3, "{page}");
+        assert!(page.starts_with("defib waits.") && page.contains("<code>qm list</code>"), "{page}");
+    }
+
+    #[test]
+    fn only_the_first_clause_of_a_cause_is_its_title() {
+        for (cause, title) in [
+            ("cp1 is starved of CPU: steal is 70%. Host pve1 is busy.", "cp1 is starved of CPU"),
+            ("Not identified. Symptom: the VIP is down.", "Not identified"),
+        ] {
+            let html = render_cause(cause).into_string();
+            assert!(html.starts_with(&format!(r#"<p class="cause">{title}<span"#)), "{html}");
+        }
+    }
 
     #[test]
     fn only_instructed_commands_are_copyable() {
