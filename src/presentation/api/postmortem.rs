@@ -82,6 +82,8 @@ pub struct IncidentReport {
 pub struct IncidentKeyFacts {
     /// The outage, and how long it was.
     pub what_happened: ReportStatement,
+    /// The number of outages during the incident.
+    pub outage_count: u32,
     /// Who was affected, if the journal records it.
     pub impact: Option<ReportStatement>,
     /// The cause without its evidence.
@@ -107,4 +109,7 @@ pub struct ReportStatement {
     /// The numbers of the journal's rows that support the statement. A long list is reduced to its first and last rows.
     #[serde(rename = "rows")]
     pub cited_row_seqs: Vec<i64>,
+    /// The statement marks the start or end of an outage, a root cause or a repair, for the web page.
+    #[serde(skip)]
+    pub is_milestone: bool,
 }

@@ -100,7 +100,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let periods = state_periods::clip_periods(&periods, builder.incident_began_at_ms, builder.report_end_ms());
     let outages = state_periods::find_outages(&periods);
     let playbooks = &input.cluster_and_mode.cluster.playbooks;
-    let runs = actions::runs_since(builder.history, builder.incident_began_at_ms, playbooks);
+    let runs = actions::runs_since(builder.history, builder.first_relevant_run_ms(), playbooks);
     let action_items = builder.action_items();
     let key_facts = builder.key_facts(&periods, &outages, &runs);
     let worst = periods.iter().map(|period| period.level.unwrap_or(HealthLevel::Unknown)).max();
@@ -140,7 +140,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
 }
 
 fn summary(key_facts: &IncidentKeyFacts, action_items: &[ReportStatement]) -> Vec<ReportStatement> {
-    let IncidentKeyFacts { what_happened, impact, cause, suspect_change, resolution } = key_facts.clone();
+    let IncidentKeyFacts { what_happened, impact, cause, suspect_change, resolution, .. } = key_facts.clone();
     let with_label =
         |label: &str, item: ReportStatement| ReportStatement { text: format!("{label}: {}", item.text), ..item };
     let mut statements = vec![what_happened];
@@ -240,6 +240,12 @@ impl<'a> PostmortemBuilder<'a> {
         last
     }
 
+    /// The start of the incident, or of an earlier repair that may have caused it by restarting the failed component.
+    fn first_relevant_run_ms(&self) -> i64 {
+        let runs = self.root_cause.iter().flat_map(|root| self.runs_at_onset(root));
+        runs.map(|run| run.start_position().at_ms).fold(self.incident_began_at_ms, i64::min)
+    }
+
     /// The end of the incident, or of the journal if the incident is still open.
     fn report_end_ms(&self) -> i64 {
         self.ended_at_ms.unwrap_or(self.input.journal_end_ms)
@@ -304,6 +310,7 @@ impl<'a> PostmortemBuilder<'a> {
             |root: &FindingKeyJson| super::cause_text(&root.finding, self.in_report_tense(self.root_cause_title(root)));
         IncidentKeyFacts {
             what_happened,
+            outage_count: OutageSpan::merge(outages).outage_count,
             impact: self.impact_summary(periods),
             cause: self
                 .root_cause

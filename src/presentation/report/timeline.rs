@@ -41,6 +41,8 @@ pub struct TimelineEntry {
     pub text: String,
     /// Sequence numbers of the journal rows that support the entry. Empty if the records are not stored yet.
     pub(crate) cited_row_seqs: Vec<i64>,
+    /// The entry names a root cause or the start of a repair.
+    pub(crate) is_milestone: bool,
 }
 
 /// Builds a timeline from journal records and rehearsal events.
@@ -84,6 +86,8 @@ struct PendingEntry {
 enum TimelineEvent {
     /// An actor and a final text.
     Text(&'static str, String),
+    /// The text about the start of a repair.
+    RepairStarted(String),
     ApiLost,
     QuorumLost,
     /// A finding, on these nodes.
@@ -346,7 +350,7 @@ impl TimelineBuilder {
             self.reported.extend(passed_checks.iter().map(|result| result.check.clone()));
             let action = self.playbooks.describe_action(playbook, &[node]);
             let checks = journal_record_line::summarize_checks(passed_checks);
-            self.push_defib_entry(at, format!("started the repair: {action} ({checks})"));
+            self.push(at, TimelineEvent::RepairStarted(format!("started the repair: {action} ({checks})")));
         } else {
             let is_first = self.reported.insert(format!("evidence {playbook}"));
             self.push_or_omit(is_first, at, format!("started saving logs from {node} (read-only)"));
@@ -444,8 +448,10 @@ fn render_entry(
         let nodes: BTreeSet<&str> = nodes.iter().map(String::as_str).collect();
         finding_title(finding, &Vec::from_iter(nodes))
     };
+    let is_milestone = matches!(event, TimelineEvent::RootCause { .. } | TimelineEvent::RepairStarted(_));
     let (actor, text) = match event {
         TimelineEvent::Text(actor, text) => (actor, text),
+        TimelineEvent::RepairStarted(text) => ("defib", text),
         TimelineEvent::ApiLost => ("cluster", "✗ the API is unreachable through the VIP".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
         TimelineEvent::Finding(finding, nodes) if is_about_defib(&finding) => {
@@ -473,7 +479,7 @@ fn render_entry(
             )
         }
     };
-    TimelineEntry { at, actor, text, cited_row_seqs }
+    TimelineEntry { at, actor, text, cited_row_seqs, is_milestone }
 }
 
 #[cfg(test)]

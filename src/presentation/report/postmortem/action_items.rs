@@ -37,6 +37,7 @@ impl<'a> PostmortemBuilder<'a> {
         }
         if let Some(root) = &self.root_cause
             && let Some(key) = restore::parse_finding_key(&root.finding, &root.scope)
+            && !self.is_expected_during_reboot(root)
             && !unresolved.iter().any(|(open_key, _)| open_key.rule_name == key.rule_name)
         {
             // The steps for an unresponsive component restart it, which prevents nothing.

@@ -71,7 +71,8 @@ impl PostmortemBuilder<'_> {
                 None if entry.actor == "defib" => format!("defib {}", entry.text),
                 None => entry.text,
             };
-            ReportStatement { at_ms: Some(entry.at.0), ..cited_statement(text, entry.cited_row_seqs) }
+            let statement = cited_statement(text, entry.cited_row_seqs);
+            ReportStatement { at_ms: Some(entry.at.0), is_milestone: entry.is_milestone, ..statement }
         };
         for row in rows {
             let statement_at_row =
@@ -105,8 +106,9 @@ impl PostmortemBuilder<'_> {
         let open: BTreeSet<i64> = self.findings_open_at_start().values().map(|raised| raised.journal_row_seq).collect();
         let mut lines = self.timeline_statements(earlier().filter(|row| open.contains(&row.seq)), during);
         lines.extend(self.changes_during_incident());
-        let statement_at = |ms: i64, text: String, rows: &[i64]| ReportStatement {
+        let milestone_at = |ms: i64, text: String, rows: &[i64]| ReportStatement {
             at_ms: Some(ms),
+            is_milestone: true,
             ..cited_statement(text, rows.iter().copied())
         };
         for outage in outages {
@@ -114,7 +116,7 @@ impl PostmortemBuilder<'_> {
             let ended = if outage.outage_count > 1 { "Last outage" } else { "Outage" };
             let first_period = periods.iter().find(|period| period.from_ms == outage.from_ms);
             if let Some(first) = first_period {
-                lines.push(statement_at(
+                lines.push(milestone_at(
                     outage.from_ms,
                     format!("✗ Outage started{repeat_note}. {}", first.state_description),
                     &first.cited_row_seqs,
@@ -123,7 +125,7 @@ impl PostmortemBuilder<'_> {
             let period_after =
                 periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
             if let Some(next) = period_after {
-                lines.push(statement_at(
+                lines.push(milestone_at(
                     outage.until_ms,
                     format!("✓ {ended} ended. {}", next.state_description),
                     &next.cited_row_seqs,
@@ -131,7 +133,7 @@ impl PostmortemBuilder<'_> {
             }
         }
         if let Some(ended_ms) = self.ended_at_ms {
-            lines.push(statement_at(
+            lines.push(milestone_at(
                 ended_ms,
                 format!("Incident {} closed", self.input.incident),
                 &[self.last_row_seq()],

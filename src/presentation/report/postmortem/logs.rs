@@ -101,7 +101,7 @@ fn quote(line: &LogLine) -> ReportStatement {
     let full = format!("[{} {}] {}", line.service, line.level, line.text).replace('`', "'");
     let ellipsis = if full.chars().count() > MAX_LINE_CHARS { "…" } else { "" };
     let text = format!("`{}{ellipsis}`", full.chars().take(MAX_LINE_CHARS).collect::<String>());
-    ReportStatement { at_ms: Some(line.event_time_ms()), indent_level: 1, text, cited_row_seqs: Vec::new() }
+    ReportStatement { at_ms: Some(line.event_time_ms()), indent_level: 1, text, ..ReportStatement::default() }
 }
 
 fn uncited_statement(text: String) -> ReportStatement {

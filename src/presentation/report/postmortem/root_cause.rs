@@ -11,8 +11,8 @@ use crate::api::{FindingKeyJson, HealthLevel};
 use crate::journal_replay::{JournalHistory, RunHistory};
 use crate::report::is_underlying_cause;
 
-/// How long a reboot may take if its run has no result.
-const MAX_REBOOT_MS: i64 = 10 * 60 * 1_000;
+/// How long a run without a result counts as in progress.
+const MAX_RUN_MS: i64 = 10 * 60 * 1_000;
 /// A failure that is detected at most this long after its effect counts as having begun with that effect.
 const MAX_DETECTION_LAG_MS: i64 = 30 * 1_000;
 
@@ -109,21 +109,27 @@ impl PostmortemBuilder<'_> {
     }
 
     /// Whether the finding began during defib's reboot of its node. A reboot that failed may be the root cause.
-    fn is_expected_during_reboot(&self, finding: &FindingKeyJson) -> bool {
+    pub(super) fn is_expected_during_reboot(&self, finding: &FindingKeyJson) -> bool {
         self.reboot_at_onset(finding).is_some_and(|run| run_succeeded(run) != Some(false))
     }
 
     /// Returns the run in which defib was rebooting or resetting the finding's node when the finding was raised.
     pub(super) fn reboot_at_onset(&self, finding: &FindingKeyJson) -> Option<&RunHistory> {
-        let key = restore::parse_finding_key(&finding.finding, &finding.scope)?;
-        // `status` names a finding seconds before the incident's row does.
-        let open = self.history.open_findings();
-        let raised = self.findings.get(&key).or_else(|| open.get(&key))?;
-        let mut reboots = self.history.runs.iter().filter(|run| run.start().node == finding.scope && is_reboot(run));
-        reboots.find(|run| {
+        self.runs_at_onset(finding).find(|run| is_reboot(run))
+    }
+
+    /// Returns the runs that were in progress on the finding's node when the finding was raised.
+    pub(super) fn runs_at_onset(&self, finding: &FindingKeyJson) -> impl Iterator<Item = &RunHistory> + use<'_> {
+        let raised_at_ms = restore::parse_finding_key(&finding.finding, &finding.scope).and_then(|key| {
+            // `status` names a finding seconds before the incident's row does.
+            let open = self.history.open_findings();
+            Some(self.findings.get(&key).or_else(|| open.get(&key))?.raised_at_ms)
+        });
+        let node = finding.scope.clone();
+        self.history.runs.iter().filter(move |run| {
             let from_ms = run.start_position().at_ms;
-            let until_ms = run.end_record.as_ref().map_or(from_ms + MAX_REBOOT_MS, |(end, _)| end.at_ms);
-            (from_ms..=until_ms).contains(&raised.raised_at_ms)
+            let until_ms = run.end_record.as_ref().map_or(from_ms + MAX_RUN_MS, |(end, _)| end.at_ms);
+            run.start().node == node && raised_at_ms.is_some_and(|at_ms| (from_ms..=until_ms).contains(&at_ms))
         })
     }
 }

@@ -17,8 +17,9 @@ use crate::report::incidents::IncidentListEntry;
 const MAX_OTHER_INCIDENTS: usize = 12;
 /// Deeper causes are not indented further.
 const MAX_INDENT_DEPTH: usize = 4;
-/// Number of timeline entries that are not collapsed.
-const EVENTS_SHOWN: usize = 6;
+/// How many of the first and of the last milestones the timeline shows above its collapsed list of all events.
+const FIRST_MILESTONES: usize = 5;
+const LAST_MILESTONES: usize = 3;
 
 /// Renders the page. `incidents` are the cluster's incidents, newest first.
 pub(in super::super) fn render_incident_page(
@@ -56,14 +57,22 @@ pub(in super::super) fn render_incident_page(
 }
 
 fn timeline_card(report: &IncidentReport) -> Markup {
-    let (first, later) = report.timeline.split_at(EVENTS_SHOWN.min(report.timeline.len()));
+    let mut shown = report.timeline.clone();
+    if shown.len() > FIRST_MILESTONES + LAST_MILESTONES {
+        // Without an outage, the first event is the only sign of the incident's start.
+        let later_milestones = report.timeline.iter().skip(1).filter(|event| event.is_milestone);
+        shown.splice(1.., later_milestones.cloned());
+    }
+    if shown.len() > FIRST_MILESTONES + LAST_MILESTONES {
+        shown.drain(FIRST_MILESTONES..shown.len() - LAST_MILESTONES);
+    }
     html! {
         section #events.card {
             h2 { "Timeline (UTC)" }
-            (statement_list("events", first))
-            @if !later.is_empty() {
-                @let heading = html! { "Later events (" (later.len()) ")" };
-                (collapsed_details("later", &heading, &statement_list("events", later)))
+            (statement_list("events", &shown))
+            @if shown.len() < report.timeline.len() {
+                @let heading = html! { "All events (" (report.timeline.len()) ")" };
+                (collapsed_details("later", &heading, &statement_list("events", &report.timeline)))
             }
         }
     }
@@ -138,18 +147,17 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
 }
 
 fn summary_card(report: &IncidentReport) -> Markup {
-    let IncidentKeyFacts { what_happened, impact, cause, suspect_change, resolution } = &report.key_facts;
+    let IncidentKeyFacts { what_happened, impact, suspect_change, resolution, .. } = &report.key_facts;
     let resolution_label = if report.ended_at_ms.is_some() { "Resolution" } else { "Response so far" };
     let facts = [
         ("Summary", std::slice::from_ref(what_happened)),
         ("Impact", impact.as_slice()),
         (resolution_label, resolution),
     ];
-    let title = cause.as_ref().map_or("", |statement| statement.text.trim_end_matches('.'));
     html! {
         section #summary.card {
             h2 { "Root cause" }
-            @for statement in &report.cause_statements { (components::render_cause(&statement.text, title)) }
+            @for statement in &report.cause_statements { (components::render_cause(&statement.text)) }
             @if let Some(statement) = suspect_change { p.beside { (components::render_inline_code(&statement.text)) } }
             dl.facts {
                 @for (label, values) in &facts {
