@@ -55,6 +55,7 @@ const DISPLAY_LABELS: &[(&str, &str)] = &[
     ("older-than-etcd", "stale cache"),
     ("on-sick-node", "API server not ready"),
     ("oom-killed", "OOM-killed"),
+    ("overcommitted", "over capacity"),
     ("peers-moved", "stale peer URLs"),
     ("port-taken", "port in use"),
     ("quorum-thin", "quorum at risk"),

@@ -6,9 +6,8 @@ use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
 use super::super::long_term_history::DAY_MS;
-use super::{ClusterPageContext, components, empty_section_placeholder, urls};
-use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson, rule_only_restates_outage};
-use crate::past_tense::to_past_tense;
+use super::{ClusterPageContext, components, empty_section_placeholder, metric_graphs, urls};
+use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson};
 use crate::plural::pluralize;
 use crate::report::finding_title_for_scopes;
 
@@ -19,7 +18,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         section #outlook data-live="" aria-label="Last outage and upcoming risks" {
             (last_outage(history.last_outage_report.as_deref(), ctx))
             (render_earliest_cert_expiry(ctx.state, now_ms))
-            (render_top_risk(ctx.state))
+            (render_top_risk(ctx))
         }
     }
 }
@@ -33,18 +32,17 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) ->
     let Some(report) = report else {
         return fact_card(HEADING, &html! { "None" }, &html! { "No outages recorded." });
     };
+    let time_ago = components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.is_live_update);
+    let downtime = components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms));
     let value = html! {
-        "Started " (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.is_live_update)) " ago"
-        @if report.outage_duration_ms > 0 {
-            ", lasted " (components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms)))
+        @match report.key_facts.outage_count {
+            0 => { "Started " (time_ago) " ago" }
+            1 => { "Started " (time_ago) " ago, lasted " (downtime) }
+            count => { (count) " outages in the last " (time_ago) ", " (downtime) " in total" }
         }
     };
     let detail = html! {
-        @if let Some(root) = &report.root_cause {
-            @let title = to_past_tense(&finding_title_for_scopes(&root.finding, [root.scope.as_str()]));
-            @if rule_only_restates_outage(&root.finding) { (components::capitalize(&title)) ". " }
-            @else { "Root cause: " (title) ". " }
-        }
+        @if let Some(cause) = &report.key_facts.cause { "Root cause: " (cause.text) " " }
         a href=(urls::incident_url(&report.cluster, &report.incident)) { "Incident report " (report.incident) }
     };
     fact_card(HEADING, &value, &detail)
@@ -67,18 +65,26 @@ fn render_earliest_cert_expiry(state: &ClusterStateJson, now_ms: i64) -> Markup 
     fact_card("API server certificate", &html! { (value) }, &detail)
 }
 
-/// The first risk that the headline does not name, or else the first advice.
-fn render_top_risk(state: &ClusterStateJson) -> Markup {
+/// The first risk that the headline does not name, or else a metric's trend, or else the first advice.
+fn render_top_risk(ctx: &ClusterPageContext<'_>) -> Markup {
     const HEADING: &str = "Top risk";
+    let state = ctx.state;
     let findings_with_severity =
         |severity: Severity| state.open_findings.iter().filter(move |finding| finding.severity == severity.name());
     let title_of = |finding: &OpenFindingJson| {
         let same_rule = state.open_findings.iter().filter(|open| open.key.finding == finding.key.finding);
         finding_title_for_scopes(&finding.key.finding, same_rule.map(|open| open.key.scope.as_str()))
     };
-    let risks = findings_with_severity(Severity::Risk)
-        .filter(|finding| !state.headline.state_description.contains(&title_of(finding)));
-    let Some(first) = risks.chain(findings_with_severity(Severity::Advice)).next() else {
+    let risk = findings_with_severity(Severity::Risk)
+        .find(|finding| !state.headline.state_description.contains(&title_of(finding)));
+    if risk.is_none()
+        && let Some(Ok(graphs)) = ctx.metric_graphs
+        && let Some(trend) = graphs.describe_first_trend(&ctx.cluster.nodes)
+    {
+        let link = html! { a href={ "#" (metric_graphs::SECTION_ID) } { "View the metrics" } };
+        return fact_card(HEADING, &html! { span.long { (trend) } }, &link);
+    }
+    let Some(first) = risk.or_else(|| findings_with_severity(Severity::Advice).next()) else {
         let none = if findings_with_severity(Severity::Risk).next().is_some() {
             "None besides the current problem"
         } else {

@@ -13,6 +13,7 @@ use defib_system::wall_clock;
 use maud::{Markup, html};
 
 use super::super::layer_health_history::{self, HealthLevelPeriod, HistoryWindow};
+use super::super::long_term_history::DAY_MS;
 use super::{ClusterPageContext, auto_updated_section, components, urls};
 use crate::api::{CLUSTER_SCOPE, HealthLevel};
 
@@ -103,6 +104,8 @@ fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> M
     let layers = layers.filter(|layer| ctx.state.topology.has_layer(*layer, CLUSTER_SCOPE));
     let layers: Vec<_> =
         layers.map(|layer| (layer, layer_health_history::layer_health_periods(layer, rows, from_ms, now_ms))).collect();
+    let axis_label: fn(i64) -> String =
+        if now_ms - from_ms > DAY_MS { components::format_date } else { wall_clock::format_utc_time_of_day };
     html! {
         div.strips {
             @for (layer, periods) in &layers {
@@ -110,12 +113,12 @@ fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> M
             }
             @if !actions.is_empty() { (draw_markers(&actions, from_ms, now_ms)) }
             p.axis {
-                span { (wall_clock::format_utc_time_of_day(from_ms)) }
+                span { (axis_label(from_ms)) }
                 span.span {
                     " last "
                     (components::format_whole_seconds(components::saturating_duration_between(from_ms, now_ms))) " "
                 }
-                span { (wall_clock::format_utc_time_of_day(now_ms)) }
+                span { (axis_label(now_ms)) }
             }
         }
         (legend(&layers.iter().flat_map(|(_, periods)| periods).map(|period| period.level).collect()))

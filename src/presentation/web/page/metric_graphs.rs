@@ -135,7 +135,7 @@ impl MetricGraphs {
             points.sort_by_key(|(at_ms, _)| *at_ms);
             lines = vec![ChartLine { label: "etcd leader elections", style_index: 0, points }];
         }
-        let trend_sentence = self.describe_trend(metric, nodes);
+        let trend_sentence = self.trend(metric, nodes).map(|(_, sentence)| sentence);
         Some(LineChart { graphs: self, title, unit, lines, limit: self.limit(metric, nodes), trend_sentence })
     }
 
@@ -157,8 +157,13 @@ impl MetricGraphs {
         nodes.iter().filter_map(latest_quota).map(|(_, quota)| quota).filter(|quota| *quota > 0.0).reduce(f64::min)
     }
 
-    /// Describes the node that reaches the metric's ceiling first, if any is growing toward it.
-    fn describe_trend(&self, metric: Metric, nodes: &[String]) -> Option<String> {
+    /// Describes the metric that reaches its ceiling first, if any is growing toward it.
+    pub(super) fn describe_first_trend(&self, nodes: &[String]) -> Option<String> {
+        GRAPHS.iter().filter_map(|(metric, ..)| self.trend(*metric, nodes)).min().map(|(_, sentence)| sentence)
+    }
+
+    /// Returns the time until the first node reaches the metric's ceiling, and a sentence that says so.
+    fn trend(&self, metric: Metric, nodes: &[String]) -> Option<(Duration, String)> {
         let series = self.trend_series.as_ref()?;
         let ceiling = match metric {
             Metric::DbSizeBytes => self.lowest_quota(nodes)?,
@@ -174,11 +179,12 @@ impl MetricGraphs {
             time_until_ceiling(&points, ceiling)
         };
         let (time_left, node) = nodes.iter().filter_map(|node| Some((time_left(node)?, node))).min()?;
-        let time_left = format_estimate(time_left);
-        Some(match metric {
-            Metric::DbSizeBytes => format!("At this rate, the database reaches its quota in about {time_left}."),
-            _ => format!("At this rate, {node} runs out of memory in about {time_left}."),
-        })
+        let estimate = format_estimate(time_left);
+        let sentence = match metric {
+            Metric::DbSizeBytes => format!("At this rate, the database reaches its quota in about {estimate}."),
+            _ => format!("At this rate, {node} runs out of memory in about {estimate}."),
+        };
+        Some((time_left, sentence))
     }
 }
 

@@ -10,8 +10,8 @@ use super::{LegendStatistic, MetricGraphs};
 
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 200.0;
-/// A short incident is widened to this, so that it is visible in a week's graph.
-const MIN_BAND_WIDTH: f64 = 8.0;
+/// A short incident is widened to this, so that it is visible in a week's graph, also behind an action's mark.
+const MIN_BAND_WIDTH: f64 = 16.0;
 /// Longer series are reduced to this many points, each the peak of its interval.
 const MAX_POINTS: i64 = 180;
 const TOOLTIP_COLUMNS: i64 = 24;

@@ -36,6 +36,7 @@ fn report_filled_with(text: &str) -> IncidentReport {
         summary: statements.clone(),
         key_facts: IncidentKeyFacts {
             what_happened: statements[0].clone(),
+            outage_count: 1,
             resolution: statements.clone(),
             ..IncidentKeyFacts::default()
         },
@@ -101,6 +102,36 @@ fn repair_is_an_alternative_to_the_numbered_steps_and_the_causal_chain_is_collap
 }
 
 #[test]
+fn manual_steps_stay_an_alternative_while_an_approved_plan_runs() {
+    let follow_up = FollowUpRun { playbook: "restart-kubelet".to_owned(), node: "cp2".to_owned() };
+    let status = ClusterStatus { approved_follow_ups: vec![follow_up], ..outage_status() };
+    let page = with_page_context(&prod_cluster(), Some(&status), &[], Duration::ZERO, |ctx| render_cluster_page(&ctx));
+    assert!(page.contains("<h2>If the repair does not help</h2>") && !page.contains("Review repair"), "{page}");
+}
+
+#[test]
+fn last_outage_counts_repeated_outages_and_names_the_reports_root_cause() {
+    let mut report = report_filled_with("cp1 and cp2 were low on memory.");
+    report.key_facts.outage_count = 11;
+    report.key_facts.cause = report.summary.first().cloned();
+    let history = UptimeHistory { daily_uptime: Vec::new(), last_outage_report: Some(report.into()) };
+    let text = with_page_context(&prod_cluster(), Some(&healthy_status()), &[], Duration::ZERO, |ctx| {
+        strip_tags(&render_cluster_page(&ClusterPageContext { uptime_history: Some(&history), ..ctx }))
+    });
+    let expected = "11 outages in the last 3d, 6m12s in totalRoot cause: cp1 and cp2 were low on memory.";
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn health_history_of_a_week_is_labeled_with_dates() {
+    let chart = with_page_context(&prod_cluster(), Some(&healthy_status()), &[], Duration::ZERO, |ctx| {
+        layer_history_chart::render_section(&ClusterPageContext { history_window: HistoryWindow::Week, ..ctx })
+    });
+    let text = strip_tags(&chart.into_string());
+    assert!(text.contains("2026-11-19 last 7d 2026-11-26"), "{text}");
+}
+
+#[test]
 fn new_or_short_outage_has_a_visible_bar() {
     let row =
         |ago_s: i64, etcd| RecordRow::from_columns(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
@@ -147,27 +178,27 @@ fn report_starts_with_summary_and_collapses_the_rest() {
     let statement = |text: &str| ReportStatement { text: text.to_owned(), ..ReportStatement::default() };
     let what_happened = statement("Outage of 6 minutes.");
     let resolution = vec![statement("defib ran x.")];
+    let event = |index| ReportStatement { is_milestone: index % 4 == 3, ..statement(&format!("E{index}.")) };
     let report = IncidentReport {
         key_facts: IncidentKeyFacts {
             what_happened,
+            outage_count: 1,
             impact: Some(statement("Pods go on.")),
             cause: Some(statement("a disk.")),
             suspect_change: None,
             resolution,
         },
         cause_statements: vec![statement("a disk: it is full.")],
-        timeline: vec![statement("An event."); 40],
+        timeline: (0..40).map(event).collect(),
         ..report_filled_with("A detail.")
     };
     let page = render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[], None);
     let uncollapsed_text = strip_tags(page.split("<details").next().unwrap());
-    let expected_start = "Root causeA disk. It is full.SummaryOutage of 6 minutes.ImpactPods go on.\
-                 Resolutiondefib ran x.Action itemsA detail.Timeline";
-    assert!(
-        uncollapsed_text.contains(expected_start) && uncollapsed_text.matches("An event.").count() == 6,
-        "{uncollapsed_text}"
-    );
-    assert!(page.matches("An event.").count() == 40 && !page.contains(" open=\""), "{page}");
+    let expected = "Root causeA disk. It is full.SummaryOutage of 6 minutes.ImpactPods go on.\
+                 Resolutiondefib ran x.Action itemsA detail.Timeline (UTC)E0.E3.E7.E11.E15.E31.E35.E39.";
+    assert!(uncollapsed_text.ends_with(expected), "{uncollapsed_text}");
+    let all_events: String = (0..40).map(|index| event(index).text).collect();
+    assert!(strip_tags(&page).contains(&all_events) && !page.contains(" open=\""), "{page}");
 }
 
 #[test]

@@ -80,7 +80,14 @@ fn week_is_reduced_to_its_peaks_and_shows_the_trend_of_the_database() {
         NodeSample::new(UNTIL_MS - 7 * DAY_MS + index * 900_000, "cp1", &metrics)
     };
     let series = MetricSeries { interval_ms: 900_000, samples: (0..=672).map(sample).collect() };
-    let section = render_graphs(&Ok(graphs_of(7 * DAY_MS, series)));
+    let graphs = Ok(graphs_of(7 * DAY_MS, series));
+    let history = UptimeHistory { daily_uptime: Vec::new(), last_outage_report: None };
+    let outlook = with_page_context(&prod_cluster(), Some(&healthy_status()), &[], Duration::ZERO, |ctx| {
+        let ctx = ClusterPageContext { uptime_history: Some(&history), metric_graphs: Some(&graphs), ..ctx };
+        strip_tags(&last_outage_and_risks::render_section(&ctx).into_string())
+    });
+    assert!(outlook.contains("Top riskAt this rate, the database reaches its quota in about 9 days."), "{outlook}");
+    let section = render_graphs(&graphs);
     let text = strip_tags(&section);
     assert!(text.contains("quota 2 GiB") && text.contains("the database reaches its quota in about 9 days."), "{text}");
     assert!(!text.contains("runs out of memory"), "{text}");
