@@ -68,12 +68,16 @@ fn slow_disk_is_the_cause_and_failed_requests_are_not_ruled_out() {
 }
 
 #[test]
-fn incident_that_a_reset_caused_names_the_reset_and_needs_no_follow_up() {
+fn incident_that_a_repair_caused_names_the_repair_and_needs_no_follow_up() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = journal_of_simulated_outage(dir.path(), &["vm-frozen"]);
-    let stdout = collapse_whitespace(&run_defib_in(&journal, &["report", "I-2"]).1);
-    assert!(stdout.contains("- defib reset cp1's VM (succeeded).") && stdout.contains("on cp1 for I-1"), "{stdout}");
-    assert!(!stdout.contains("made no changes") && !stdout.contains("power-cycle"), "{stdout}");
+    for (scenario, repair) in [("vm-frozen", "reset cp1's VM"), ("hang-runtime", "rebooted cp2")] {
+        let journal = journal_of_simulated_outage(dir.path(), &[scenario]);
+        let stdout = collapse_whitespace(&run_defib_in(&journal, &["report", "I-2"]).1);
+        assert!(stdout.contains(&format!("- defib {repair} (succeeded).")) && stdout.contains(" for I-1 "), "{stdout}");
+        for wrong in ["made no changes", "power-cycle", "evidence I-2"] {
+            assert!(!stdout.contains(wrong), "{wrong}: {stdout}");
+        }
+    }
 }
 
 #[test]

@@ -240,10 +240,12 @@ impl<'a> PostmortemBuilder<'a> {
         last
     }
 
-    /// The start of the incident, or of an earlier repair that may have caused it by restarting the failed component.
+    /// The start of the incident, or of the repair that was changing the root cause's node when the incident began.
     fn first_relevant_run_ms(&self) -> i64 {
         let runs = self.root_cause.iter().flat_map(|root| self.runs_at_onset(root));
-        runs.map(|run| run.start_position().at_ms).fold(self.incident_began_at_ms, i64::min)
+        let playbooks = &self.input.cluster_and_mode.cluster.playbooks;
+        let repairs = runs.filter(|run| !playbooks.is_read_only(&run.start().playbook));
+        repairs.map(|run| run.start_position().at_ms).fold(self.incident_began_at_ms, i64::min)
     }
 
     /// The end of the incident, or of the journal if the incident is still open.

@@ -165,7 +165,8 @@ pub(super) fn run_statements(
     }
     let mut nodes = BTreeSet::new();
     let mut rows = Vec::new();
-    for run in runs {
+    // `defib evidence` lists only the logs of the runs for this incident.
+    for run in runs.iter().filter(|run| run.history.start().incident.as_deref() == Some(incident)) {
         for (row, step) in &run.history.step_outcomes {
             if step.is_log_collection_step() && step.outcome() == Some(StepIntentOutcome::Done) {
                 nodes.insert(run.node());
