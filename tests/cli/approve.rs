@@ -78,6 +78,11 @@ fn approve_without_an_argument_runs_the_only_proposal_with_its_follow_ups() {
 fn disruptive_repair_is_approved_only_by_its_run_id() {
     let rehearsal = WaitingRehearsal::start("vm-frozen");
     wait_until("the status has the proposal", || rehearsal.proposal().is_object());
+    wait_until("the page's events have the proposal", || {
+        let page = rehearsal.http("GET /clusters/model", "", "");
+        assert!(!page.contains("`defib") && !page.contains(">defib approve"), "a command lacks --config: {page}");
+        page.contains("To approve, run <code>defib --config ")
+    });
     let (code, stdout, stderr) = rehearsal.run_defib(&["approve"]);
     let refusal = stdout + &stderr;
     assert!(code == 3 && refusal.contains("is disruptive"), "{code}: {refusal}");

@@ -214,7 +214,8 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     wait_until("the healthy page links to the last outage", || get("/clusters/model").contains(address));
     wait_until("the uptime is counted", || get("/clusters/model").contains(" of downtime in "));
     let history_command = format!("<code>defib --config {}/defib.yaml history</code>", journal_dir.display());
-    assert!(get("/clusters/model").contains(&history_command), "the page's commands must not reach a real daemon");
+    let page = get("/clusters/model");
+    assert!(page.contains(&history_command) && !page.contains("`defib"), "a command reaches a real daemon: {page}");
 
     let report: serde_json::Value = serde_json::from_str(&defib(&["report", "I-1", "-o", "json"]).1).unwrap();
     let outage = report["summary"][0]["text"].as_str().unwrap().split(": ").next().unwrap();

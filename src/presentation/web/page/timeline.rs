@@ -41,7 +41,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                             @if let Some((finding, scopes)) = &entry.raised_finding {
                                 (finding_title_for_scopes(finding, scopes.iter().copied())) ": "
                             }
-                            (entry.text)
+                            (components::render_inline_code(&entry.text))
                         }
                     }
                 }
