@@ -11,6 +11,7 @@ use super::{
     ClusterSummary, MetricGraphsResult, PageTimestamps, collapsed_details, components, layout, metric_graphs, urls,
 };
 use crate::api::{IncidentKeyFacts, IncidentReport, MonitoredClusterInfo, ReportStatement};
+use crate::plural::pluralize;
 use crate::report::incidents::IncidentListEntry;
 
 /// Maximum number of links to other incidents.
@@ -18,7 +19,7 @@ const MAX_OTHER_INCIDENTS: usize = 12;
 /// Deeper causes are not indented further.
 const MAX_INDENT_DEPTH: usize = 4;
 /// How many of the first and of the last milestones the timeline shows above its collapsed list of all events.
-const FIRST_MILESTONES: usize = 5;
+const FIRST_MILESTONES: usize = 6;
 const LAST_MILESTONES: usize = 3;
 
 /// Renders the page. `incidents` are the cluster's incidents, newest first.
@@ -64,13 +65,17 @@ fn timeline_card(report: &IncidentReport) -> Markup {
         shown.splice(1.., later_milestones.cloned());
     }
     if shown.len() > FIRST_MILESTONES + LAST_MILESTONES {
-        shown.drain(FIRST_MILESTONES..shown.len() - LAST_MILESTONES);
+        let omitted = FIRST_MILESTONES..shown.len() - LAST_MILESTONES;
+        let text = format!("… {} …", pluralize(omitted.len() as u64, "more key event"));
+        let cited_row_seqs = shown[omitted.clone()].iter().flat_map(|event| event.cited_row_seqs.first().copied());
+        let gap = ReportStatement { text, cited_row_seqs: cited_row_seqs.collect(), ..ReportStatement::default() };
+        shown.splice(omitted, [gap]);
     }
     html! {
         section #events.card {
             h2 { "Timeline (UTC)" }
             (statement_list("events", &shown))
-            @if shown.len() < report.timeline.len() {
+            @if shown != report.timeline {
                 @let heading = html! { "All events (" (report.timeline.len()) ")" };
                 (collapsed_details("later", &heading, &statement_list("events", &report.timeline)))
             }

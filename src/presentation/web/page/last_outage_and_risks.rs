@@ -35,10 +35,11 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) ->
     let time_ago = components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.is_live_update);
     let downtime = components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms));
     let value = html! {
+        "Started " (time_ago) " ago"
         @match report.key_facts.outage_count {
-            0 => { "Started " (time_ago) " ago" }
-            1 => { "Started " (time_ago) " ago, lasted " (downtime) }
-            count => { (count) " outages in the last " (time_ago) ", " (downtime) " in total" }
+            0 => {}
+            1 => { ", lasted " (downtime) }
+            count => { ": " (count) " outages, " (downtime) " in total" }
         }
     };
     let detail = html! {

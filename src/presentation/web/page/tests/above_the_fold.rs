@@ -118,7 +118,7 @@ fn last_outage_counts_repeated_outages_and_names_the_reports_root_cause() {
     let text = with_page_context(&prod_cluster(), Some(&healthy_status()), &[], Duration::ZERO, |ctx| {
         strip_tags(&render_cluster_page(&ClusterPageContext { uptime_history: Some(&history), ..ctx }))
     });
-    let expected = "11 outages in the last 3d, 6m12s in totalRoot cause: cp1 and cp2 were low on memory.";
+    let expected = "Started 3d ago: 11 outages, 6m12s in totalRoot cause: cp1 and cp2 were low on memory.";
     assert!(text.contains(expected), "{text}");
 }
 
@@ -195,7 +195,7 @@ fn report_starts_with_summary_and_collapses_the_rest() {
     let page = render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[], None);
     let uncollapsed_text = strip_tags(page.split("<details").next().unwrap());
     let expected = "Root causeA disk. It is full.SummaryOutage of 6 minutes.ImpactPods go on.\
-                 Resolutiondefib ran x.Action itemsA detail.Timeline (UTC)E0.E3.E7.E11.E15.E31.E35.E39.";
+                 Resolutiondefib ran x.Action itemsA detail.Timeline (UTC)E0.E3.E7.E11.E15.E19.… 2 more key events …E31.E35.E39.";
     assert!(uncollapsed_text.ends_with(expected), "{uncollapsed_text}");
     let all_events: String = (0..40).map(|index| event(index).text).collect();
     assert!(strip_tags(&page).contains(&all_events) && !page.contains(" open=\""), "{page}");
