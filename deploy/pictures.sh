@@ -52,7 +52,7 @@ screenshot / 800 dashboard.png
 start_rehearsal incident-a --speed max
 wait_until page_contains /clusters/model/incidents/I-1 ">resolved<"
 wait_until page_contains /clusters/model/incidents/I-1 "s VM (succeeded)"
-screenshot /clusters/model/incidents/I-1 1500 incident.png
+screenshot /clusters/model/incidents/I-1 1540 incident.png
 stop_rehearsal
 
 cd "$work"
