@@ -104,7 +104,8 @@ for index in "${!missing[@]}"; do
 done
 # The system-wide services are not needed, because the lab runs one containerd per node.
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --no-remove \
-  "${missing[@]}" > /dev/null || fail "cannot install the packages. To see why, run as root: apt-get install ${missing[*]}"
+  "${missing[@]}" > /dev/null \
+  || fail "cannot install the packages. To see why, run as root: apt-get install ${missing[*]}"
 # The tests start their own Prometheus, Alertmanager, blackbox_exporter and HAProxy.
 for service in prometheus prometheus-alertmanager prometheus-blackbox-exporter haproxy; do
   if [[ " ${missing[*]} " = *" $service "* ]] && [ -d /run/systemd/system ]; then

@@ -195,7 +195,8 @@ fn report_starts_with_summary_and_collapses_the_rest() {
     let page = render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[], None);
     let uncollapsed_text = strip_tags(page.split("<details").next().unwrap());
     let expected = "Root causeA disk. It is full.SummaryOutage of 6 minutes.ImpactPods go on.\
-                 Resolutiondefib ran x.Action itemsA detail.Timeline (UTC)E0.E3.E7.E11.E15.E19.… 2 more key events …E31.E35.E39.";
+                 Resolutiondefib ran x.Action itemsA detail.Timeline (UTC)\
+                 E0.E3.E7.E11.E15.E19.… 2 more key events …E31.E35.E39.";
     assert!(uncollapsed_text.ends_with(expected), "{uncollapsed_text}");
     let all_events: String = (0..40).map(|index| event(index).text).collect();
     assert!(strip_tags(&page).contains(&all_events) && !page.contains(" open=\""), "{page}");
