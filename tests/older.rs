@@ -11,6 +11,7 @@
 //! - `6ca263c`: the seconds of a rehearsal in which an operator stops a VM.
 //! - `d08f6dbb`: like `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script sent); its
 //!   example configuration and shipped playbooks; and the start of a rehearsal's recording with workers and OOM kills.
+//! - `861a9884`: like `d08f6dbb` without the rehearsal, plus the metric history and the journal's export.
 //!
 //! The *journal* is defib's SQLite database, and a *flight recording* holds the engine's inputs, for replay. A *run* is
 //! one execution of a playbook. Before a repair step starts, it is journaled as an *intent*, and counts against the
@@ -29,6 +30,8 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ProbeData, ProbeOutcome, VmState, VmStopInitiator};
 use defib_engine::safety::action_ledger::RepairStatus;
 use defib_engine::time::UnixMs;
+use defib_journal::cluster_transfer::{self, ClusterExport};
+use defib_journal::metric_history::{Metric, MetricHistory};
 use defib_journal::recording::{Recording, RecordingLine};
 use defib_journal::{Journal, JournalReader, RecordBody, restore};
 use defib_presentation::report::journal_record_line;
@@ -42,7 +45,7 @@ struct ReleaseFixture {
     last_incident_number: u64,
 }
 
-const RELEASES: [ReleaseFixture; 3] = [
+const RELEASES: [ReleaseFixture; 4] = [
     ReleaseFixture {
         commit: "360212b",
         reopened_at: UnixMs(1_797_543_700_000),
@@ -61,10 +64,24 @@ const RELEASES: [ReleaseFixture; 3] = [
         last_run_number: 1,
         last_incident_number: 2,
     },
+    ReleaseFixture {
+        commit: "861a9884",
+        reopened_at: UnixMs(1_798_994_284_000),
+        last_run_number: 1,
+        last_incident_number: 2,
+    },
 ];
 
 fn fixture_dir(commit: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older").join(commit)
+}
+
+/// Returns a copy of a release's files, because opening a database changes it.
+fn copy_of_fixture(commit: &str) -> tempfile::TempDir {
+    let tempdir = tempfile::tempdir().unwrap();
+    let mut copy = Command::new("cp");
+    assert!(copy.arg("-R").arg(fixture_dir(commit).join(".")).arg(tempdir.path()).status().unwrap().success());
+    tempdir
 }
 
 #[test]
@@ -217,16 +234,23 @@ fn old_config_loads_and_warns_about_disallowed_playbooks() {
     let LoadedConfig { allowed, warnings, deprecations } = load_release_config("d08f6dbb");
     assert_eq!(allowed, ["restart-kubelet", "restart-apiserver"]);
     assert!(warnings.is_empty() && deprecations.is_empty(), "{warnings:?} {deprecations:?}");
+
+    let LoadedConfig { mut allowed, warnings, deprecations } = load_release_config("861a9884");
+    allowed.sort();
+    assert_eq!(allowed, ["reclaim-space", "restart-apiserver", "restart-kubelet", "start-kubelet"]);
+    assert!(warnings.is_empty() && deprecations.is_empty(), "{warnings:?} {deprecations:?}");
 }
 
 #[test]
 fn the_example_configuration_and_the_shipped_playbooks_still_load() {
-    let config = defib_config::load_config(&fixture_dir("d08f6dbb").join("defib.example.yaml")).unwrap();
-    assert!(!config.clusters.is_empty());
-    let playbooks = playbook::load_playbooks(&[], Some(&fixture_dir("d08f6dbb").join("shipped-playbooks"))).unwrap();
-    assert_eq!(playbooks.len(), 19);
-    let changed_since = playbooks.iter().find(|playbook| playbook.name == "release-vip").unwrap();
-    assert!(changed_since.test_evidence.is_lab_tested_or_read_only(), "`arm` must still accept the released text");
+    for (commit, playbook_count) in [("d08f6dbb", 19), ("861a9884", 38)] {
+        let config = defib_config::load_config(&fixture_dir(commit).join("defib.example.yaml")).unwrap();
+        assert!(!config.clusters.is_empty());
+        let playbooks = playbook::load_playbooks(&[], Some(&fixture_dir(commit).join("shipped-playbooks"))).unwrap();
+        assert_eq!(playbooks.len(), playbook_count);
+        let changed_since = playbooks.iter().find(|playbook| playbook.name == "release-vip").unwrap();
+        assert!(changed_since.test_evidence.is_lab_tested_or_read_only(), "`arm` must still accept the released text");
+    }
 }
 
 #[test]
@@ -259,18 +283,62 @@ fn a_replay_says_when_a_corrected_rule_decides_differently() {
 
 #[test]
 fn evidence_and_received_logs_are_shown() {
-    let tempdir = tempfile::tempdir().unwrap();
-    let mut copy = Command::new("cp");
-    assert!(copy.arg("-R").arg(fixture_dir("d08f6dbb").join(".")).arg(tempdir.path()).status().unwrap().success());
-    let defib = |arguments: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_defib")).args(arguments).current_dir(&tempdir).output().unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    for commit in ["d08f6dbb", "861a9884"] {
+        let dir = copy_of_fixture(commit);
+        let defib = |arguments: &[&str]| {
+            let output = Command::new(env!("CARGO_BIN_EXE_defib")).args(arguments).current_dir(&dir).output().unwrap();
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+        };
+        let logs = defib(&["--config", "defib.yaml", "logs", "cp2"]);
+        assert!(logs.contains("kubelet info: a line of the kubelet before the fault"), "{logs}");
+        let evidence = defib(&["--config", "defib.yaml", "evidence", "I-1", "--full"]);
+        assert!(
+            evidence.contains("lab_R-1_1.txt") && evidence.contains("a line of the kernel during the fault"),
+            "{evidence}"
+        );
+    }
+}
+
+/// The expected values were read from the file with `sqlite3`.
+#[test]
+fn metric_history_keeps_every_sample() {
+    let dir = copy_of_fixture("861a9884");
+    let history = MetricHistory::in_journal_dir(&dir.path().join("journal"));
+    let read_last_hours = |hours: i64| {
+        let until_ms = 1_798_994_284_000;
+        history.read("lab", until_ms - hours * 3_600_000, until_ms).unwrap()
     };
-    let logs = defib(&["--config", "defib.yaml", "logs", "cp2"]);
-    assert!(logs.contains("kubelet info: a line of the kubelet before the fault"), "{logs}");
-    let evidence = defib(&["--config", "defib.yaml", "evidence", "I-1", "--full"]);
-    assert!(
-        evidence.contains("lab_R-1_1.txt") && evidence.contains("a line of the kernel during the fault"),
-        "{evidence}"
-    );
+    let shapes = [1, 24, 7 * 24].map(read_last_hours).map(|series| (series.interval_ms, series.samples.len()));
+    assert_eq!(shapes, [(10_000, 33), (120_000, 6), (900_000, 3)]);
+
+    let samples = read_last_hours(1).samples;
+    let hung = samples.iter().find(|sample| sample.at_ms == 1_798_994_150_000 && sample.node == "cp2").unwrap();
+    for (metric, expected) in [
+        (Metric::FsyncP99Ms, Some("0.99")),
+        (Metric::CommitP99Ms, Some("3.02")),
+        (Metric::ReadyzLatencyMs, None),
+        (Metric::DbSizeBytes, Some("479232.00")),
+        (Metric::DbQuotaBytes, Some("134217728.00")),
+        (Metric::RecentElections, Some("0.00")),
+        (Metric::MemoryUsagePercent, Some("8.77")),
+        (Metric::CpuUsagePercent, Some("4.41")),
+        (Metric::CpuStealPercent, Some("0.00")),
+    ] {
+        assert_eq!(hung.value(metric).map(|value| format!("{value:.2}")).as_deref(), expected, "{metric:?}");
+    }
+}
+
+#[test]
+fn an_export_adds_its_pause_and_reservation_to_another_journal() {
+    let export =
+        ClusterExport::parse(&std::fs::read(fixture_dir("861a9884").join("lab-export.json")).unwrap()).unwrap();
+    let destination = copy_of_fixture("d08f6dbb");
+    let dir = destination.path().join("journal");
+    cluster_transfer::stage_import(&dir, &export).unwrap();
+    let saved = restore::load_saved_state(&Journal::open(&dir, UnixMs(1_798_994_284_000)).unwrap(), None);
+    assert_eq!(saved.per_cluster_pauses["lab"].value.expires_at, Some(UnixMs(1_799_080_624_139)));
+    let imported =
+        saved.rate_limit_reservations.iter().find(|reservation| reservation.reserved_at == UnixMs(1_798_994_178_903));
+    let imported = imported.unwrap();
+    assert_eq!((imported.playbook.as_str(), imported.node.as_str()), ("restart-apiserver", "cp2"));
 }
