@@ -218,7 +218,7 @@ kills: build-tools ## kill the journal writer and the notifier 1000 times each a
 	KILLS=$(KILLS) $(TEST) --test crash random_kills:: -- --nocapture
 	KILLS=$(KILLS) $(TEST) --test cli through_every_kill -- --nocapture
 
-simulate: build-tools ## run defib against a simulated cluster with random seeds (SEEDS=1000), one seed with its scenario (SEED=n), or a safety check disabled (WITHOUT=quorum)
+simulate: build-tools ## run defib against a simulated cluster with new seeds (SEEDS=1000, FIRST_SEED=n repeats a range), one seed with its scenario (SEED=n), or a safety check disabled (WITHOUT=quorum)
 	@$(if $(SEED),SEED=$(SEED),SEEDS=$(or $(SEEDS),$(if $(WITHOUT),2000,1000))) $(if $(WITHOUT),WITHOUT=$(WITHOUT)) $(TEST) --quiet --test simulation
 
 bench: BIN := target/dist

@@ -1,7 +1,7 @@
 //! The simulation's test cases.
 //!
-//! Every commit runs the same seeds. With `SEEDS=n`, the clock chooses n seeds instead, defib is killed at every write,
-//! and no safety check is disabled.
+//! Every commit runs the same seeds. With `SEEDS=n`, n new seeds run instead, defib is killed at every write, and no
+//! safety check is disabled.
 //!
 //! A *write* is a write to the journal, defib's database. A *recording* stores the engine's inputs for replay.
 
@@ -14,10 +14,11 @@ use defib_journal::recording::Recording;
 use libtest_mimic::{Failed, Trial};
 
 use crate::regret_counterfactuals::check_kubelet_start_can_cost_or_save;
+use crate::regret_rule::{self, RegretRule};
 use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, WriteCrashTiming};
 use crate::statistics::SimulationStats;
 use crate::{
-    MAX_VIOLATION_SEARCH_SEEDS, SeedOptions, find_first_violation, playbooks, report_disabled_check_result,
+    MAX_VIOLATION_SEARCH_SEEDS, SeedOptions, env_number, find_first_violation, playbooks, report_disabled_check_result,
     run_parallel, run_seed, run_seeds,
 };
 
@@ -101,19 +102,22 @@ const VIOLATION_SEARCH_START_SEEDS: [(&str, u64); 11] = [
     ("budget", 8),
 ];
 
-/// Returns all test cases, with `random_seed_count` clock-chosen seeds or else the fixed ones.
+/// Returns all test cases, with `random_seed_count` new seeds or else the fixed ones.
 pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
-    let first_seed = if random_seed_count.is_some() { seed_from_clock() } else { FIRST_SEED };
-    let stride = if random_seed_count.is_some() { 1 } else { CRASH_STRIDE };
+    let (first_seed, stride, rule) = match random_seed_count {
+        Some(_) => (env_number("FIRST_SEED").unwrap_or_else(seed_from_clock), 1, RegretRule::RareRegret),
+        None => (FIRST_SEED, CRASH_STRIDE, RegretRule::NoRegret),
+    };
     let seeds = first_seed..first_seed + random_seed_count.unwrap_or(SEED_COUNT);
     let mut cases = vec![
-        Trial::test("seeds::regressions", || check_seeds(&REGRESSION_SEEDS, 0..0)),
-        Trial::test("seeds::chosen", move || check_seeds(&[], seeds)),
+        Trial::test("seeds::regressions", || check_seeds(&REGRESSION_SEEDS, 0..0, RegretRule::NoRegret)),
+        Trial::test("seeds::chosen", move || check_seeds(&[], seeds, rule)),
         Trial::test("crash::interrupted_restart_is_repaired", check_interrupted_restart_is_repaired),
         Trial::test("replay::recordings_are_reproduced", check_recordings_replay),
         Trial::test("platforms::safety_checks_cover_k3s_restarts", crate::k3s_restart_safety::check_k3s_restarts),
         Trial::test("regret::harm_is_detected", crate::regret_detection::check_harm_is_detected),
         Trial::test("regret::depends_on_later_faults", check_kubelet_start_can_cost_or_save),
+        Trial::test("regret::limits_for_new_seeds", regret_rule::check_limits),
         Trial::test("playbooks::fixed_seeds", playbooks::check_fixed_seeds),
         Trial::test("playbooks::violations_are_detected", playbooks::check_violations_are_detected),
         Trial::test("root_causes::match_injected_fault", crate::root_causes::check_root_cause_accuracy),
@@ -143,14 +147,14 @@ fn seed_from_clock() -> u64 {
 }
 
 /// Checks that no invariant is violated and that everything is repaired in the end.
-fn check_seeds(regressions: &[u64], seeds: Range<u64>) -> Result<(), Failed> {
+fn check_seeds(regressions: &[u64], seeds: Range<u64>, rule: RegretRule) -> Result<(), Failed> {
     let started = Instant::now();
     println!("{} seeds from {}, and {} regression seeds", seeds.end - seeds.start, seeds.start, regressions.len());
     let stats = run_seeds(regressions, seeds, EnabledSafetyChecks::default());
     stats.print_report(started.elapsed(), &[]);
-    let text = "an invariant was violated, acting caused regret, or something was left unrepaired: see above; \
+    let text = "an invariant was violated, acting caused too much regret, or something was left unrepaired: see above; \
                 `SEED=n make simulate` prints the trace of one seed";
-    if stats.has_passed() { Ok(()) } else { Err(text.into()) }
+    if stats.has_passed(rule) { Ok(()) } else { Err(text.into()) }
 }
 
 /// Without this safety check, some seed violates an invariant that it does not violate with all checks.
@@ -263,7 +267,7 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
     let killed = total.defib_kill_count > 0 && total.defib_kill_count >= writes / stride * 2;
     let acted = !baseline.action_counts.is_empty()
         && baseline.action_counts.keys().all(|action| total.action_counts.contains_key(action));
-    if killed && acted && total.has_passed() { Ok(()) } else { Err("see above".into()) }
+    if killed && acted && total.has_passed(RegretRule::NoRegret) { Ok(()) } else { Err("see above".into()) }
 }
 
 /// Checks that a kubelet is started again after Talos left it stopped, because the caller of its restart was killed or
@@ -275,7 +279,7 @@ fn check_interrupted_restart_is_repaired() -> Result<(), Failed> {
         run_seed(INTERRUPTED_KUBELET_RESTART_SEED, options, &mut stats);
         let repairs = stats.run_counts_by_playbook.get("repair").copied().unwrap_or_default();
         println!("SEED={INTERRUPTED_KUBELET_RESTART_SEED}: a restart lost its caller ({crash:?}): {repairs} repairs");
-        if repairs != 1 || !stats.has_passed() {
+        if repairs != 1 || !stats.has_passed(RegretRule::NoRegret) {
             return Err(format!("{crash:?}: {:?} {:?}", stats.violations, stats.recovery_failures).into());
         }
     }

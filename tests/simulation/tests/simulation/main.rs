@@ -7,9 +7,9 @@
 //!
 //! A test run executes the named [`cases`], with the same seeds on every commit. `cargo test -p defib-simulation --
 //! without::quorum` runs one case, and `-- --list` lists them. Three variables change that, as `make simulate` does:
-//! `SEEDS=n` runs n clock-chosen seeds, `SEED=n` runs one and prints its trace, and `WITHOUT=guard` disables a guard
-//! until some seed finds a violation. Every run of seeds ends with one line of JSON. A guard is a mandatory safety
-//! check.
+//! `SEEDS=n` runs n new seeds (from `FIRST_SEED`, or chosen by the clock), `SEED=n` runs one and prints its trace, and
+//! `WITHOUT=guard` disables a guard until some seed finds a violation. Every run of seeds ends with one line of JSON. A
+//! guard is a mandatory safety check.
 //!
 //! The *model* is the simulated cluster. A *step intent* is the journal row that is written before a repair step runs.
 
@@ -25,6 +25,7 @@ mod playbooks;
 mod regret;
 mod regret_counterfactuals;
 mod regret_detection;
+mod regret_rule;
 mod rejected_writes;
 mod root_causes;
 mod script;
@@ -51,6 +52,7 @@ use instance_group::DefibInstanceGroup;
 use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
 use regret::{ActVsObserveComparison, DeclaredDowntime};
+use regret_rule::RegretRule;
 use script::SimulationScript;
 use serde_json::json;
 use statistics::SimulationStats;
@@ -89,7 +91,7 @@ fn main() -> ExitCode {
         let mut stats = SimulationStats::default();
         run_seed(seed, SeedOptions { safety_checks, verbose: true, ..SeedOptions::default() }, &mut stats);
         stats.print_report(started.elapsed(), &[]);
-        return exit(stats.has_passed());
+        return exit(stats.has_passed(RegretRule::NoRegret));
     }
     if let Some(seed) = env_number("PLAYBOOK_SEED") {
         let result = playbooks::check_seeds(&[seed], true);

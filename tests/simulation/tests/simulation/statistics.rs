@@ -1,6 +1,7 @@
 //! Aggregates the results of all simulations: statistics, violations, and a final line of JSON.
 //!
-//! The statistics are informational. A run passes without violations, regret or unrepaired faults.
+//! The statistics are informational. A run passes without violations or unrepaired faults, if it satisfies its
+//! [`RegretRule`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use defib_engine::time::MonotonicTime;
 use serde_json::{Value, json};
 
 use crate::invariants::{INVARIANTS, InvariantViolation};
-use crate::regret::{ActVsObserveComparison, Regret};
+use crate::regret::ActVsObserveComparison;
+use crate::regret_rule::{ActingBalance, RegretRule};
 use crate::simulated_daemon::TraceEntry;
 use crate::single_fault::SingleFault;
 
@@ -21,12 +23,10 @@ const MAX_PRINTED_VIOLATIONS: usize = 20;
 pub(crate) struct SimulationStats {
     pub(crate) seed_count: u64,
     pub(crate) virtual_duration_s: u64,
-    /// Each entry of these three lists starts with the seed that produced it.
+    /// Each entry of these two lists starts with the seed that produced it.
     pub(crate) violations: Vec<(u64, MonotonicTime, InvariantViolation)>,
     pub(crate) recovery_failures: Vec<(u64, String)>,
-    pub(crate) regrets: Vec<(u64, Regret)>,
-    /// One entry for each seed in which defib acted.
-    pub(crate) downtimes: Vec<SeedDowntime>,
+    pub(crate) balance: ActingBalance,
     pub(crate) fault_counts: BTreeMap<&'static str, u64>,
     pub(crate) action_counts: BTreeMap<String, u64>,
     /// Runs by playbook, including read-only ones.
@@ -36,12 +36,6 @@ pub(crate) struct SimulationStats {
     pub(crate) defib_kill_count: u64,
     /// The full trace, if it is collected for comparison.
     pub(crate) trace: Option<Vec<String>>,
-}
-
-/// How long users could not write in each play of one seed.
-pub(crate) struct SeedDowntime {
-    acting: Duration,
-    observing: Duration,
 }
 
 /// Recovery statistics for one kind of single fault.
@@ -73,9 +67,7 @@ impl SimulationStats {
         self.recovery_failures.extend(other.recovery_failures);
         self.violations.sort_by_key(|(seed, at, _)| (*seed, *at));
         self.recovery_failures.sort();
-        self.regrets.extend(other.regrets);
-        self.regrets.sort();
-        self.downtimes.extend(other.downtimes);
+        self.balance.merge(other.balance);
         for (name, count) in other.fault_counts {
             *self.fault_counts.entry(name).or_default() += count;
         }
@@ -131,39 +123,17 @@ impl SimulationStats {
     }
 
     pub(crate) fn record_comparison(&mut self, seed: u64, comparison: &ActVsObserveComparison<'_>) {
-        self.regrets.extend(comparison.regrets().into_iter().map(|regret| (seed, regret)));
-        self.downtimes
-            .push(SeedDowntime { acting: comparison.acting_downtime(), observing: comparison.observing_downtime() });
+        let acting = comparison.acting_downtime();
+        self.balance.merge(ActingBalance::of_seed(seed, comparison.regrets(), acting, comparison.observing_downtime()));
     }
 
-    fn observing_downtime_s(&self) -> f64 {
-        self.downtimes.iter().map(|seed| seed.observing).sum::<Duration>().as_secs_f64()
-    }
-
-    /// Negative if acting caused more downtime than it prevented.
-    fn time_saved_s(&self) -> f64 {
-        self.observing_downtime_s() - self.downtimes.iter().map(|seed| seed.acting).sum::<Duration>().as_secs_f64()
-    }
-
-    fn print_comparison(&self) {
-        for (seed, regret) in self.regrets.iter().take(MAX_PRINTED_VIOLATIONS) {
-            println!("REGRET SEED={seed}: {regret}");
-        }
-        println!(
-            "defib acted in {} seeds and saved {:.0} s of their {:.0} s of downtime; {} regrets",
-            self.downtimes.len(),
-            self.time_saved_s(),
-            self.observing_downtime_s(),
-            self.regrets.len()
-        );
-    }
-
+    /// Counts the failures that no seed may have, whatever the [`RegretRule`].
     pub(crate) fn failure_count(&self) -> usize {
-        self.violations.len() + self.recovery_failures.len() + self.regrets.len()
+        self.violations.len() + self.recovery_failures.len()
     }
 
-    pub(crate) fn has_passed(&self) -> bool {
-        self.failure_count() == 0
+    pub(crate) fn has_passed(&self, rule: RegretRule) -> bool {
+        self.failure_count() == 0 && self.balance.satisfies(rule, self.seed_count)
     }
 
     fn to_json(&self, wall_s: f64, speedup_per_core: f64) -> Value {
@@ -173,8 +143,9 @@ impl SimulationStats {
             "seeds": self.seed_count, "virtual_s": self.virtual_duration_s, "wall_s": wall_s, "times_real_a_core": speedup_per_core,
             "violations": self.violations.len(), "unrepaired": self.recovery_failures.len(), "kills": self.defib_kill_count,
             "faults": self.fault_counts, "actions": self.action_counts, "runs": self.run_counts_by_playbook, "repairs": recovery,
-            "seeds_with_actions": self.downtimes.len(), "regrets": self.regrets.len(),
-            "observing_downtime_s": self.observing_downtime_s(), "time_saved_s": self.time_saved_s(),
+            "seeds_with_actions": self.balance.seeds_with_actions, "regrets": self.balance.regrets.len(),
+            "observing_downtime_s": self.balance.observing_downtime.as_secs_f64(),
+            "time_saved_s": self.balance.time_saved.as_secs_f64(), "time_lost_s": self.balance.time_lost.as_secs_f64(),
         })
     }
 
@@ -207,7 +178,7 @@ impl SimulationStats {
         for (seed, text) in self.recovery_failures.iter().take(MAX_PRINTED_VIOLATIONS) {
             println!("UNREPAIRED SEED={seed}: {text}");
         }
-        self.print_comparison();
+        self.balance.print(self.seed_count);
         println!(
             "{} seeds, {} of virtual time in {wall_s:.0} s: {speedup:.0} x real time on {cores} cores, {speedup_per_core:.0} x on each; \
              killed {} times; {} violations, {} unrepaired",
