@@ -21,7 +21,7 @@ TEST_MESSAGES := target/test-programs.json
 RUN_TESTS := target/debug/defib-test
 
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
-  test-programs test test-lab ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
+  test-programs test lab-test-setup test-lab ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
   cargo-install-test install-test lab-up lab-down \
   drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other lab-programs \
   kills bench simulate fuzz mutants clean
@@ -69,20 +69,30 @@ check: policy lint doc ## run the quick checks (format, licenses, lints, docs, u
 doc: build-tools ## build the Rust API documentation, with warnings as errors
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 
+TIER := local
 test-programs: build-tools
-	@echo "== building the tests (9 to 14 minutes the first time)"
 	@mkdir -p target
-	@$(TEST) --no-run --message-format=json-render-diagnostics > $(TEST_MESSAGES)
+	@targets=--workspace; \
+	if [ -n "$${ONLY:-}" ]; then \
+	  $(BUILD) --quiet --bin defib-test; \
+	  targets=$$(cargo metadata --locked --no-deps --format-version=1 | $(RUN_TESTS) targets $(TIER) "$$ONLY"); \
+	fi; \
+	echo "== building the tests: $$targets (several minutes the first time)"; \
+	cargo test --locked $$targets --no-run --message-format=json-render-diagnostics > $(TEST_MESSAGES)
 
-test: test-programs ## run all tests that do not require root or Go (ONLY=TEXT filters by "suite name")
+test: test-programs ## run all tests that do not require root or Go (ONLY=TEXT builds and runs those whose "suite name" has TEXT)
 	@$(RUN_TESTS) local $(TEST_MESSAGES) "$${ONLY:-}"
 
-test-lab: ## run all tests on real components; requires root and Go (ONLY=TEXT as for `make test`)
+lab-test-setup:
 	@deploy/lab-possible.sh
-	@$(MAKE) setup test-programs
+	@$(MAKE) setup
 	@deploy/setup.sh judges
 	@deploy/setup.sh kubeadm
+	@$(BUILD) --bin defib-lab
 	@target/debug/defib-lab build --judges
+
+test-lab: lab-test-setup ## run all tests on real components; requires root and Go (ONLY=TEXT as for `make test`)
+	@$(MAKE) test-programs TIER=lab
 	@$(SUDO) $(RUN_TESTS) lab $(TEST_MESSAGES) "$${ONLY:-}"
 
 ci: ## run every check that a change must pass; requires root and Go

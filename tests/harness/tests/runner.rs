@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::json;
@@ -86,5 +86,35 @@ fn a_run_without_tests_is_an_error() {
     for (tier, suite, filter) in [("local", "sample", "no such test"), ("local", "e2e", ""), ("lab", "sample", "")] {
         let (code, output) = run_runner(tier, suite, filter, &[]);
         assert!(code == 2 && output.contains("no test matches"), "{tier} {suite}: {output}");
+    }
+}
+
+/// Returns the arguments for `cargo test` that the runner chooses in this workspace.
+fn targets_for(tier: &str, filter: &str) -> String {
+    let mut metadata = Command::new(env!("CARGO"));
+    metadata.args(["metadata", "--no-deps", "--offline", "--format-version=1"]).stdout(Stdio::piped());
+    let mut metadata = metadata.spawn().unwrap();
+    let mut runner = Command::new(env!("CARGO_BIN_EXE_defib-test"));
+    let output = runner.args(["targets", tier, filter]).stdin(metadata.stdout.take().unwrap()).output().unwrap();
+    assert!(metadata.wait().unwrap().success() && output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
+}
+
+#[test]
+fn a_filter_builds_only_the_suites_that_it_needs() {
+    for (tier, filter, expected) in [
+        ("local", "scenarios", "--workspace --test=scenarios"),
+        ("local", "every_scenario_matches", "--workspace --test=scenarios"),
+        ("local", "bad-input some_test", "--workspace --test=bad_input"),
+        ("local", "regret::depends_on_later_faults", "--workspace --test=simulation"),
+        ("local", "defib-engine some_test", "--package=defib-engine --lib"),
+        ("local", "defib-journal some_test", "--workspace --lib"),
+        ("local", "defib some_test", "--workspace --bin=defib --lib"),
+        ("lab", "kubeadm::sets_up", "--workspace --test=e2e"),
+        // A suite of the other tier is never needed, and a name that no source declares may be computed.
+        ("local", "sets_up_and_diagnoses", "--workspace"),
+        ("local", "at_any_write_of_seed_49", "--workspace"),
+    ] {
+        assert_eq!(targets_for(tier, filter), expected, "{filter}");
     }
 }

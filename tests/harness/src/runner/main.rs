@@ -4,6 +4,9 @@
 //! `SUITE NAME` contains it. Each test runs once, in its own process, and a failure is printed at once. Tests that use
 //! all cores never run beside tests that wait for a clock.
 //!
+//! `defib-test targets local|lab FILTER` reads the output of `cargo metadata --no-deps` from stdin, and prints the
+//! arguments with which `cargo test` builds only the suites that FILTER needs.
+//!
 //! cargo-nextest works similarly. But it takes longer to build than these tests take, and a test cannot tell it at run
 //! time that it is skipped.
 
@@ -12,6 +15,7 @@
 mod execute;
 mod suite;
 mod summary;
+mod targets;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -31,8 +35,10 @@ const SLOW_TEST_THRESHOLD: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 enum RunnerError {
-    #[error("usage: defib-test local|lab MESSAGES [FILTER]")]
+    #[error("usage: defib-test local|lab MESSAGES [FILTER], or defib-test targets local|lab FILTER")]
     Usage,
+    #[error("stdin is not the output of `cargo metadata`: {0}")]
+    Metadata(serde_json::Error),
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: std::io::Error },
     #[error("{}:{line}: not a message of Cargo: {source}", path.display())]
@@ -53,27 +59,36 @@ impl RunnerError {
 type SuiteSelection = (TestSuite, Vec<String>);
 
 fn main() -> ExitCode {
-    match run() {
-        Ok(summary) => {
-            println!("{summary}");
-            if summary.failed_count() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-        }
-        Err(error) => {
-            eprintln!("defib-test: {error}");
-            ExitCode::from(2)
-        }
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let result = match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+        ["targets", tier, filter] => print_targets(tier, filter),
+        [tier, cargo_messages_file] => run(tier, Path::new(cargo_messages_file), ""),
+        [tier, cargo_messages_file, filter] => run(tier, Path::new(cargo_messages_file), filter),
+        _ => Err(RunnerError::Usage),
+    };
+    result.unwrap_or_else(|error| {
+        eprintln!("defib-test: {error}");
+        ExitCode::from(2)
+    })
+}
+
+fn parse_tier(name: &str) -> Result<SuiteTier, RunnerError> {
+    match name {
+        "local" => Ok(SuiteTier::Unprivileged),
+        "lab" => Ok(SuiteTier::Lab),
+        _ => Err(RunnerError::Usage),
     }
 }
 
-fn run() -> Result<TestSummary, RunnerError> {
-    let mut arguments = std::env::args().skip(1);
-    let tier = match arguments.next().as_deref() {
-        Some("local") => SuiteTier::Unprivileged,
-        Some("lab") => SuiteTier::Lab,
-        _ => return Err(RunnerError::Usage),
-    };
-    let cargo_messages_file = PathBuf::from(arguments.next().ok_or(RunnerError::Usage)?);
-    let selections = select_tests(&cargo_messages_file, tier, &arguments.next().unwrap_or_default())?;
+fn print_targets(tier: &str, filter: &str) -> Result<ExitCode, RunnerError> {
+    let tier = parse_tier(tier)?;
+    let workspace = serde_json::from_reader(std::io::stdin().lock()).map_err(RunnerError::Metadata)?;
+    println!("{}", targets::cargo_arguments(&workspace, tier, filter)?);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run(tier: &str, cargo_messages_file: &Path, filter: &str) -> Result<ExitCode, RunnerError> {
+    let selections = select_tests(cargo_messages_file, parse_tier(tier)?, filter)?;
     let scheduled_as = |scheduling| selections.iter().filter(move |(suite, _)| suite.scheduling == scheduling);
 
     let started = Instant::now();
@@ -88,7 +103,9 @@ fn run() -> Result<TestSummary, RunnerError> {
             .map_err(RunnerError::wrap_io_error(Path::new(&suite.name)))?;
         results.extend(reported.into_iter().map(|result| (suite.name.clone(), result)));
     }
-    Ok(TestSummary { results, wall_duration: started.elapsed() })
+    let summary = TestSummary { results, wall_duration: started.elapsed() };
+    println!("{summary}");
+    Ok(if summary.failed_count() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn select_tests(cargo_messages_file: &Path, tier: SuiteTier, filter: &str) -> Result<Vec<SuiteSelection>, RunnerError> {

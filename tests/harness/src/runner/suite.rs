@@ -43,6 +43,16 @@ const SPECIAL_SUITES: [(&str, SuiteTier, SuiteScheduling); 7] = [
     ("e2e", SuiteTier::Lab, SuiteScheduling::RunsAsOneProcess),
 ];
 
+/// Returns the name of the suite that a Cargo target builds.
+pub(crate) fn suite_name(target_name: &str) -> String {
+    target_name.replace('_', "-")
+}
+
+pub(crate) fn tier_and_scheduling(suite_name: &str) -> (SuiteTier, SuiteScheduling) {
+    let special = SPECIAL_SUITES.into_iter().find(|(special, _, _)| *special == suite_name);
+    special.map_or((SuiteTier::Unprivileged, SuiteScheduling::Parallel), |(_, tier, scheduling)| (tier, scheduling))
+}
+
 /// One test binary.
 #[derive(Debug)]
 pub(crate) struct TestSuite {
@@ -89,9 +99,8 @@ pub(crate) fn read_suites(path: &Path) -> Result<Vec<TestSuite>, RunnerError> {
 impl TestSuite {
     fn from_message(message: CargoMessage) -> Option<TestSuite> {
         message.profile.filter(|profile| profile.test)?;
-        let name = message.target?.name.replace('_', "-");
-        let special = SPECIAL_SUITES.into_iter().find(|(special, _, _)| *special == name);
-        let (_, tier, scheduling) = special.unwrap_or(("", SuiteTier::Unprivileged, SuiteScheduling::Parallel));
+        let name = suite_name(&message.target?.name);
+        let (tier, scheduling) = tier_and_scheduling(&name);
         let package_dir = message.manifest_path?.parent()?.to_owned();
         Some(TestSuite { name, tier, scheduling, executable: message.executable?, package_dir })
     }
