@@ -515,10 +515,14 @@ impl Lab {
         std::fs::write(&path, "").map_err(|source| LabError::FileWrite { path, source })
     }
 
-    /// Boots a node: starts machined, which starts the rest, and the kube-vip stand-in. With kubeadm, starts systemd.
+    /// Boots a node: starts machined, which starts the rest, and the kube-vip stand-in. With kubeadm, starts systemd,
+    /// and with real Talos, its own machined.
     pub(crate) fn boot_node(&self, node: LabNode) -> Result<(), LabError> {
         if self.layout.uses_kubeadm() {
             return Ok(kubeadm::boot_node(self, node)?);
+        }
+        if self.layout.uses_real_talos() {
+            return Ok(talos::start_node(self, node)?);
         }
         self.start_agent(node, LabComponent::Machined)?;
         if node.is_worker() { Ok(()) } else { self.start_agent(node, LabComponent::VipAgent) }
