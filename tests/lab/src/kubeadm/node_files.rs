@@ -58,12 +58,14 @@ WantedBy=multi-user.target
 ";
 
 /// The files that are the same on every node.
-const COMMON_FILES: [(&str, &str); 6] = [
+const COMMON_FILES: [(&str, &str); 7] = [
     (SWAPS_FILE, "Filename\tType\tSize\tUsed\tPriority\n"),
     ("etc/cni/net.d/10-lab.conflist", r#"{"cniVersion":"0.4.0","name":"lab","plugins":[{"type":"loopback"}]}"#),
     ("etc/crictl.yaml", "runtime-endpoint: unix:///run/containerd/containerd.sock\n"),
     // No name server runs, so lookups fail at once.
     ("etc/resolv.conf", "nameserver 127.0.0.1\n"),
+    // The default key exchange takes a quarter of a second of CPU time, and all nodes and defib share the host's cores.
+    ("etc/ssh/sshd_config.d/key-exchange.conf", "KexAlgorithms curve25519-sha256\n"),
     ("etc/systemd/system/ssh.service.d/keys.conf", "[Service]\nExecStartPre=\nExecStartPre=/usr/bin/ssh-keygen -A\n"),
     ("usr/lib/systemd/system/kubelet.service", KUBELET_UNIT),
 ];
