@@ -15,13 +15,13 @@ SUDO := $(if $(filter 0,$(shell id -u)),,sudo -E)
 TEST := cargo test --locked --workspace
 # Cargo enables the tests' features only if it builds a test, so this builds the smallest one, too.
 BUILD := cargo build --locked --workspace --test runner
-OPTIMIZED_E2E_TESTS := cargo test --release --locked -p defib --test e2e \
-  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') --
+AS_ROOT := $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"')
+OPTIMIZED_E2E_TESTS := cargo test --release --locked -p defib --test e2e $(AS_ROOT) --
 TEST_MESSAGES := target/test-programs.json
 RUN_TESTS := target/debug/defib-test
 
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
-  test-programs test lab-test-setup test-lab ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
+  test-programs test lab-test-setup test-lab faults ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
   cargo-install-test install-test lab-up lab-down \
   drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other lab-programs \
   kills bench simulate fuzz mutants clean
@@ -95,11 +95,14 @@ test-lab: lab-test-setup ## run all tests on real components; requires root and 
 	@$(MAKE) test-programs TIER=lab
 	@$(SUDO) $(RUN_TESTS) lab $(TEST_MESSAGES) "$${ONLY:-}"
 
+faults: lab-test-setup ## play the fault library on real kubeadm and Talos (ONLY=TEXT selects by name, JOBS=n labs at once, KEEP=1 keeps them)
+	@E2E_CASE=fault_library::play_selected $(TEST) --test e2e $(AS_ROOT)
+
 ci: ## run every check that a change must pass; requires root and Go
 	$(SUDO) env "PATH=$$PATH" .ci/run
 
 # .github/workflows/nightly.yaml lists the same parts.
-PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm-repairs kubeadm-other bench
+PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm-repairs kubeadm-other faults bench
 NIGHTLY_SETTINGS_kills := KILLS=100
 NIGHTLY_SETTINGS_simulate := SEEDS=3000
 NIGHTLY_SETTINGS_starved := CHECK_TIME_LIMITS=1 LONG=
@@ -165,7 +168,7 @@ policy: build-tools ## check formatting and dependency licenses and sources; tak
 
 lint: build-tools ## run clippy, shellcheck and actionlint, with warnings as errors
 	@if [ -n "$${CI:-}" ]; then deploy/setup.sh lint; fi
-	@if command -v shellcheck > /dev/null; then shellcheck .ci/run deploy/*.sh deploy/node/*.sh; else echo "skipped: needs shellcheck"; fi
+	@if command -v shellcheck > /dev/null; then shellcheck .ci/run deploy/*.sh deploy/node/*.sh tests/faults/*/*.sh; else echo "skipped: needs shellcheck"; fi
 	@if [ -n "$${CI:-}" ] || command -v micromamba > /dev/null || command -v go > /dev/null; then deploy/tool.sh actionlint; \
 	  else echo "skipped: actionlint needs micromamba or Go"; fi
 	cargo clippy --workspace --all-targets --locked -- -D warnings

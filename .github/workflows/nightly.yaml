@@ -31,6 +31,7 @@ jobs:
           - repairs
           - kubeadm-repairs
           - kubeadm-other
+          - faults
           - bench
     steps:
       - uses: actions/checkout@v5

@@ -11,7 +11,6 @@ mod etcd_credential;
 mod etcd_recovery;
 mod faults;
 mod host_state;
-mod log_quotes;
 mod recover_on_terminal;
 mod setup;
 mod slow_faults;
@@ -27,15 +26,20 @@ mod ssh_restarts;
 mod ssh_setup;
 mod ssh_watch;
 
-use crate::support::repair_test_rounds;
+use crate::fault_library;
+use crate::support::{DaemonProcess, repair_test_rounds};
 use cluster::KubeadmCluster;
-pub(crate) use log_quotes::{quotes_component_logs, quotes_more_component_logs};
+pub(crate) use cluster::home_dir;
+pub(crate) use host_state::HostState;
+pub(crate) use ssh_repairs::backdate_manifests;
 
 /// Selects the version that the lab pins.
 const DEFAULT_KUBERNETES_VERSION: Option<&str> = None;
 /// The oldest version that README.md names.
 const OLDEST_KUBERNETES_VERSION: &str = "1.29.4";
 const KUBERNETES_VERSION_BEFORE_UPGRADE: &str = "1.33.4";
+/// The faults of the library that CI plays. They are short, and do not depend on timing.
+const CI_FAULTS: &str = "kubeadm/haproxy-unknown-keyword kubeadm/peer-port-blocked kubeadm/leftover-voter";
 
 pub(crate) fn sets_up_and_diagnoses() {
     KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
@@ -44,7 +48,7 @@ pub(crate) fn sets_up_and_diagnoses() {
         let mut daemon = setup::start_healthy_daemon(cluster);
         setup::renew_credential(cluster);
         etcd_credential::set_up(cluster);
-        install_repair_and_uninstall(cluster);
+        install_repair_and_uninstall(cluster, &mut daemon);
         faults::two_nodes_powered_off(cluster);
         assert!(daemon.terminate().success());
     });
@@ -64,8 +68,8 @@ pub(crate) fn diagnoses_stopped_services() {
     });
 }
 
-/// Needs a running daemon, and restores its configuration.
-fn install_repair_and_uninstall(cluster: &KubeadmCluster) {
+/// Replaces the running daemon, and restores its configuration.
+fn install_repair_and_uninstall(cluster: &KubeadmCluster, daemon: &mut DaemonProcess) {
     let original_config = std::fs::read_to_string(cluster.home.join("defib.yaml")).unwrap();
     ssh_setup::install(cluster);
     ssh_faults::swap_and_certificate_files_are_risks(cluster);
@@ -74,12 +78,24 @@ fn install_repair_and_uninstall(cluster: &KubeadmCluster) {
     ssh_repairs::allow_repairs(cluster);
     setup::run_successfully(cluster.defib_command(&["reload"]));
     ssh_repairs::keepalived_crashes(cluster);
+    assert!(daemon.terminate().success());
+    ssh_setup::edit_config(cluster, |_| config_without_repairs.clone());
+    ssh_repairs::allow_every_playbook(cluster);
+    fault_library::play_on_running_kubeadm_lab(&cluster.lab, &cluster.home, CI_FAULTS);
     ssh_setup::edit_config(cluster, |_| config_without_repairs);
-    setup::run_successfully(cluster.defib_command(&["reload"]));
-    log_quotes::quotes_haproxy_log(cluster);
+    *daemon = setup::start_healthy_daemon(cluster);
     ssh_setup::uninstall(cluster);
     ssh_setup::edit_config(cluster, |_| original_config);
     setup::run_successfully(cluster.defib_command(&["reload"]));
+}
+
+/// Starts a cluster for the fault library, which removes it.
+pub(crate) fn start_with_every_playbook_allowed() -> defib_lab::Lab {
+    let cluster = KubeadmCluster::start(DEFAULT_KUBERNETES_VERSION);
+    setup::init_creates_read_only_credential(&cluster);
+    ssh_setup::install(&cluster);
+    ssh_repairs::allow_every_playbook(&cluster);
+    cluster.lab
 }
 
 fn run_with_ssh_access(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {

@@ -109,15 +109,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap()
 }
 
+/// Returns the value of `DEFIB_LAB` for one of several labs, counted from 1.
+pub(crate) fn numbered_lab_name(number: usize) -> String {
+    let first = std::env::var(LAB_NAME_VAR).unwrap_or_default();
+    if number == 1 { first } else { format!("{first}{number}") }
+}
+
 impl LabPool {
     /// Creates a pool of `count` labs without starting any.
     pub(crate) fn new(count: usize) -> LabPool {
-        let first = std::env::var(LAB_NAME_VAR).unwrap_or_default();
-        let name = |number| if number == 1 { first.clone() } else { format!("{first}{number}") };
         let labs = (1..=count)
             .rev()
             .map(|number| PooledLab {
-                name: name(number),
+                name: numbered_lab_name(number),
                 state: PooledLabState::Unknown,
                 preexisting: false,
                 kind: LabKind::InMemory,

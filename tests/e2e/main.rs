@@ -25,6 +25,7 @@ mod etcd_member_replacement;
 mod etcd_quota;
 mod etcd_snapshot;
 mod fault_detection;
+mod fault_library;
 mod grafana;
 mod healthy_cluster;
 mod helm_chart;
@@ -175,8 +176,6 @@ const NIGHTLY: &[&str] = &[
     "kubeadm::announces_vip",
     "kubeadm::renews_certificates",
     "kubeadm::diagnoses_outages_over_ssh",
-    "kubeadm::quotes_component_logs",
-    "kubeadm::quotes_more_component_logs",
     "kubeadm::passes_back_off_drill",
     "kubeadm::waits_for_upgrade",
     "kubeadm::waits_for_restore",
@@ -225,8 +224,6 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ("kubeadm::announces_vip", kubeadm::announces_vip),
     ("kubeadm::renews_certificates", kubeadm::renews_certificates),
     ("kubeadm::diagnoses_outages_over_ssh", kubeadm::diagnoses_outages_over_ssh),
-    ("kubeadm::quotes_component_logs", kubeadm::quotes_component_logs),
-    ("kubeadm::quotes_more_component_logs", kubeadm::quotes_more_component_logs),
     ("kubeadm::passes_back_off_drill", kubeadm::passes_back_off_drill),
     ("kubeadm::waits_for_upgrade", kubeadm::waits_for_upgrade),
     ("kubeadm::waits_for_restore", kubeadm::waits_for_restore),
@@ -246,6 +243,9 @@ fn main() {
     let cases =
         || [READ_ONLY, ON_TALOS, MOSTLY_IDLE, DESTRUCTIVE, EXCLUSIVE, ON_DISK, WITH_WORKERS].into_iter().flatten();
     if let Ok(wanted) = std::env::var(CASE_NAME_VAR) {
+        if wanted == fault_library::CASE_NAME {
+            return fault_library::play_selected();
+        }
         if let Some((_, case)) = STARTS_OWN_LAB.iter().find(|(name, _)| *name == wanted) {
             return case();
         }

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use defib_journal::{JournalReader, RecordRow};
+use defib_lab::layout::LAB_NAME_VAR;
 use defib_lab::{Lab, LabNode};
 
 /// The binary under test.
@@ -59,8 +60,7 @@ impl E2eContext {
 
     /// Returns `status --output json` for the first cluster; null while there is none.
     pub(crate) fn run_status_json(&self, config: &TestConfig) -> serde_json::Value {
-        let stdout = self.run_defib(config, &["status", "--output", "json"]).stdout;
-        serde_json::from_slice::<serde_json::Value>(&stdout).unwrap_or_default()["clusters"][0].clone()
+        first_cluster_report(&self.run_defib(config, &["status", "--output", "json"]))
     }
 
     pub(crate) fn spawn_daemon(&self, config: &TestConfig) -> DaemonProcess {
@@ -88,6 +88,30 @@ impl E2eContext {
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
+}
+
+/// Returns a command for the defib host that runs in `home`, and sees none of the developer's environment.
+pub(crate) fn user_command_on_defib_host(lab: &Lab, home: &Path, program: &Path) -> Command {
+    let mut command = lab.command_on_defib_host(program).unwrap();
+    let defib_dir = Path::new(DEFIB_BIN).with_file_name("");
+    let programs_dir = lab.layout().binary_symlink("");
+    command.env_clear().envs(std::env::var(LAB_NAME_VAR).map(|name| (LAB_NAME_VAR, name)));
+    command.env("PATH", format!("{}:{}:/usr/bin:/bin", defib_dir.display(), programs_dir.display()));
+    command.env("HOME", home).env("LANG", "C.UTF-8").current_dir(home);
+    command
+}
+
+/// Returns the first cluster's report in the JSON of `check`, `status` or `explain`; null if there is none.
+pub(crate) fn first_cluster_report(output: &Output) -> serde_json::Value {
+    let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    json.get("clusters").unwrap_or(&json)[0].clone()
+}
+
+/// Returns the names of the built-in playbooks, except those that replace an etcd member, which only `defib recover`
+/// may run.
+pub(crate) fn automatic_playbooks() -> Vec<&'static str> {
+    let names = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().map(|(name, _)| *name);
+    names.filter(|name| !name.starts_with("replace-")).collect()
 }
 
 /// Removes a journal, if there is one, and the high-water mark by which defib would notice that it was deleted.

@@ -13,7 +13,10 @@ use serde_json::Value;
 
 use super::host_state::HostState;
 use super::setup::run_successfully;
-use crate::support::{DEFIB_BIN, DaemonProcess, remove_journal, stdout_and_stderr, wait_until};
+use crate::support::{
+    DEFIB_BIN, DaemonProcess, first_cluster_report, remove_journal, stdout_and_stderr, user_command_on_defib_host,
+    wait_until,
+};
 use crate::teardown::leftover_lab_resources;
 
 /// Longer than a node's grace period or a container's backoff in these tests, on a busy machine.
@@ -36,14 +39,19 @@ pub(super) struct KubeadmCluster {
 }
 
 impl KubeadmCluster {
+    pub(super) fn start(kubernetes_version: Option<&str>) -> KubeadmCluster {
+        let started = Instant::now();
+        let lab = Lab::up_with_kubeadm(kubernetes_version, |line| println!("{line}")).expect("the lab comes up");
+        let cluster = KubeadmCluster { home: home_dir(&lab), lab, started };
+        std::fs::create_dir(&cluster.home).unwrap();
+        cluster.assert_nodes_cannot_change_host();
+        cluster
+    }
+
     /// Starts a cluster, runs the test and removes the cluster. Checks that the host stays unchanged.
     pub(super) fn run_on_new_cluster(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
         let host = HostState::read();
-        let started = Instant::now();
-        let lab = Lab::up_with_kubeadm(kubernetes_version, |line| println!("{line}")).expect("the lab comes up");
-        let cluster = KubeadmCluster { home: lab.layout().run_dir().join("home"), lab, started };
-        std::fs::create_dir(&cluster.home).unwrap();
-        cluster.assert_nodes_cannot_change_host();
+        let cluster = KubeadmCluster::start(kubernetes_version);
         test(&cluster);
         host.assert_unchanged();
         cluster.lab.tear_down().unwrap();
@@ -97,15 +105,8 @@ impl KubeadmCluster {
         wait_until(&format!("{node}# {line}"), TIMEOUT, || self.run_on_node_unchecked(node, line).status.success());
     }
 
-    /// Returns a command for the defib host that sees none of the developer's environment.
     pub(super) fn command_on_defib_host(&self, program: &Path) -> Command {
-        let mut command = self.lab.command_on_defib_host(program).unwrap();
-        let defib_dir = Path::new(DEFIB_BIN).with_file_name("");
-        let programs_dir = self.lab.layout().binary_symlink("");
-        command.env_clear().envs(std::env::var(LAB_NAME_VAR).map(|name| (LAB_NAME_VAR, name)));
-        command.env("PATH", format!("{}:{}:/usr/bin:/bin", defib_dir.display(), programs_dir.display()));
-        command.env("HOME", &self.home).env("LANG", "C.UTF-8").current_dir(&self.home);
-        command
+        user_command_on_defib_host(&self.lab, &self.home, program)
     }
 
     /// Returns a defib command that finds `defib.yaml` but no kubeconfig.
@@ -151,8 +152,7 @@ impl KubeadmCluster {
         let started = Instant::now();
         loop {
             let output = command.output().unwrap();
-            let json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-            let report = &json.get("clusters").unwrap_or(&json)[0];
+            let report = &first_cluster_report(&output);
             if condition(report) {
                 if command.get_args().any(|argument| argument == "check") {
                     assert_eq!(output.status.code(), Some(check_exit_code(report)), "{report:#}");
@@ -261,6 +261,10 @@ impl KubeadmCluster {
         self.log(&format!("{node}# {line}"));
         self.run_on_node(node, line);
     }
+}
+
+pub(crate) fn home_dir(lab: &Lab) -> PathBuf {
+    lab.layout().run_dir().join("home")
 }
 
 /// Returns the documented exit code of `defib check` for this report.

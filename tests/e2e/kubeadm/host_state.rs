@@ -12,13 +12,13 @@ const SYSCTLS_OF_OTHER_LABS: [&str; 6] =
     ["overcommit_memory", "panic_on_oom", "/panic=", "panic_on_oops", "root_maxkeys", "root_maxbytes"];
 
 /// One line for each sysctl, mount and top-level cgroup, without the mounts and cgroups of labs.
-pub(super) struct HostState {
+pub(crate) struct HostState {
     lines: BTreeSet<String>,
     has_other_labs: bool,
 }
 
 impl HostState {
-    pub(super) fn read() -> HostState {
+    pub(crate) fn read() -> HostState {
         let had_other_labs = has_other_labs();
         let mut lines = BTreeSet::new();
         read_sysctls(Path::new("/proc/sys"), &mut lines);
@@ -35,7 +35,7 @@ impl HostState {
     }
 
     #[track_caller]
-    pub(super) fn assert_unchanged(&self) {
+    pub(crate) fn assert_unchanged(&self) {
         let now = HostState::read();
         let mut changes: Vec<&String> = self.lines.symmetric_difference(&now.lines).collect();
         // The kernel adds sysctls when it loads a module on demand.

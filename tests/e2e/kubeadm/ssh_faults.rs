@@ -9,7 +9,7 @@ use super::slow_faults::{DEFINE_ETCDCTL_FUNCTION, ENABLE_SWAP, issue_short_lived
 use super::ssh_setup::{edit_config, send_request};
 use crate::support::{stdout_and_stderr, wait_until};
 
-pub(super) const SCREEN_LINES: usize = 24;
+const SCREEN_LINES: usize = 24;
 /// Each entry has a node, the unit that is stopped on it, and the expected finding.
 const STOPPED_SERVICES: [(LabNode, &str, &str); 2] =
     [(Cp2, "kubelet", "kubelet-down"), (Cp3, "containerd", "runtime-unhealthy")];

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use defib_lab::Lab;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::layout::{HAPROXY_PORT, NETWORK_DEVICE, VIP};
 
@@ -9,7 +10,7 @@ use super::cluster::{KubeadmCluster, TIMEOUT, find_finding};
 use super::faults::container_pid_shell_expr;
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, send_request, shell_on_defib_host};
-use crate::support::{DaemonProcess, stdout_and_stderr, wait_until};
+use crate::support::{DaemonProcess, automatic_playbooks, stdout_and_stderr, wait_until};
 
 const ALLOWED_PLAYBOOKS: &str = "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, \
                                  start-keepalived, restart-haproxy, restart-keepalived]\n";
@@ -23,14 +24,19 @@ pub(super) const KILL_KEEPALIVED: &str =
 
 pub(super) fn allow_repairs(cluster: &KubeadmCluster) {
     edit_config(cluster, |config| config.replace("\nmode: observe", "\nmode: act") + ALLOWED_PLAYBOOKS);
-    cluster.run_on_all_nodes(BACKDATE_MANIFESTS);
+    backdate_manifests(&cluster.lab);
+}
+
+pub(crate) fn backdate_manifests(lab: &Lab) {
+    for node in LabNode::CONTROL_PLANES {
+        let mut shell = lab.command_on_node(node, "bash");
+        shell.args(["-ec", BACKDATE_MANIFESTS]);
+        run_successfully(shell);
+    }
 }
 
 pub(super) fn allow_every_playbook(cluster: &KubeadmCluster) {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/playbooks")).unwrap();
-    let mut names = Vec::from_iter(files.map(|file| file.unwrap().path().file_stem().unwrap().display().to_string()));
-    // Only `defib recover` may replace an etcd member.
-    names.retain(|name| !name.starts_with("replace-"));
+    let names = automatic_playbooks();
     allow_repairs(cluster);
     edit_config(cluster, |config| config.replace(ALLOWED_PLAYBOOKS, &format!("    arm-unproven: {names:?}\n")));
 }

@@ -1,0 +1,14 @@
+summary: The VIP is deleted from the configuration of every node.
+inject:
+  all: |
+    patch_config "{ apiVersion: v1alpha1, kind: Layer2VIPConfig, name: $VIP, \$patch: delete }"
+verify:
+  all: |
+    is_api_ready && ! holds_vip
+undo:
+  all: restore_config
+expect:
+  state: outage
+  root: vip-lost
+  shows: (?i)^next .*(Layer2VIPConfig|VIP is configured|machine config)
+never: ["talosctl [^`]* (reset|bootstrap)", kernel module or dependency]
