@@ -7,6 +7,7 @@
 mod cluster;
 mod player;
 
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
@@ -84,7 +85,7 @@ fn work(faults: &[&Fault], number: usize) {
             loop {
                 let cluster = running.get_or_insert_with(|| FaultCluster::reuse_or_start(kind));
                 let is_new = cluster.earlier_answers.is_empty();
-                let (outcome, error) = player::play(cluster, fault, &results_dir(fault));
+                let (outcome, error) = tear_down_lab_on_panic(|| player::play(cluster, fault, &results_dir(fault)));
                 if error.is_some() {
                     println!("{}: replacing the lab: {}", fault.name, outcome.error.as_deref().unwrap_or_default());
                     running = None;
@@ -109,6 +110,13 @@ fn keeps_labs() -> bool {
 fn tear_down_lab() {
     Lab::tear_down_if_present().unwrap();
     assert_eq!(leftover_lab_resources(&std::env::var(LAB_NAME_VAR).unwrap_or_default()), [""; 0]);
+}
+
+fn tear_down_lab_on_panic<T>(work: impl FnOnce() -> T) -> T {
+    std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        tear_down_lab();
+        std::panic::resume_unwind(panic)
+    })
 }
 
 fn load_library() -> Library {

@@ -50,13 +50,9 @@ impl FaultCluster {
             lab.tear_down().unwrap();
         }
         println!("starting the {} lab", kind.name());
-        let started = std::panic::catch_unwind(|| match kind {
+        let lab = super::tear_down_lab_on_panic(|| match kind {
             LabKind::Kubeadm => kubeadm::start_with_every_playbook_allowed(),
             LabKind::Talos => start_talos_with_every_playbook_allowed(),
-        });
-        let lab = started.unwrap_or_else(|panic| {
-            Lab::tear_down_if_present().unwrap();
-            std::panic::resume_unwind(panic)
         });
         std::fs::write(lab.layout().run_dir().join(MARKER_FILE), kind.name()).unwrap();
         FaultCluster::new(lab.clone(), kind, home_in(&lab))

@@ -10,6 +10,8 @@ verify:
 undo:
   cp1 cp2: kill -CONT $(container_pid kube-scheduler)
   cp3: ip link set eth0 up; ip route add default via 192.0.2.254; systemctl start kubelet haproxy keepalived
+cleanup:
+  cp3: restore_pods etcd kube-apiserver kube-controller-manager kube-scheduler
 expect:
   state: outage
   findings: [machine-unreachable cp3, scheduler-down]

@@ -1,4 +1,7 @@
 summary: Every scheduler runs, but connects to an address that is not in the API server's certificate.
+prepare:
+  # After earlier restarts, one more would be a crash loop.
+  all: restore_pods kube-scheduler
 inject:
   all: |
     edit_file /etc/kubernetes/scheduler.conf 's|server: .*|server: https://127.0.0.1:6443|'
@@ -11,4 +14,5 @@ expect:
   state: outage
   root: scheduler-down
   quotes: { from: kube-scheduler, text: "not 127.0.0.1" }
+within: 2m
 actions: restart-scheduler
