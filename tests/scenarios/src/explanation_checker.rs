@@ -11,6 +11,8 @@ use defib_engine::time::UnixMs;
 
 /// A cause may be seen this much later than its effect: a minute for a node or host to report it, and a timeout.
 const MAX_DETECTION_LAG_MS: i64 = 65_000;
+/// A boot may be seen this much later than a service that it has stopped.
+const MAX_BOOT_LAG_MS: i64 = 15_000;
 /// The findings that report a node whose services are still waiting to start.
 const BOOT_FINDINGS: [&str; 2] = ["machine-booting", "machine-starting"];
 /// The texts that precede a value that is a fault when it is too high.
@@ -138,7 +140,7 @@ impl ExplanationChecker {
         if has_value_below_threshold(&finding.evidence_text) {
             return Err(ExplanationViolation::ValueBelowThreshold { evidence: finding.evidence_text.clone() });
         }
-        if is_blamed_during_boot(status, finding) {
+        if self.is_blamed_during_boot(status, finding) {
             return Err(ExplanationViolation::ServiceBlamedDuringBoot { service: finding.key.clone() });
         }
         Ok(())
@@ -146,8 +148,7 @@ impl ExplanationChecker {
 
     fn is_cause_too_late(&self, status: &ClusterStatus, cause: &FindingKey, effect: &Finding) -> bool {
         let Some(history) = self.histories.get(&effect.key) else { return false };
-        let onset_ms = |key| self.histories.get(key).map(|history: &FindingHistory| history.onset_ms);
-        let is_later = onset_ms(cause) > Some(history.onset_ms + MAX_DETECTION_LAG_MS)
+        let is_later = self.onset_ms(cause) > Some(history.onset_ms + MAX_DETECTION_LAG_MS)
             && history.possible_causes.as_ref().is_some_and(|possible| !possible.contains(cause));
         // Within one component, a later finding is a more precise diagnosis of the same fault.
         if !is_later || !is_continuously_observed(effect) || component(cause) == component(&effect.key) {
@@ -162,10 +163,28 @@ impl ExplanationChecker {
                 && first.severity.is_outage_or_degraded()
                 && is_continuously_observed(first)
                 && component(&first.key) != component(&effect.key)
-                && onset_ms(&first.key) <= Some(history.onset_ms)
+                && self.onset_ms(&first.key) <= Some(history.onset_ms)
         });
         let blames_etcd = effect.key.rule_name == "apiserver-not-ready" && effect.evidence_text.contains("etcd");
         has_first_cause || !(history.had_cause_in_other_component || blames_etcd)
+    }
+
+    fn is_blamed_during_boot(&self, status: &ClusterStatus, finding: &Finding) -> bool {
+        let is_boot = |boot: &Finding| {
+            boot.key.subject == finding.key.subject
+                && BOOT_FINDINGS.contains(&boot.key.rule_name)
+                && boot.last_observed_at_if_stale.is_none()
+                && self.onset_ms(&boot.key) <= self.onset_ms(&finding.key).map(|onset| onset + MAX_BOOT_LAG_MS)
+        };
+        finding.explained_by.is_empty()
+            && finding.severity.is_outage_or_degraded()
+            && status.currently_occurring_findings().any(is_boot)
+            && diagnosis::find_rule(finding.key.rule_name)
+                .is_some_and(|rule| rule.failure_mode == FailureMode::Exited && rule.component > Component::Machine)
+    }
+
+    fn onset_ms(&self, key: &FindingKey) -> Option<i64> {
+        self.histories.get(key).map(|history| history.onset_ms)
     }
 }
 
@@ -193,20 +212,6 @@ fn are_nodes_linked(status: &ClusterStatus, cause: &FindingKey, effect: &Finding
     from == to
         || component(cause) == Some(Component::EtcdWal) && component(&effect.key) > Some(Component::EtcdQuorum)
         || effect.layer == StackLayer::Apiserver && status.topology.runs_etcd(from) && !status.topology.runs_etcd(to)
-}
-
-fn is_blamed_during_boot(status: &ClusterStatus, finding: &Finding) -> bool {
-    let is_boot = |boot: &Finding| {
-        boot.key.subject == finding.key.subject
-            && BOOT_FINDINGS.contains(&boot.key.rule_name)
-            && boot.last_observed_at_if_stale.is_none()
-            && boot.started_at <= finding.started_at.later_by(std::time::Duration::from_secs(15))
-    };
-    finding.explained_by.is_empty()
-        && finding.severity.is_outage_or_degraded()
-        && status.currently_occurring_findings().any(is_boot)
-        && diagnosis::find_rule(finding.key.rule_name)
-            .is_some_and(|rule| rule.failure_mode == FailureMode::Exited && rule.component > Component::Machine)
 }
 
 /// Compares each threshold in the text with the value before it.

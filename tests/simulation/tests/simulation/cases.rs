@@ -24,7 +24,7 @@ use crate::{
 
 /// Seeds that find a violation when a safety check is disabled, and some that once found one with all checks. Changing
 /// the random draws changes these runs, and requires new seeds. Each comment names the check and the violation.
-const REGRESSION_SEEDS: [u64; 22] = [
+const REGRESSION_SEEDS: [u64; 23] = [
     // authority: an automatic run in observe mode.
     1,
     // quorum: a step starts long after the last etcd member stopped serving.
@@ -71,6 +71,8 @@ const REGRESSION_SEEDS: [u64; 22] = [
     1_798_779_995_000_023,
     // The only API server is restarted because its responses to defib are dropped, although it serves the kubelets.
     1_798_874_779_000_750,
+    // The wall clock jumps back between a kubelet stop and a later boot, which the checker then took for its cause.
+    1_798_994_056_000_887,
 ];
 /// Seeds that recover (by a reboot and by a kubelet restart), used for crashing at writes.
 const CRASH_SEEDS: [u64; 2] = [49, 29];
