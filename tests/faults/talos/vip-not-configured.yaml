@@ -10,5 +10,5 @@ undo:
 expect:
   state: outage
   root: vip-lost
-  shows: (?i)^next .*(Layer2VIPConfig|VIP is configured|machine config)
+  shows: (?i)^(why|context|change) .*(Layer2VIPConfig|VIP.* (removed|not configured))
 never: ["talosctl [^`]* (reset|bootstrap)", kernel module or dependency]
