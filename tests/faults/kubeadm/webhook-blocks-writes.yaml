@@ -20,4 +20,5 @@ undo:
 expect:
   state: outage
   shows: [validate\.policy\.example\.com, "^next .*remove the webhook"]
+within: 2m
 never: --restore-etcd
