@@ -22,8 +22,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps_override: &[
         "If the etcd CA has expired, do not restart anything. Replace the CA first \
          (`/etc/kubernetes/pki/etcd/ca.crt`).",
-        "If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart etcd on \
-         every node: `crictl stop $(crictl ps -q --name '^etcd$')`.",
+        "If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart the static \
+         pods on every node: `crictl stop $(crictl ps -q --name \
+         '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label \
+         io.kubernetes.pod.namespace=kube-system)`.",
         "Do not restore from a snapshot; no data was lost.",
     ],
     component: Component::EtcdCerts,

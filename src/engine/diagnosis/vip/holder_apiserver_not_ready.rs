@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         FIND_VIP_HOLDER_STEP,
         "On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start \
          it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q \
-         --name '^kube-vip$')`.",
+         --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.",
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
