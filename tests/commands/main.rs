@@ -91,6 +91,21 @@ fn every_printed_command_is_accepted_by_its_binary() {
     assert!(failures.is_empty(), "{} of {} commands\n{}", failures.len(), origin_by_command.len(), failures.join("\n"));
 }
 
+/// `--name` matches only a container's name, so it also selects a workload's `etcd`.
+#[test]
+fn every_printed_container_list_is_limited_to_kube_system() {
+    let mut lists = Vec::new();
+    for (line, origin) in printed_commands::command_lines_with_origin() {
+        if line.contains("crictl ps") {
+            let calls = shell_parsing::parse_program_invocations(&line).into_iter().map(|args| args.join(" "));
+            lists.extend(calls.filter(|call| call.starts_with("crictl ps")).map(|call| format!("{origin}: {call}")));
+        }
+    }
+    assert!(lists.iter().any(|call| call.starts_with("docs/kubeadm.md")), "{lists:#?}");
+    lists.retain(|call| !call.contains(" --label io.kubernetes.pod.namespace=kube-system"));
+    assert!(lists.is_empty(), "{lists:#?}");
+}
+
 #[test]
 fn every_path_and_unit_of_k3s_rke2_and_k0s_is_in_their_sources() {
     let steps = printed_commands::suggested_steps_of_all_rules();

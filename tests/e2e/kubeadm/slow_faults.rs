@@ -10,7 +10,8 @@ use super::cluster::KubeadmCluster;
 use super::faults::{container_pid_shell_expr, edit_manifest, restore_manifest};
 
 /// The shell function of docs/kubeadm.md.
-pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') \
+pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' \
+    --label io.kubernetes.pod.namespace=kube-system) \
     etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }";
 pub(super) const ENABLE_SWAP: &str = "cp /etc/lab-swaps no-swaps; echo '/swapfile file 1048572 0 -2' >> /etc/lab-swaps";

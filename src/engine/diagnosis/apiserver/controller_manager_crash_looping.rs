@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          kube-system/kube-controller-manager-{node}:kube-controller-manager`."],
     kubeadm_steps_override: &[
         "Check the kube-controller-manager logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name \
-         '^kube-controller-manager$')`.",
+         '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system)`.",
         END_CRASH_LOOP_BACK_OFF_STEP,
     ],
     component: Component::ControllerManager,

@@ -31,8 +31,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[
         "On each control plane node, as root, look for exited containers: `crictl ps -a --name \
-         '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name \
-         '^kube-controller-manager$')`.",
+         '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl \
+         logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$' --label \
+         io.kubernetes.pod.namespace=kube-system)`.",
         READ_KUBELET_LOG_STEP,
         END_CRASH_LOOP_BACK_OFF_STEP,
     ],

@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps_override: &[
         READ_APISERVER_LOG_STEP,
         "Restart the API server container on {node}: `crictl stop --timeout 10 $(crictl ps -q --name \
-         '^kube-apiserver$')`.",
+         '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.",
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,

@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          kube-system/kube-scheduler-{node}:kube-scheduler`."],
     kubeadm_steps_override: &[
         "Check the kube-scheduler logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name \
-         '^kube-scheduler$')`.",
+         '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system)`.",
         END_CRASH_LOOP_BACK_OFF_STEP,
     ],
     component: Component::Scheduler,

@@ -19,8 +19,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          {any} logs -k ID`.",
     ],
     kubeadm_steps_override: &[
-        "On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. \
-         Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
+        "On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$' \
+         --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l \
+         -q --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system)`.",
         READ_KUBELET_LOG_STEP,
         END_CRASH_LOOP_BACK_OFF_STEP,
     ],

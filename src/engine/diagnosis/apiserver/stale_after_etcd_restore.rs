@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[
         "Restart the API servers one at a time. On {node}, run `crictl stop --timeout 30 $(crictl ps -q --name \
-         '^kube-apiserver$')`.",
+         '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.",
         "After you restart the API servers, restart kube-controller-manager, kube-scheduler and any custom \
          controllers.",
     ],

@@ -25,7 +25,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If etcd hangs again, check disk latency and CPU steal on {node}.",
     ],
     kubeadm_steps_override: &[
-        "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",
+        "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$' --label \
+         io.kubernetes.pod.namespace=kube-system)`.",
         "If etcd hangs again, check the disk on {node}: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
         READ_ETCD_LOG_STEP,
     ],

@@ -43,15 +43,15 @@ const K3S_ONLY_STEPS: &[(StepTopic, &str)] = &[
     (StepTopic::RestartEtcd, RESTART_K3S),
     (
         StepTopic::VipLog,
-        "Check the logs of the VIP manager. For keepalived, run `journalctl \
-         -u keepalived -n 50`. For kube-vip, run `k3s crictl logs --tail 50 $(k3s crictl ps -l -q --name \
-         '^kube-vip$')`.",
+        "Check the logs of the VIP manager. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run \
+         `k3s crictl logs --tail 50 $(k3s crictl ps -l -q --name '^kube-vip$' --label \
+         io.kubernetes.pod.namespace=kube-system)`.",
     ),
     (
         StepTopic::FailOverVip,
         "On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start \
          it again once the node's API server is ready. For kube-vip, run `k3s crictl stop --timeout 10 $(k3s crictl ps \
-         -q --name '^kube-vip$')`.",
+         -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.",
     ),
     (
         StepTopic::SetUpEtcdctl,

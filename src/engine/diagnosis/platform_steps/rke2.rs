@@ -60,14 +60,14 @@ const RKE2_ONLY_STEPS: &[(StepTopic, &str)] = &[
     (
         StepTopic::RestartApiserver,
         "Restart the API server container on {node}, as root, one node at a time: `export \
-         PATH=$PATH:/var/lib/rancher/rke2/bin CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl \
-         stop --timeout 30 $(crictl ps -q --name '^kube-apiserver$')`.",
+         PATH=$PATH:/var/lib/rancher/rke2/bin CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop \
+         --timeout 30 $(crictl ps -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.",
     ),
     (
         StepTopic::RestartEtcd,
         "Restart etcd on {node}, as root: `export PATH=$PATH:/var/lib/rancher/rke2/bin \
-         CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop --timeout 10 $(crictl ps -q \
-         --name '^etcd$')`.",
+         CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop --timeout 10 $(crictl ps -q --name \
+         '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`.",
     ),
     (
         StepTopic::VipLog,
@@ -80,14 +80,14 @@ const RKE2_ONLY_STEPS: &[(StepTopic, &str)] = &[
         "On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start \
          it again once the node's API server is ready. For kube-vip, run `export PATH=$PATH:/var/lib/rancher/rke2/bin \
          CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop --timeout 10 $(crictl ps -q --name \
-         '^kube-vip$')`.",
+         '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.",
     ),
     // The container mounts only the server's certificate, which is also valid for clients.
     (
         StepTopic::SetUpEtcdctl,
-        "On a server node, as root, define an etcdctl shell function: `export \
-         PATH=$PATH:/var/lib/rancher/rke2/bin CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; \
-         etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
+        "On a server node, as root, define an etcdctl shell function: `export PATH=$PATH:/var/lib/rancher/rke2/bin \
+         CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; etcdctl() { crictl exec $(crictl ps -q --name \
+         '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert \
          /var/lib/rancher/rke2/server/tls/etcd/server-ca.crt --cert \
          /var/lib/rancher/rke2/server/tls/etcd/server-client.crt --key \
          /var/lib/rancher/rke2/server/tls/etcd/server-client.key \"$@\"; }`.",

@@ -215,6 +215,14 @@ fn kubeadm_steps_reset_the_backoff_of_every_down_static_pod() {
 }
 
 #[test]
+fn a_kubeadm_renewal_also_restarts_kube_vip() {
+    for rule in ALL_RULES {
+        let steps = steps_of(rule.name, ClusterEnvironment::default());
+        assert!(!steps.contains("kubeadm certs renew") || steps.contains("|kube-vip)$'"), "{}: {steps}", rule.name);
+    }
+}
+
+#[test]
 fn the_topology_locates_the_datastore() {
     let location = |platform, datastore, roles| {
         let node_roles = [("cp1".to_owned(), roles)].into();
