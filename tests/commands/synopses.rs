@@ -51,6 +51,7 @@ const SYNOPSES: &[(&str, &[&str])] = &[
     ("k3s|rke2 server --cluster-reset", &["--cluster-reset-restore-path TEXT"]),
     ("k0s backup", &["--save-path TEXT"]),
     ("k0s restore TEXT", &["--config-out TEXT"]),
+    ("k0s config create", &[]),
     ("k0s etcd member-list", &[]),
     ("k0s etcd leave", &["--peer-address TEXT"]),
     ("k0s token create", &["--role controller|worker", "--expiry TEXT"]),
@@ -69,7 +70,7 @@ const DISTRIBUTION_PATHS: [(&[&str], &[&str]); 4] = [
         &[
             "agent/client-kubelet.crt",
             "agent/containerd/containerd.log",
-            "server/db",
+            "server/db/etcd",
             "server/tls",
             "server/tls/etcd",
             "server/tls/etcd/client.crt",

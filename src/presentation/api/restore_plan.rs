@@ -331,17 +331,18 @@ mod tests {
         };
         let snapshot = "defib snapshot --node cp1 ./etcd-cp1.db";
         assert_eq!(
-            commands(Platform::K3s, DatastoreLocation::Stacked, EtcdCopyRetrievalMethod::MemberSnapshot)[..4],
+            commands(Platform::K3s, DatastoreLocation::Stacked, EtcdCopyRetrievalMethod::MemberSnapshot)[..5],
             [
                 snapshot,
                 "systemctl stop k3s",
+                "ss -Hltn 'sport = :2379'",
                 "cp -a /var/lib/rancher/k3s/server/db /root/db.backup",
                 "k3s server --cluster-reset"
             ]
         );
         let from_file = |platform, location| commands(platform, location, EtcdCopyRetrievalMethod::DatabaseFile);
-        assert_eq!(from_file(Platform::Rke2, DatastoreLocation::Stacked)[2], "rke2 server --cluster-reset");
-        assert_eq!(from_file(Platform::K0s, DatastoreLocation::Stacked), ["k0s backup --save-path /root"]);
+        assert_eq!(from_file(Platform::Rke2, DatastoreLocation::Stacked)[3], "rke2 server --cluster-reset");
+        assert_eq!(from_file(Platform::K0s, DatastoreLocation::Stacked)[0], "k0s backup --save-path /root");
         assert!(from_file(Platform::Kubeadm, DatastoreLocation::Stacked)[0].starts_with("cp /var/lib/etcd/"));
         assert_eq!(from_file(Platform::Kubeadm, DatastoreLocation::Stacked)[1], "defib recover --restore-etcd");
         assert_eq!(from_file(Platform::Kubeadm, DatastoreLocation::External), [snapshot]);

@@ -96,9 +96,16 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
     ],
     // k0s restarts its child processes without a backoff, and a renewal includes the restart.
     unneeded_topics: &[StepTopic::ResetCrashLoopBackoff, StepTopic::RestartAfterCertRenewal],
-    restore: &[RestoreStep {
-        purpose: "As root on {node}, while etcd is running, back up the cluster. See docs/k3s-rke2-k0s.md for the next \
-                      steps",
-        command: "k0s backup --save-path /root",
-    }],
+    restore: &[
+        RestoreStep {
+            purpose: "As root on {node}, while etcd is running, back up the cluster. If k0s has no configuration file, \
+                      first create one as described in docs/k3s-rke2-k0s.md",
+            command: "k0s backup --save-path /root",
+        },
+        RestoreStep {
+            purpose: "Check that the archive has both files that a restore needs. Then follow docs/k3s-rke2-k0s.md, \
+                      and do not reset {node} before the archive passes the checks there",
+            command: "tar -tzf \"$(ls -t /root/k0s_backup_*.tar.gz | head -n 1)\" k0s.yaml etcd-snapshot.db",
+        },
+    ],
 };

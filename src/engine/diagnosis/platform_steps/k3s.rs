@@ -6,11 +6,19 @@
 
 use std::sync::LazyLock;
 
-use super::DistributionSteps;
 use super::rancher::RancherDistribution;
 use super::topic::StepTopic;
+use super::{DistributionSteps, RestoreStep};
 
-const K3S: RancherDistribution = RancherDistribution { display_name: "k3s", binary: "k3s", systemd_unit: "k3s" };
+const K3S: RancherDistribution = RancherDistribution {
+    display_name: "k3s",
+    binary: "k3s",
+    systemd_unit: "k3s",
+    stop_step: RestoreStep {
+        purpose: "As root on every server node, stop k3s. Power off unreachable server nodes",
+        command: "systemctl stop k3s",
+    },
+};
 
 const CHECK_CONTROLLER_LOGS: &str = "On each server node, as root, check the k3s logs for controller manager and \
     scheduler errors: `journalctl -u k3s -n 100 --no-pager`.";

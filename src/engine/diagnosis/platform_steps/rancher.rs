@@ -12,6 +12,8 @@ pub(super) struct RancherDistribution {
     pub(super) binary: &'static str,
     /// Replaces `{unit}`.
     pub(super) systemd_unit: &'static str,
+    /// Stops the service and etcd on every server node.
+    pub(super) stop_step: RestoreStep,
 }
 
 impl RancherDistribution {
@@ -25,7 +27,7 @@ impl RancherDistribution {
     }
 
     pub(super) fn etcd_restore_steps(&self) -> &'static [RestoreStep] {
-        let steps = RESTORE_STEPS.iter().map(|step| RestoreStep {
+        let steps = [&self.stop_step].into_iter().chain(RESTORE_STEPS).map(|step| RestoreStep {
             purpose: self.fill_in_names(step.purpose),
             command: self.fill_in_names(step.command),
         });
@@ -77,8 +79,8 @@ const SHARED_STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::EtcdDisk,
-        "If etcd hangs again, check the disk on {node}: `df -h /var/lib/rancher/{binary}/server/db` and `dmesg -T | \
-         tail`.",
+        "If etcd hangs again, check the disk on {node}: `df -h /var/lib/rancher/{binary}/server/db/etcd` and `dmesg -T \
+         | tail`.",
     ),
     (
         StepTopic::EtcdMetrics,
@@ -103,10 +105,11 @@ const SHARED_STEPS: &[(StepTopic, &str)] = &[
     (StepTopic::ReplaceMember, "Replace the etcd member as described in docs/k3s-rke2-k0s.md."),
 ];
 
+/// The steps after [`RancherDistribution::stop_step`].
 const RESTORE_STEPS: &[RestoreStep] = &[
     RestoreStep {
-        purpose: "As root on every server node, stop {distribution}. Power off unreachable server nodes",
-        command: "systemctl stop {unit}",
+        purpose: "On every server node, check that etcd has stopped. Continue only if this prints nothing",
+        command: "ss -Hltn 'sport = :2379'",
     },
     RestoreStep {
         purpose: "On {node}, back up the etcd data",
@@ -122,11 +125,15 @@ const RESTORE_STEPS: &[RestoreStep] = &[
         command: "systemctl start --no-block {unit}",
     },
     RestoreStep {
-        purpose: "On each other server node in turn, set the server option to {node} and move the old data aside",
-        command: "mv /var/lib/rancher/{binary}/server/db /var/lib/rancher/{binary}/server/db.old",
+        purpose: "On {node}, print the token. On each other server node, set the token option to it, set the server \
+                  option to {node} and remove cluster-init",
+        command: "cat /var/lib/rancher/{binary}/server/token",
     },
+    // `db` or `db/etcd` may be a mount point, so only the contents move.
     RestoreStep {
-        purpose: "Start that node, and wait until it is Ready",
-        command: "systemctl start --no-block {unit}",
+        purpose: "On each other server node in turn, move the old data aside, start {distribution} and wait until the \
+                  node is Ready",
+        command: "cd /var/lib/rancher/{binary}/server/db && mv etcd/* \"$(mktemp -d etcd.old.XXXX)\" && systemctl \
+                  start --no-block {unit}",
     },
 ];

@@ -8,12 +8,21 @@
 
 use std::sync::LazyLock;
 
-use super::DistributionSteps;
 use super::rancher::RancherDistribution;
 use super::topic::StepTopic;
+use super::{DistributionSteps, RestoreStep};
 
-const RKE2: RancherDistribution =
-    RancherDistribution { display_name: "RKE2", binary: "rke2", systemd_unit: "rke2-server" };
+const RKE2: RancherDistribution = RancherDistribution {
+    display_name: "RKE2",
+    binary: "rke2",
+    systemd_unit: "rke2-server",
+    // The unit has `KillMode=process`, so the static pods survive `systemctl stop`.
+    stop_step: RestoreStep {
+        purpose: "As root on every server node, stop RKE2 and all pods, including etcd. Power off unreachable server \
+                  nodes",
+        command: "PATH=$PATH:/usr/local/bin:/opt/rke2/bin rke2-killall.sh",
+    },
+};
 
 pub(super) static STEPS: LazyLock<DistributionSteps> = LazyLock::new(|| DistributionSteps {
     by_topic: RKE2.with_common_rancher_steps(RKE2_ONLY_STEPS),

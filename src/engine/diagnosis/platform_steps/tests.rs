@@ -223,6 +223,24 @@ fn a_kubeadm_renewal_also_restarts_kube_vip() {
 }
 
 #[test]
+fn a_printed_restore_stops_etcd_first_and_keeps_mount_points() {
+    for (platform, stop_command) in [(Platform::K3s, "systemctl stop k3s"), (Platform::Rke2, " rke2-killall.sh")] {
+        let [stop, check, .., configure, rejoin] = environment_on(platform).etcd_restore_steps() else { panic!() };
+        assert!(stop.command.ends_with(stop_command), "{stop:?}");
+        assert_eq!(check.command, "ss -Hltn 'sport = :2379'");
+        let options = ["token option", "server option", "cluster-init"];
+        assert!(options.iter().all(|option| configure.purpose.contains(option)), "{configure:?}");
+        assert!(rejoin.command.contains("/db && mv etcd/* ") && rejoin.command.contains(" && systemctl start "));
+    }
+}
+
+#[test]
+fn a_printed_k0s_backup_is_checked_for_the_files_that_a_restore_reads() {
+    let [_, check] = environment_on(Platform::K0s).etcd_restore_steps() else { panic!() };
+    assert!(check.command.starts_with("tar -t") && check.command.ends_with(" k0s.yaml etcd-snapshot.db"), "{check:?}");
+}
+
+#[test]
 fn the_topology_locates_the_datastore() {
     let location = |platform, datastore, roles| {
         let node_roles = [("cp1".to_owned(), roles)].into();
