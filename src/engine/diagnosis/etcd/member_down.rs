@@ -3,7 +3,7 @@
 //! cannot reach it either.
 
 use super::etcd_service;
-use super::voter_state::{indirect_evidence_etcd_is_down, port_refused_reason};
+use super::voter_state::{indirect_evidence_etcd_is_down, is_in_use_but_hidden_from_defib, port_refused_reason};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
@@ -54,8 +54,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     if let Some(reason) = indirect_evidence_etcd_is_down(view, node) {
         return RuleVerdict::raised(reason);
     }
-    // Without a credential, an open port is the only sign of recovery.
-    if finding_was_open && lookup.is_port_open_without_credential() {
+    // Without a response from etcd, these are the only signs of recovery.
+    if finding_was_open && (lookup.is_port_open_without_credential() || is_in_use_but_hidden_from_defib(view, node)) {
         return RuleVerdict::ConditionAbsent;
     }
     match lookup.failure() {

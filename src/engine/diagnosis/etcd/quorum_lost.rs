@@ -7,7 +7,10 @@
 //! defib cannot read may still be serving. If the minority that responds reports no leader, defib does not wait for the
 //! reads to time out.
 
-use super::voter_state::{EtcdVoterState, VoterTally, leaderless_minority_size, tally_voters, voter_state};
+use super::voter_state::{
+    EtcdVoterState, VoterTally, is_in_use_but_hidden_from_defib, leaderless_minority_size, proof_etcd_is_not_running,
+    tally_voters, voter_state,
+};
 use crate::diagnosis::apiserver::{apiserver_failed_etcd_check, is_vip_ready};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -49,25 +52,33 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let is_ready_with_listening_member = |node: &NodeName| {
         view.is_apiserver_ready(node) && view.etcd_nodes_used_by(node).any(|member| is_listening(&member))
     };
-    if has_too_few_for_quorum {
-        // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
-        if view.apiserver_nodes().any(is_ready_with_listening_member) {
-            return RuleVerdict::ConditionAbsent;
-        }
-        return RuleVerdict::raised(describe_missing(view, responding_voters));
+    if responding_voters == 0 && (finding_was_open || has_too_few_for_quorum) && has_quorum_behind_firewall(view) {
+        return RuleVerdict::ConditionAbsent;
     }
-    if is_quorum_lost_by_port_checks(view) {
-        return RuleVerdict::raised(describe_missing(view, view.etcd_nodes().filter(is_listening).count()));
+    let listening_voters = view.etcd_nodes().filter(is_listening).count();
+    // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
+    if has_too_few_for_quorum && view.apiserver_nodes().any(is_ready_with_listening_member) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    if has_too_few_for_quorum || is_quorum_lost_by_port_checks(view) {
+        return RuleVerdict::raised(describe_missing(view, responding_voters + listening_voters));
     }
     match unknown_reason {
-        // Without a credential, closed ports opened the finding, so only open ports can close it.
-        Some(_) if finding_was_open && view.etcd_nodes().filter(is_listening).count() >= view.quorum_size() => {
-            RuleVerdict::ConditionAbsent
-        }
+        // Without a credential, closed ports opened the finding, so open ports close it.
+        Some(_) if finding_was_open && listening_voters >= view.quorum_size() => RuleVerdict::ConditionAbsent,
         Some(reason) => RuleVerdict::Unknown(reason),
         None if responding_voters > 0 => RuleVerdict::raised(describe_missing(view, responding_voters)),
         None => RuleVerdict::Unknown(reason!("no etcd member has reported its leader status").into()),
     }
+}
+
+/// Whether a ready API server uses a member that defib cannot reach. `/readyz` can pass without etcd, so it does not
+/// count if the nodes themselves report too many members as stopped.
+fn has_quorum_behind_firewall(view: &ClusterView<'_>) -> bool {
+    let is_hidden =
+        |node: &NodeName| is_in_use_but_hidden_from_defib(view, node) && !voter_state(view, node).is_out_of_quorum();
+    let stopped = view.etcd_voter_nodes().filter(|node| proof_etcd_is_not_running(view, node).is_some()).count();
+    view.voter_count().saturating_sub(stopped) >= view.quorum_size() && view.etcd_nodes().any(is_hidden)
 }
 
 /// Whether too few etcd ports are open for a quorum, and an API server confirms that etcd fails. Applies only if defib

@@ -234,6 +234,19 @@ fn accepts_connections(view: &ClusterView<'_>, node: &NodeName) -> bool {
     lookup.has_target_process_responded() || lookup.is_port_open_without_credential()
 }
 
+/// Whether a ready API server uses the member although defib cannot connect to it, as behind a firewall. A port that
+/// has closed while others stay open does not count, because the API server may be configured to use those.
+pub(super) fn is_in_use_but_hidden_from_defib(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let was_reachable = view.observations.etcd_member_liveness.get(node).has_ever_accepted_connection;
+    let depends_on_hidden_member = |client: &NodeName| {
+        view.etcd_nodes_used_by(client).any(|member| member == node)
+            && !view.etcd_nodes_used_by(client).any(|member| accepts_connections(view, member))
+    };
+    view.lookup_node_probe(node, ProbeKind::EtcdStatus).failure().is_some()
+        && !(was_reachable && view.etcd_nodes().any(|peer| accepts_connections(view, peer)))
+        && view.apiserver_nodes().any(|client| view.is_apiserver_ready(client) && depends_on_hidden_member(client))
+}
+
 /// Whether the only evidence against the member is that defib cannot reach it. It may still serve others behind a
 /// broken network or a firewall.
 pub(crate) fn may_be_running_but_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
