@@ -70,7 +70,9 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
     let mut unresponsive_nodes: Vec<NodeName> = voters
         .iter()
         .filter(|node| {
-            view.node_probe_data::<EtcdStatus>(node).is_err() && !voter_state::is_etcd_starting_on_live_node(view, node)
+            view.node_probe_data::<EtcdStatus>(node).is_err()
+                && !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential()
+                && !voter_state::is_etcd_starting_on_live_node(view, node)
         })
         .map(|&node| node.clone())
         .collect();
