@@ -4,7 +4,7 @@ use super::down::has_cause_besides_cpu_or_memory;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::interface::settings::Datastore;
-use crate::observation::{ApiserverStatus, NodeName, ProbeKind};
+use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
@@ -38,7 +38,18 @@ fn is_only_sign_of_local_etcd(view: &ClusterView<'_>, node: &NodeName) -> bool {
         && view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential()
 }
 
+/// k3s itself listens on the API server's port, and responds with 503 until it has started the API server. Source:
+/// `pkg/server/handlers` in k3s-io/k3s.
+pub(crate) fn is_k3s_waiting_to_start_apiserver(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let failure = view.lookup_node_probe(node, ProbeKind::Apiserver).failure();
+    view.platform() == Platform::K3s && matches!(failure, Some(ProbeFailure::ErrorStatus { code: 503, .. }))
+}
+
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    if is_k3s_waiting_to_start_apiserver(view, node) {
+        let evidence = "k3s has not started its API server (status 503), and may be waiting for its datastore";
+        return RuleVerdict::raised(evidence.to_owned());
+    }
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(status) if status.is_ready => RuleVerdict::ConditionAbsent,
         Ok(status) if status.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),

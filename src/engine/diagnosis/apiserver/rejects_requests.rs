@@ -1,6 +1,7 @@
 //! An API server, or a proxy in front of it, that responds with an error: it is overloaded, it has no backend, or the
 //! request timed out. The server is still responding, so a restart would only interrupt what still works.
 
+use super::not_ready::is_k3s_waiting_to_start_apiserver;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind};
@@ -29,6 +30,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    if is_k3s_waiting_to_start_apiserver(view, node) {
+        return RuleVerdict::ConditionAbsent;
+    }
     assess_readyz_rejection(view.lookup_node_probe(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
 }
 
