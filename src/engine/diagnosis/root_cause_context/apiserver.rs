@@ -101,7 +101,9 @@ fn suggest_steps_for_response(
     }
     let failed_etcd_check = apiserver_failed_etcd_check(view, node);
     if finding.is_raised_by_any_of(&[&not_ready::RULE]) {
-        if failed_etcd_check && (view.runs_etcd(node) || view.datastore() == Datastore::Sql) {
+        if not_ready::is_k3s_waiting_to_start_apiserver(view, node) {
+            context.suggest_steps_unless_set(&steps::K3S_WAITS_FOR_DATASTORE);
+        } else if failed_etcd_check && (view.runs_etcd(node) || view.datastore() == Datastore::Sql) {
             context.suggest_steps_unless_set(&steps::READYZ_DATASTORE_CHECK_FAILS);
         } else if !failed_etcd_check && !view.is_apiserver_ready(node) {
             context.suggest_steps_unless_set(&steps::STUCK_READYZ_CHECK);

@@ -238,6 +238,16 @@ pub(super) static READYZ_DATASTORE_CHECK_FAILS: EvidenceSpecificSteps = Evidence
     kubeadm_override: &[READ_ETCD_LOG_STEP],
 };
 
+pub(super) static K3S_WAITS_FOR_DATASTORE: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::ReplaceRuleSteps,
+    steps: &[
+        READ_APISERVER_LOG_STEP,
+        "If k3s is waiting for etcd, start the other server nodes and check port 2380 between them. If it uses an \
+         external datastore, check that {node} can reach it.",
+    ],
+    kubeadm_override: &[],
+};
+
 pub(super) static STUCK_READYZ_CHECK: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::First,
     steps: &[TALOS_APISERVER_LOG_STEP, STUCK_READYZ_CHECK_STEP],
