@@ -159,6 +159,10 @@ clusters:
     # cannot reach). With the last two, defib does not probe etcd and runs no playbooks.
     datastore: etcd
 
+    # How etcd runs on kubeadm: static-pod, or service (etcd.service, as with kubespray). Default: static-pod, unless
+    # most nodes report that service over SSH. Other distributions ignore static-pod and reject service.
+    etcd-deployment: static-pod
+
     # Required: the control plane nodes (1 to 9). Do not list worker nodes.
     nodes:
       # `name` is the node's host name. `address` is the node's own IP address, not the VIP. `vm` is the VM ID, which

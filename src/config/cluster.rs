@@ -102,6 +102,7 @@ pub(super) fn parse_cluster(
             name: name.unwrap_or_default(),
             distribution: topology::parse_distribution(reader, &map),
             datastore: topology::parse_datastore(reader, &map),
+            is_etcd_service: topology::parse_is_etcd_service(reader, &map),
             vip,
             nodes,
             ports,

@@ -69,6 +69,7 @@ impl ClusterConfig {
         let probe_settings = |cluster: &ClusterConfig| ClusterConfig {
             distribution: None,
             datastore: cluster.topology().datastore,
+            is_etcd_service: false,
             allowed_playbooks: Vec::new(),
             allowed_simulation_only_playbooks: Vec::new(),
             maintenance_windows: Vec::new(),

@@ -275,6 +275,12 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
          for k0s",
     ),
     optional(
+        "etcd-deployment",
+        Keyword(|| topology::ETCD_DEPLOYMENT_KEYWORDS.map(|(keyword, _)| keyword).to_vec()),
+        "how etcd runs on kubeadm, which selects the suggested commands. Use `service` for `etcd.service`, as with \
+         kubespray. Default: `static-pod`, unless most nodes report that service over SSH",
+    ),
+    optional(
         "vip",
         Text,
         "the control plane endpoint from your kubeconfig (a VIP, load balancer or DNS name). The port defaults to \

@@ -103,6 +103,8 @@ pub struct ClusterConfig {
     pub distribution: Option<Platform>,
     /// `None` if the file does not specify it; see [`ClusterConfig::topology`].
     pub datastore: Option<Datastore>,
+    /// `etcd-deployment` is `service`.
+    pub is_etcd_service: bool,
     /// The control plane endpoint, if any.
     pub vip: Option<VipConfig>,
     /// The control-plane nodes: 1 to 9, with unique names and addresses.

@@ -223,9 +223,9 @@ clusters:
             "15:11: expected a map for a credential; valid keys are ca, certificate, key",
             "16:12: missing required key `talosconfig`",
             "17:5: missing required key `nodes`",
-            "18:5: expected a map for a cluster; valid keys are name, owner, runbook, distribution, datastore, vip, \
-             vip-provider, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, ssh, \
-             hypervisor, cluster-api, snapshots, lifeline, thresholds",
+            "18:5: expected a map for a cluster; valid keys are name, owner, runbook, distribution, datastore, \
+             etcd-deployment, vip, vip-provider, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, \
+             etcd-metrics, talos, ssh, hypervisor, cluster-api, snapshots, lifeline, thresholds",
         ]
     );
 }

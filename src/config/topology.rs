@@ -1,4 +1,4 @@
-//! `distribution` and `datastore` of a cluster, and `roles` of its nodes.
+//! `distribution`, `datastore` and `etcd-deployment` of a cluster, and `roles` of its nodes.
 //!
 //! ```yaml
 //! distribution: kubeadm
@@ -19,6 +19,8 @@ use super::{ClusterConfig, KubernetesCredential, NodeConfig};
 
 pub(super) const ROLE_KEYWORDS: [(&str, NodeRoles); 2] =
     [("apiserver", NodeRoles::ApiserverOnly), ("etcd", NodeRoles::EtcdOnly)];
+/// The values of `etcd-deployment`, and whether each means a service.
+pub(super) const ETCD_DEPLOYMENT_KEYWORDS: [(&str, bool); 2] = [("static-pod", false), ("service", true)];
 
 impl ClusterConfig {
     /// Returns the shape of the control plane, with the datastore that the other keys imply.
@@ -27,6 +29,7 @@ impl ClusterConfig {
         ControlPlaneTopology {
             distribution: self.distribution,
             datastore: self.known_datastore(),
+            is_etcd_service: self.is_etcd_service,
             node_roles: self.nodes.iter().filter(has_single_role).map(|node| (node.name.clone(), node.roles)).collect(),
         }
     }
@@ -101,6 +104,11 @@ pub(super) fn parse_datastore(reader: &YamlReader<'_>, cluster: &YamlMap<'_>) ->
     parse_keyword(reader, cluster.get("datastore")?, "datastore", &keywords)
 }
 
+pub(super) fn parse_is_etcd_service(reader: &YamlReader<'_>, cluster: &YamlMap<'_>) -> bool {
+    let parse = |value| parse_keyword(reader, value, "etcd-deployment", &ETCD_DEPLOYMENT_KEYWORDS);
+    cluster.get("etcd-deployment").and_then(parse).unwrap_or(false)
+}
+
 /// Parses a node's `roles`. Returns the default for a missing or invalid list.
 pub(super) fn parse_roles(reader: &YamlReader<'_>, node: &YamlMap<'_>) -> NodeRoles {
     let Some(list) = node.get("roles") else { return NodeRoles::Stacked };
@@ -142,6 +150,9 @@ pub(super) fn check_topology(reader: &YamlReader<'_>, map: &YamlMap<'_>, cluster
     }
     if cluster.distribution == Some(Platform::Talos) && cluster.datastore == Some(Datastore::Sql) {
         report("datastore", "`datastore: sql` cannot be used with `distribution: talos`, which runs etcd".to_owned());
+    }
+    if cluster.is_etcd_service && cluster.platform() != Platform::Kubeadm {
+        report("etcd-deployment", "`etcd-deployment: service` requires `distribution: kubeadm`".to_owned());
     }
     // The safety checks depend on what a restart stops, so the distribution is never guessed.
     if !cluster.supports_ssh() {

@@ -18,6 +18,7 @@ pub(crate) fn minimal_cluster_config(name: &str, nodes: Vec<NodeConfig>, ports: 
         name: name.to_owned(),
         distribution: None,
         datastore: None,
+        is_etcd_service: false,
         vip: None,
         nodes,
         ports,

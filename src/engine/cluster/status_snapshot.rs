@@ -39,6 +39,7 @@ impl ClusterEngine {
             evaluated_at: now,
             topology: ControlPlaneTopology {
                 datastore: Some(self.cluster_view(poll).datastore()),
+                is_etcd_service: self.cluster_view(poll).is_etcd_service(),
                 ..self.settings.topology.clone()
             },
             detected_platform: self.cluster_view(poll).detected_platform(),

@@ -7,6 +7,9 @@ use crate::observation::{NodeService, ServiceRole, ServiceState};
 /// The ID under which a stopped etcd is listed if no unit runs etcd.
 pub const ETCD_POD_ID: &str = "etcd.yaml";
 
+/// The unit of an etcd that is not a static pod.
+pub const ETCD_UNIT: &str = "etcd.service";
+
 /// CRI-O precedes containerd, because a node with both runs containerd only for Docker.
 pub const ROLES_BY_ID: [(&str, ServiceRole); 9] = [
     ("kubelet.service", ServiceRole::Kubelet),
@@ -14,7 +17,7 @@ pub const ROLES_BY_ID: [(&str, ServiceRole); 9] = [
     ("k3s.service", ServiceRole::K3sServer),
     ("crio.service", ServiceRole::PodContainerRuntime),
     ("containerd.service", ServiceRole::PodContainerRuntime),
-    ("etcd.service", ServiceRole::Etcd),
+    (ETCD_UNIT, ServiceRole::Etcd),
     (ETCD_POD_ID, ServiceRole::Etcd),
     ("haproxy.service", ServiceRole::Haproxy),
     ("keepalived.service", ServiceRole::Keepalived),

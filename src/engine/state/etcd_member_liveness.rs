@@ -6,6 +6,7 @@ use crate::observation::{
     LifecycleStage, NodeName, Observation, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
     TimeoutStage,
 };
+use crate::platform::systemd::ETCD_UNIT;
 use crate::state::etcd_read_stalls::ReadStalls;
 use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
@@ -32,6 +33,8 @@ pub(crate) struct MemberLiveness {
     pub(crate) has_ever_served_read: bool,
     /// The member's port has accepted a connection at this address.
     pub(crate) has_ever_accepted_connection: bool,
+    /// Whether the node's last service list had a systemd unit for etcd; `None` before the first list.
+    pub(crate) has_systemd_unit: Option<bool>,
     pub(crate) read_stalls: ReadStalls,
 }
 
@@ -90,6 +93,7 @@ impl MemberLivenessTracker {
             }
             (_, ProbeOutcome::Succeeded(ProbeData::NodeServices(services))) => {
                 state.has_current_process_responded &= services.etcd().is_none_or(|etcd| etcd.is_running());
+                state.has_systemd_unit = Some(services.etcd().is_some_and(|etcd| etcd.id == ETCD_UNIT));
             }
             _ => {}
         }

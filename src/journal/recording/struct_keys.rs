@@ -390,7 +390,12 @@ fields! {
         vip_provider: "vip_provider";
         platform => infer_platform
     }
-    ControlPlaneTopology { distribution: "distribution", datastore: "datastore", node_roles: "roles" }
+    ControlPlaneTopology {
+        distribution: "distribution",
+        datastore: "datastore",
+        is_etcd_service: "etcd_service" or false,
+        node_roles: "roles",
+    }
     MaintenanceWindow {
         start_weekdays: "days",
         start_time_of_day: "from",

@@ -198,6 +198,7 @@ fn topology_round_trips_and_has_a_default_for_older_recordings() {
     let topology = ControlPlaneTopology {
         distribution: Some(Platform::Rke2),
         datastore: Some(Datastore::Etcd),
+        is_etcd_service: true,
         node_roles: [("etcd1".to_owned(), NodeRoles::EtcdOnly)].into(),
     };
     let mut encoded = ClusterSettings { topology: topology.clone(), ..ClusterSettings::default() }.encode();

@@ -236,8 +236,8 @@ pub(crate) fn causal_graph(
         .iter()
         .map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.raised_at_ms).unwrap_or(0))));
     let cluster = context.cluster;
-    // The journal does not show whether etcd has its own systemd unit, which is rare.
-    let kubelet_starts_etcd = cluster.environment.uses_ssh;
+    // The journal does not show whether etcd has its own systemd unit, so only the configuration counts.
+    let kubelet_starts_etcd = cluster.environment.uses_ssh && !cluster.topology.is_etcd_service;
     FindingGraph::from_journal(
         &raised_times.collect(),
         cluster.nodes.len(),

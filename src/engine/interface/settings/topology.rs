@@ -54,6 +54,8 @@ pub struct ControlPlaneTopology {
     pub distribution: Option<Platform>,
     /// `None` if the configuration neither specifies nor implies it. defib then looks for etcd on the nodes.
     pub datastore: Option<Datastore>,
+    /// On kubeadm, etcd is a systemd service and not a static pod, as with kubespray.
+    pub is_etcd_service: bool,
     /// A node that is not listed is [`NodeRoles::Stacked`].
     pub node_roles: BTreeMap<NodeName, NodeRoles>,
 }

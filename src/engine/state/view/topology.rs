@@ -39,6 +39,16 @@ impl<'a> ClusterView<'a> {
         self.settings.topology.datastore.unwrap_or_default()
     }
 
+    /// Whether kubeadm's etcd is a systemd service, according to the configuration or to most nodes. A single node may
+    /// have an unused unit from a package.
+    pub(crate) fn is_etcd_service(&self) -> bool {
+        let reports =
+            self.etcd_nodes().filter_map(|node| self.observations.etcd_member_liveness.get(node).has_systemd_unit);
+        self.platform() == Platform::Kubeadm
+            && (self.settings.topology.is_etcd_service
+                || reports.clone().filter(|has_unit| *has_unit).count() * 2 > reports.count())
+    }
+
     /// Whether the first version probe, which is due soon after defib starts, may still show that there is no etcd.
     pub(crate) fn is_datastore_detection_pending(&self) -> bool {
         let topology = &self.settings.topology;
@@ -85,12 +95,12 @@ impl<'a> ClusterView<'a> {
         settings.nodes.iter().filter(|node| settings.topology.runs_etcd(node))
     }
 
-    /// The etcd members that a node's API server uses: the node's own, or all of them if it has none.
+    /// The etcd members that a node's API server uses: the node's own, or all if it has none or etcd is a service.
     pub(crate) fn etcd_nodes_used_by<'n>(
         &self,
         node: &'n NodeName,
     ) -> impl Iterator<Item = &'a NodeName> + use<'a, 'n> {
-        let has_own_member = self.runs_etcd(node);
-        self.etcd_nodes().filter(move |member| !has_own_member || *member == node)
+        let uses_own_member = self.runs_etcd(node) && !self.is_etcd_service();
+        self.etcd_nodes().filter(move |member| !uses_own_member || *member == node)
     }
 }

@@ -158,6 +158,7 @@ fn apply_topology_clause(settings: &mut ClusterSettings, words: &[&str]) -> Opti
             settings.topology.distribution = Some(settings.platform);
         }
         ["datastore", keyword] => settings.topology.datastore = Some(Datastore::from_keyword(keyword)?),
+        ["etcd-deployment", "service"] => settings.topology.is_etcd_service = true,
         ["external", "etcd", etcd_nodes @ ..] => {
             settings.topology.datastore = Some(Datastore::Etcd);
             for node in &settings.nodes {
