@@ -1,7 +1,7 @@
 //! Opt-in safety check: the containers that the playbook stops will be replaced. Only a working kubelet does that.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::action::Action;
+use crate::action::{Action, RestartableContainer};
 use crate::observation::{NodeServices, PodContainer, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
@@ -20,6 +20,13 @@ fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
+    // Another pod in kube-system may have a container named etcd.
+    if let Some(Action::RestartContainer { container: RestartableContainer::Etcd, .. }) = ctx.playbook.mutating_step()
+        && ctx.view.is_etcd_service()
+    {
+        let reason = reason!("etcd on {node} is a systemd service, and defib restarts only a static pod", node);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
+    }
     let containers = ctx.target_probe_data::<Vec<PodContainer>>(&CHECK)?;
     if let Some(Action::RestartContainer { container, .. }) = ctx.playbook.mutating_step()
         && !containers.iter().any(|listed| listed.name == container.name())

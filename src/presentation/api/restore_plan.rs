@@ -182,7 +182,7 @@ fn non_talos_commands(
         }
         _ if environment.etcd_restore_steps().is_empty() => vec![snapshot(format!(
             "Back up the etcd data on {node}, or copy its data directory if etcd is down. Then follow the restore \
-             procedure of the tool that installed etcd"
+             procedure of the tool that installed etcd, such as recover-control-plane.yml in kubespray"
         ))],
         _ => {
             let mut commands = Vec::new();

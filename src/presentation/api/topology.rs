@@ -16,6 +16,8 @@ pub struct ClusterTopologyJson {
     pub distribution: String,
     /// `etcd`, `sql` or `unmonitored`.
     pub datastore: String,
+    /// Whether etcd on kubeadm is a systemd service instead of a static pod.
+    pub etcd_service: bool,
     /// The servers that defib monitors on each node: `apiserver`, `etcd` or both.
     pub roles: BTreeMap<String, Vec<String>>,
 }
@@ -31,6 +33,7 @@ impl ClusterTopologyJson {
         ClusterTopologyJson {
             distribution: platform.keyword().to_owned(),
             datastore: topology.datastore.unwrap_or_default().keyword().to_owned(),
+            etcd_service: topology.is_etcd_service,
             roles: nodes.iter().map(roles_of).collect(),
         }
     }

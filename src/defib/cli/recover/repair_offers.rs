@@ -19,7 +19,7 @@ pub fn applicable_guided_repairs(state: &ClusterStateJson) -> Vec<RepairOffer> {
     let mut evidence = headline.log_quotes.iter().chain(&headline.cause_description);
     Symptoms {
         distribution: &state.topology.distribution,
-        is_stacked: state.topology.roles.values().all(|roles| roles.len() == 2),
+        is_stacked: !state.topology.etcd_service && state.topology.roles.values().all(|roles| roles.len() == 2),
         findings: findings.map(|finding| (finding.key.finding.as_str(), finding.key.scope.as_str())).collect(),
         reconfigured_node: state.root_cause.as_ref().and(headline.reconfigured_nodes.first()).map(String::as_str),
         has_certificate_error: state.root_cause.is_some() && evidence.any(|text| text.contains("certificate")),
