@@ -56,6 +56,9 @@ pub struct DiscoveredCluster {
     #[serde(with = "cache::platform_keyword")]
     pub platform: Platform,
     pub datastore: DatastoreKind,
+    /// Whether kubeadm does not manage etcd. If that etcd is stacked, it is a service on the nodes, as with kubespray.
+    #[serde(default)]
+    pub is_etcd_outside_kubeadm: bool,
     /// Whether defib can probe etcd from this host.
     pub is_etcd_reachable: bool,
     /// Why defib can probe only the kubeconfig's server.
@@ -177,6 +180,10 @@ impl DiscoveredCluster {
         )
     }
 
+    fn is_etcd_service(&self) -> bool {
+        self.is_etcd_outside_kubeadm && self.datastore == DatastoreKind::StackedEtcd
+    }
+
     fn from_kubeconfig(client: &KubectlClient, now_ms: i64) -> DiscoveredCluster {
         // The users of kubeadm's admin.conf and super-admin.conf.
         let is_kubeadm = matches!(client.user_name(), Some("kubernetes-admin" | "kubernetes-super-admin"));
@@ -197,6 +204,7 @@ impl DiscoveredCluster {
             endpoint,
             platform,
             datastore: DatastoreKind::Unknown,
+            is_etcd_outside_kubeadm: false,
             is_etcd_reachable: false,
             endpoint_only_reason: None,
             endpoint_error: None,

@@ -24,6 +24,7 @@ pub(super) const ETCD_LABEL: &str = "node-role.kubernetes.io/etcd";
 
 const APISERVER_PODS_PATH: &str =
     "/api/v1/namespaces/kube-system/pods?resourceVersion=0&labelSelector=component%3Dkube-apiserver";
+const ETCD_PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods?resourceVersion=0&labelSelector=component%3Detcd";
 const ENDPOINT_SLICE_PATH: &str =
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes?resourceVersion=0";
 const KUBEADM_CONFIG_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config?resourceVersion=0";
@@ -41,6 +42,8 @@ pub(super) struct ClusterObjects {
     pub(super) service_endpoints: Vec<SocketAddr>,
     pub(super) k0s_etcd_members: Vec<Value>,
     pub(super) has_kubeadm_config: bool,
+    /// Read only if the API servers do not use etcd on their loopback address.
+    pub(super) has_etcd_pods: bool,
 }
 
 /// Reads the objects from a node, or from the kubeconfig's server.
@@ -83,16 +86,18 @@ async fn fetch_distribution_objects(client: &KubectlClient, node: Option<SocketA
     };
     let platform = super::control_plane::detect_platform(objects);
     let lacks_nodes = objects.nodes.len() < objects.service_endpoints.len().max(1);
-    let (masters, microk8s, etcd, k0s_members, kubeadm_config) = tokio::join!(
+    let (masters, microk8s, etcd, k0s_members, kubeadm_config, etcd_pods) = tokio::join!(
         read_if(lacks_nodes, nodes_path(MASTER_LABEL)),
         read_if(lacks_nodes && platform.is_none(), nodes_path(MICROK8S_LABEL)),
         read_if(matches!(platform, Some(Platform::K3s | Platform::Rke2)), nodes_path(ETCD_LABEL)),
         read_if(platform == Some(Platform::K0s), K0S_MEMBERS_PATH.to_owned()),
-        read_if(platform.is_none(), KUBEADM_CONFIG_PATH.to_owned())
+        read_if(platform.is_none(), KUBEADM_CONFIG_PATH.to_owned()),
+        read_if(super::control_plane::uses_only_remote_etcd_urls(objects), ETCD_PODS_PATH.to_owned())
     );
     objects.nodes.extend([masters, microk8s, etcd].into_iter().flat_map(items));
     objects.k0s_etcd_members = items(k0s_members);
     objects.has_kubeadm_config = kubeadm_config.is_some();
+    objects.has_etcd_pods = !items(etcd_pods).is_empty();
 }
 
 /// Returns whether `/readyz` shows that the API server can use etcd.

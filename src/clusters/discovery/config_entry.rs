@@ -36,6 +36,9 @@ pub fn render_cluster_entry(cluster: &DiscoveredCluster) -> String {
     };
     lines.push(format!("    distribution: {}", cluster.platform.keyword()));
     lines.push(format!("    datastore: {}", datastore.keyword()));
+    if cluster.is_etcd_service() {
+        lines.push("    etcd-deployment: service".to_owned());
+    }
     if cluster.endpoint.is_vip() {
         lines.push(format!("    vip: \"{}\"", cluster.endpoint.authority()));
     }

@@ -55,6 +55,8 @@ pub(super) fn interpret_objects(
         return cluster;
     }
     cluster.datastore = detect_datastore(&mut cluster, objects);
+    cluster.is_etcd_outside_kubeadm =
+        cluster.platform == Platform::Kubeadm && uses_only_remote_etcd_urls(objects) && !objects.has_etcd_pods;
     cluster
 }
 
@@ -196,21 +198,35 @@ fn has_k3s_datastore_endpoint(node: &Value) -> bool {
         || annotation("k3s.io/node-env").contains("K3S_DATASTORE_ENDPOINT")
 }
 
-/// Interprets `--etcd-servers` of the API server pods.
-fn datastore_from_flags(cluster: &mut DiscoveredCluster, objects: &ClusterObjects) -> DatastoreKind {
+/// Returns the URLs in `--etcd-servers` of the API server pods.
+fn etcd_server_urls(objects: &ClusterObjects) -> BTreeSet<&str> {
     let containers = objects.apiserver_pods.iter().map(|pod| &pod["spec"]["containers"][0]);
     let arguments = containers.flat_map(|container| [&container["command"], &container["args"]]).flat_map(elements);
     let lists = arguments.filter_map(|argument| argument.as_str()?.strip_prefix("--etcd-servers="));
-    let urls: BTreeSet<&str> = lists.flat_map(|list| list.split(',')).take(MAX_OBJECTS).collect();
+    lists.flat_map(|list| list.split(',')).take(MAX_OBJECTS).collect()
+}
+
+/// Returns `None` for a host name other than `localhost`.
+fn parse_etcd_url(url: &str) -> Option<SocketAddr> {
+    let authority = url.split_once("://")?.1.trim_end_matches('/');
+    authority.replace("localhost:", "127.0.0.1:").parse::<SocketAddr>().ok().filter(|address| address.port() != 0)
+}
+
+/// Whether the API servers' flags are known and name no loopback address, which kubeadm sets for its own etcd.
+pub(super) fn uses_only_remote_etcd_urls(objects: &ClusterObjects) -> bool {
+    let urls = etcd_server_urls(objects);
+    let mut servers = urls.iter().copied().filter_map(parse_etcd_url);
+    !urls.is_empty() && !servers.any(|server| super::endpoint::is_localhost(server.ip()))
+}
+
+/// Interprets `--etcd-servers` of the API server pods.
+fn datastore_from_flags(cluster: &mut DiscoveredCluster, objects: &ClusterObjects) -> DatastoreKind {
+    let urls = etcd_server_urls(objects);
     // kine listens on a Unix socket.
     if urls.iter().any(|url| url.starts_with("unix")) {
         return DatastoreKind::Sql;
     }
-    let parse = |url: &&str| {
-        let authority = url.split_once("://")?.1.trim_end_matches('/');
-        authority.replace("localhost:", "127.0.0.1:").parse::<SocketAddr>().ok().filter(|address| address.port() != 0)
-    };
-    let Some(servers) = urls.iter().map(parse).collect::<Option<Vec<SocketAddr>>>() else {
+    let Some(servers) = urls.into_iter().map(parse_etcd_url).collect::<Option<Vec<SocketAddr>>>() else {
         return DatastoreKind::Unknown;
     };
     let Some(first) = servers.first() else { return DatastoreKind::Unknown };

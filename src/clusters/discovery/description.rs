@@ -27,6 +27,7 @@ impl DiscoveredCluster {
             }
             parts.push(nodes);
             let datastore = match self.datastore {
+                _ if self.is_etcd_service() => Some("etcd as a host service"),
                 DatastoreKind::StackedEtcd => Some("stacked etcd"),
                 DatastoreKind::ExternalEtcd => Some("external etcd"),
                 DatastoreKind::LoopbackEtcd => Some("etcd on 127.0.0.1"),

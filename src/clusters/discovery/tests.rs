@@ -73,7 +73,8 @@ fn kubeadm_nodes_use_the_advertised_address_and_stay_while_their_api_server_is_d
 fn an_address_that_all_api_servers_advertise_is_the_vip() {
     let pod = |node| kubeadm_pod(node, "192.0.2.100:6443", "https://192.0.2.1:2379,https://192.0.2.2:2379");
     let nodes = vec![node("a", 1, &[CONTROL_PLANE_LABEL]), node("b", 2, &[CONTROL_PLANE_LABEL])];
-    let cluster = interpret(&ClusterObjects { apiserver_pods: vec![pod("a"), pod("b")], ..objects("", nodes, &[100]) });
+    let apiserver_pods = vec![pod("a"), pod("b")];
+    let cluster = interpret(&ClusterObjects { apiserver_pods, has_etcd_pods: true, ..objects("", nodes, &[100]) });
     assert_eq!(configured_nodes(&cluster), ["a 192.0.2.1 Stacked", "b 192.0.2.2 Stacked"]);
     assert_eq!(cluster.summary(), "kubeadm, 2 control plane nodes, stacked etcd, VIP 192.0.2.100:6443");
 }
@@ -94,6 +95,25 @@ fn the_datastore_comes_from_the_api_servers_flags() {
     assert_eq!(with_servers("https://localhost:2379").datastore, DatastoreKind::StackedEtcd);
     assert_eq!(with_servers("unix:///run/kine.sock").datastore, DatastoreKind::Sql);
     assert_eq!(with_servers("https://etcd.example.org:2379").datastore, DatastoreKind::Unknown);
+}
+
+#[test]
+fn etcd_at_a_node_address_without_a_pod_is_a_monitored_service() {
+    for (servers, has_etcd_pods, is_service) in [
+        ("https://192.0.2.1:2379", false, true),
+        ("https://192.0.2.1:2379", true, false),
+        ("https://127.0.0.1:2379,https://192.0.2.1:2379", false, false),
+        ("https://192.0.2.11:2379", false, false),
+    ] {
+        let apiserver_pods = vec![kubeadm_pod("a", "192.0.2.1:6443", servers)];
+        let nodes = vec![node("a", 1, &[CONTROL_PLANE_LABEL])];
+        let cluster = interpret(&ClusterObjects { apiserver_pods, has_etcd_pods, ..objects("", nodes, &[1]) });
+        assert_eq!(cluster.summary().contains("etcd as a host service"), is_service, "{servers}");
+        let text = format!("clusters:\n{}", render_cluster_entry(&cluster));
+        let config = UnvalidatedConfig::new(Path::new("defib.yaml"), &text).into_validated().unwrap();
+        let topology = config.clusters[0].topology();
+        assert_eq!((topology.is_etcd_service, topology.has_etcd()), (is_service, true), "{text}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! `tests.rs` fails if a rule shows a command, path or unit that the cluster does not have.
 
 mod by_node_condition;
+mod etcd_service;
 mod generic;
 mod k0s;
 mod k3s;
@@ -45,6 +46,8 @@ pub enum DatastoreLocation {
     /// The distribution runs etcd next to each API server.
     #[default]
     Stacked,
+    /// A systemd service runs etcd next to each of kubeadm's API servers, as with kubespray.
+    HostService,
     /// etcd runs elsewhere, or defib does not know where. Nothing is known about how it was installed.
     External,
     /// There is no etcd.
@@ -90,6 +93,8 @@ impl ClusterEnvironment {
         let is_stacked_k0s = platform == Platform::K0s && !has_separate_roles;
         let datastore_location = if topology.datastore == Some(Datastore::Sql) {
             DatastoreLocation::Sql
+        } else if platform == Platform::Kubeadm && topology.is_etcd_service && topology.is_stacked() {
+            DatastoreLocation::HostService
         } else if platform == Platform::Talos || is_stacked_k0s || topology.is_stacked() {
             DatastoreLocation::Stacked
         } else {
@@ -110,12 +115,16 @@ impl ClusterEnvironment {
 
     /// Returns every possible environment, so that tests can check all steps.
     pub fn all() -> Vec<ClusterEnvironment> {
-        let locations = [DatastoreLocation::Stacked, DatastoreLocation::External, DatastoreLocation::Sql];
+        use DatastoreLocation::{External, HostService, Sql, Stacked};
         let mut all = Vec::new();
         for has_proxmox in [true, false] {
             all.push(ClusterEnvironment { has_proxmox, ..ClusterEnvironment::TALOS_ON_PROXMOX });
             for platform in Platform::ALL {
-                let locations = if platform == Platform::Talos { &locations[..1] } else { &locations[..] };
+                let locations = match platform {
+                    Platform::Talos => &[Stacked][..],
+                    Platform::Kubeadm => &[Stacked, HostService, External, Sql],
+                    _ => &[Stacked, External, Sql],
+                };
                 for &datastore_location in locations {
                     let environment =
                         ClusterEnvironment { platform, datastore_location, has_proxmox, ..Default::default() };
@@ -149,6 +158,11 @@ impl ClusterEnvironment {
         }
         let uses_etcd_files = topic.is_about_datastore() || topic == StepTopic::IssueCredentials;
         let platform = if uses_etcd_files { self.etcd_platform() } else { rule_platform };
+        if self.datastore_location == DatastoreLocation::HostService
+            && let Some(step) = etcd_service::step_for(topic, platform == self.etcd_platform())
+        {
+            return Some(step);
+        }
         if matches!(platform, Platform::Talos | Platform::Kubeadm) {
             return Some(step);
         }
@@ -175,6 +189,7 @@ fn distribution_steps(platform: Platform) -> Option<&'static DistributionSteps> 
 pub fn is_setup_step(template: &str) -> bool {
     let distributions = Platform::ALL.into_iter().filter_map(distribution_steps).flat_map(|steps| steps.by_topic);
     StepTopic::of_step(template) == Some(StepTopic::SetUpEtcdctl)
+        || etcd_service::step_for(StepTopic::SetUpEtcdctl, true) == Some(template)
         || distributions.chain(generic::STEPS).any(|entry| *entry == (StepTopic::SetUpEtcdctl, template))
 }
 
@@ -237,7 +252,7 @@ impl DiagnosisRule {
         // Without etcd findings, this is the only sign of a failed datastore.
         if self.name == super::apiserver::not_ready::RULE.name {
             match environment.datastore_location {
-                DatastoreLocation::Stacked => {}
+                DatastoreLocation::Stacked | DatastoreLocation::HostService => {}
                 DatastoreLocation::External => steps.push(CHECK_EXTERNAL_DATASTORE),
                 DatastoreLocation::Sql => steps.push(CHECK_SQL_DATASTORE),
             }

@@ -62,9 +62,10 @@ pub(super) fn restore_etcd(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     cluster.run_on_all_nodes(&documented_commands("mkdir -p /root/stopped"));
     cluster.run_on_node(Cp2, KILL_KEEPALIVED);
     for node in LabNode::CONTROL_PLANES {
-        cluster.retry_on_node(node, "! crictl ps | grep -E 'etcd|kube-apiserver'");
+        cluster.retry_on_node(node, "! ss -Hltn 'sport = :2379 or sport = :6443' | grep .");
     }
-    cluster.run_on_node(Cp1, &documented_commands("mkdir /root/etcd.old"));
+    cluster.run_on_node(Cp1, &documented_commands("ls /root/stopped/etcd.yaml"));
+    cluster.run_on_node(Cp1, &documented_commands("etcdutl snapshot restore"));
     cluster.run_on_node(Cp1, &documented_commands("mv /root/stopped/"));
     cluster.retry_on_node(Cp1, "kubectl get namespace before-restore --request-timeout=5s");
     for node in [Cp2, Cp3] {

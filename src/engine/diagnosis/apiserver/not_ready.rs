@@ -32,9 +32,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// Whether the API server's etcd check is all that defib knows about the etcd member on the same node. kubeadm
-/// configures each API server to use only that member.
+/// configures each API server to use only that member, if it is a static pod.
 fn is_only_sign_of_local_etcd(view: &ClusterView<'_>, node: &NodeName) -> bool {
     view.platform() == Platform::Kubeadm
+        && !view.is_etcd_service()
         && view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential()
 }
 

@@ -154,8 +154,10 @@ pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &Node
         return None;
     }
     match evidence_that_member_is_gone(view, node) {
-        None if !view.runs_apiserver(node) => closed_port_on_etcd_machine(view, node),
-        None if both_ports_closed(view, node) => Some("the etcd and API server ports are both closed".to_owned()),
+        None if view.runs_apiserver(node) && both_ports_closed(view, node) => {
+            Some("the etcd and API server ports are both closed".to_owned())
+        }
+        None if !view.runs_apiserver(node) || view.is_etcd_service() => closed_port_on_etcd_machine(view, node),
         evidence => evidence,
     }
 }
@@ -215,8 +217,8 @@ fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
         && (view.etcd_nodes().any(is_open) || is_member() && !vip_works_anyway)
 }
 
-/// The weakest signals, for a dedicated etcd machine, which has no API server port to compare with: the same port is
-/// open on another etcd machine, or it was open before and nothing shows that etcd still serves the API servers.
+/// The weakest signals, for a member on which no single API server depends: the same port is open on another etcd
+/// machine, or it was open before and nothing shows that etcd still serves the API servers.
 fn closed_port_on_etcd_machine(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if let Some(peer) = view.etcd_nodes().find(|peer| accepts_connections(view, peer)) {
         return Some(format!("the etcd port is closed on this node but open on {peer}"));

@@ -82,6 +82,7 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
         "If etcd hangs again, check the free space on etcd's disk on {node}, and look for disk errors in the kernel \
          log.",
     ),
+    (StepTopic::EtcdMemoryLimit, "Check whether the service or container that runs etcd on {node} has a memory limit."),
     (
         StepTopic::EtcdMetrics,
         "Add `http://{address}:2381` to etcd's `listen-metrics-urls` option on {node}. Allow access to that port \

@@ -79,6 +79,10 @@ const RKE2_ONLY_STEPS: &[(StepTopic, &str)] = &[
          '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`.",
     ),
     (
+        StepTopic::EtcdMemoryLimit,
+        "Check whether etcd reached its own memory limit: `kubectl -n kube-system describe pod etcd-{node}`.",
+    ),
+    (
         StepTopic::VipLog,
         "Check the logs of the VIP manager. For keepalived, run `journalctl \
          -u keepalived -n 50`. For kube-vip, run `tail -n 50 \

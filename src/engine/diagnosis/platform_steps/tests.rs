@@ -18,7 +18,7 @@ const PLATFORM_TERMS: &[(&[Platform], &[&str])] = &[
         &[Platform::Kubeadm],
         &["kubeadm", "/etc/kubernetes", "/var/lib/etcd", "/var/lib/kubelet", "-u kubelet", "-u containerd", "`crictl"],
     ),
-    (&[Platform::Kubeadm, Platform::Rke2], &["'^etcd$'", "'^kube-apiserver$'", "/var/log/pods"]),
+    (&[Platform::Kubeadm, Platform::Rke2], &["'^etcd$'", "'^kube-apiserver$'", "/var/log/pods", "pod etcd-"]),
     (&[Platform::K3s], &["k3s"]),
     (&[Platform::Rke2], &["rke2", "RKE2"]),
     (&[Platform::K0s], &["k0s"]),
@@ -138,6 +138,9 @@ fn no_step_looks_for_a_local_etcd_that_does_not_exist() {
         ["'^etcd$'", "kube-system_etcd", "component=etcd", "/etcd/", "etcd/ca", "etcd.yaml", "/var/lib/etcd"];
     assert_no_step(|environment, _, step| match environment.datastore_location {
         DatastoreLocation::Stacked => false,
+        DatastoreLocation::HostService => {
+            local_etcd_terms.iter().chain(&["'^(etcd|", "pod etcd-"]).any(|term| step.contains(term))
+        }
         DatastoreLocation::External => local_etcd_terms.iter().any(|term| step.contains(term)),
         DatastoreLocation::Sql => step.contains("etcdctl") || local_etcd_terms.iter().any(|term| step.contains(term)),
     });
@@ -215,10 +218,21 @@ fn kubeadm_steps_reset_the_backoff_of_every_down_static_pod() {
 }
 
 #[test]
+fn only_the_steps_about_etcd_use_its_service() {
+    let topology = ControlPlaneTopology { is_etcd_service: true, ..ControlPlaneTopology::default() };
+    let environment = ClusterEnvironment::new(Platform::Kubeadm, &topology);
+    let down = steps_of("etcd-member-down", environment);
+    assert!(down.contains("`systemctl start --no-block etcd`") && !down.contains("kubelet"), "{down}");
+    assert!(steps_of("etcd-member-hung", environment).contains("`systemctl restart --no-block etcd`"));
+    assert!(steps_of("etcd-corrupt", environment).contains("recover-control-plane.yml"));
+    assert_eq!(steps_of("apiserver-down", environment), steps_of("apiserver-down", ClusterEnvironment::default()));
+}
+
+#[test]
 fn a_kubeadm_renewal_also_restarts_kube_vip() {
     for rule in ALL_RULES {
         let steps = steps_of(rule.name, ClusterEnvironment::default());
-        assert!(!steps.contains("kubeadm certs renew") || steps.contains("|kube-vip)$'"), "{}: {steps}", rule.name);
+        assert!(!steps.contains("kubeadm certs renew") || steps.contains("|vip))$'"), "{}: {steps}", rule.name);
     }
 }
 

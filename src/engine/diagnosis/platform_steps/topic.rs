@@ -25,6 +25,7 @@ pub(super) enum StepTopic {
     EtcdLog,
     RestartEtcd,
     EtcdDisk,
+    EtcdMemoryLimit,
     EtcdMetrics,
     EtcdQuota,
     EtcdCaExpired,
@@ -46,7 +47,7 @@ pub(super) const TOPIC_BY_STEP_SUBSTRING: &[(&str, StepTopic)] = &[
     ("`kubeadm certs check-expiration`", StepTopic::CheckCertificates),
     ("`kubeadm certs renew all` on every", StepTopic::RenewAllCertificates),
     ("`kubeadm certs renew all`", StepTopic::RenewNodeCertificates),
-    ("ps -q --name '^(etcd|kube-apiserver|", StepTopic::RestartAfterCertRenewal),
+    ("ps -q --name '^(etcd|kube-(apiserver|", StepTopic::RestartAfterCertRenewal),
     ("defib credentials issue --kubernetes ca.crt", StepTopic::IssueCredentials),
     ("ps -l -q --name '^kube-apiserver$'", StepTopic::ApiserverLog),
     ("ps -l -q --name '^kube-controller-manager$'", StepTopic::ControllerManagerLog),
@@ -57,6 +58,7 @@ pub(super) const TOPIC_BY_STEP_SUBSTRING: &[(&str, StepTopic)] = &[
     ("ps -q --name '^kube-vip$'", StepTopic::FailOverVip),
     ("ps -q --name '^etcd$'", StepTopic::RestartEtcd),
     ("`df -h /var/lib/etcd`", StepTopic::EtcdDisk),
+    ("describe pod etcd-", StepTopic::EtcdMemoryLimit),
     ("`--listen-metrics-urls=", StepTopic::EtcdMetrics),
     ("`--quota-backend-bytes`", StepTopic::EtcdQuota),
     ("CA first (`/etc/kubernetes/pki/etcd/", StepTopic::EtcdCaExpired),
@@ -80,6 +82,7 @@ impl StepTopic {
                 | StepTopic::EtcdLog
                 | StepTopic::RestartEtcd
                 | StepTopic::EtcdDisk
+                | StepTopic::EtcdMemoryLimit
                 | StepTopic::EtcdMetrics
                 | StepTopic::EtcdQuota
                 | StepTopic::EtcdCaExpired
