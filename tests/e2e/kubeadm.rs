@@ -9,6 +9,7 @@ mod cluster;
 mod config_revert;
 mod etcd_credential;
 mod etcd_recovery;
+mod etcd_service;
 mod faults;
 mod host_state;
 mod recover_on_terminal;
@@ -364,6 +365,15 @@ pub(crate) fn diagnoses_etcd_and_certificate_faults() {
         slow_faults::etcd_data_is_removed(cluster);
         assert!(daemon.terminate().success());
         slow_faults::certificates_expire(cluster);
+    });
+}
+
+pub(crate) fn monitors_etcd_service() {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        etcd_service::replace_static_pods(cluster);
+        etcd_service::stopped_member_is_found_with_only_a_kubeconfig(cluster);
+        etcd_service::init_records_the_service(cluster);
+        etcd_service::stopped_unit_is_named_over_ssh(cluster);
     });
 }
 

@@ -181,6 +181,7 @@ const NIGHTLY: &[&str] = &[
     "kubeadm::waits_for_restore",
     "kubeadm::monitors_healthy_nodes_over_ssh",
     "kubeadm::repairs_as_service_and_as_pod",
+    "kubeadm::monitors_etcd_service",
     "kubeadm::oldest_kubernetes_is_healthy",
 ];
 
@@ -229,6 +230,7 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ("kubeadm::waits_for_restore", kubeadm::waits_for_restore),
     ("kubeadm::monitors_healthy_nodes_over_ssh", kubeadm::monitors_healthy_nodes_over_ssh),
     ("kubeadm::repairs_as_service_and_as_pod", kubeadm::repairs_as_service_and_as_pod),
+    ("kubeadm::monitors_etcd_service", kubeadm::monitors_etcd_service),
     ("kubeadm::oldest_kubernetes_is_healthy", kubeadm::oldest_kubernetes_is_healthy),
 ];
 
