@@ -11,7 +11,7 @@ use defib_engine::reason::join_with_and;
 /// Maximum number of characters in a line.
 pub const TERMINAL_COLUMNS: usize = 80;
 /// Maximum length in bytes of a command inside a text.
-const MAX_COMMAND_BYTES: usize = 400;
+const MAX_COMMAND_BYTES: usize = 480;
 
 #[derive(Debug)]
 pub(crate) struct TerminalPage {
@@ -319,9 +319,17 @@ fn wrap_command(command: &str, indent: usize, columns: usize) -> Vec<String> {
         }
     }
     lines.push(line);
-    // A single word may still be too long.
-    let split = |line: String| Vec::from_iter(line.chars()).chunks(columns).map(String::from_iter).collect::<Vec<_>>();
-    lines.into_iter().flat_map(split).collect()
+    lines.into_iter().flat_map(|line| split_long_word(line, columns)).collect()
+}
+
+/// Splits a line that is too long for a single word. A shell joins the parts, unless the word is in single quotes.
+fn split_long_word(line: String, columns: usize) -> Vec<String> {
+    let chars = Vec::from_iter(line.chars());
+    if chars.len() <= columns {
+        return vec![line];
+    }
+    let parts = Vec::from_iter(chars.chunks(columns.saturating_sub(1).max(1)).map(String::from_iter));
+    parts.join("\\\n").lines().map(str::to_owned).collect()
 }
 
 /// Whether `at` is inside a command in backticks. External text may contain backticks too, so the span is limited.
@@ -347,6 +355,27 @@ mod tests {
         assert!(long.len() > 2 && long.iter().all(|line| line.len() <= 60), "{long:#?}");
         let no_command = around(100);
         assert!(no_command.len() > 2 && no_command.iter().all(|line| line.len() <= 60), "{no_command:#?}");
+    }
+
+    #[test]
+    fn every_suggested_command_is_unchanged_once_a_shell_joins_its_lines() {
+        use defib_engine::diagnosis::{ALL_RULES, ClusterEnvironment, TemplateVars};
+        let vars = TemplateVars::default();
+        let mut steps = std::collections::BTreeSet::new();
+        for environment in ClusterEnvironment::all() {
+            steps.extend(ALL_RULES.iter().flat_map(|rule| rule.next_steps(environment, &vars)));
+        }
+        let words = |command: &str| Vec::from_iter(command.split_whitespace().map(str::to_owned));
+        for step in steps.into_iter().map(|step| vars.render(step)) {
+            let screen = wrap_words(&step, 10, TERMINAL_COLUMNS).join("\n");
+            for (command, shown) in step.split('`').zip(screen.split('`')).skip(1).step_by(2) {
+                let joined = shown.replace("\\\n", "");
+                // Only a quoted patch may have a line break, and no backslash works in single quotes.
+                let is_quoting_intact = shown.split('\'').skip(1).step_by(2).all(|quoted| !quoted.contains("\\\n"));
+                let is_one_line = joined.split('\'').step_by(2).all(|unquoted| !unquoted.contains('\n'));
+                assert!(words(&joined) == words(command) && is_quoting_intact && is_one_line, "{screen}");
+            }
+        }
     }
 
     #[test]
