@@ -48,8 +48,10 @@ pub(crate) fn is_k3s_waiting_to_start_apiserver(view: &ClusterView<'_>, node: &N
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     if is_k3s_waiting_to_start_apiserver(view, node) {
-        let evidence = "k3s has not started its API server (status 503), and may be waiting for its datastore";
-        return RuleVerdict::raised(evidence.to_owned());
+        let distribution = view.platform().display_name();
+        return RuleVerdict::raised(format!(
+            "{distribution} has not started its API server (status 503), and may be waiting for its datastore"
+        ));
     }
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(status) if status.is_ready => RuleVerdict::ConditionAbsent,
