@@ -37,7 +37,7 @@ use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
 use defib_engine::time::ClockReading;
 pub use read::Recording;
-pub use recorder::{FlightRecorder, find_recording};
+pub use recorder::{FlightRecorder, find_recordings};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use thiserror::Error;

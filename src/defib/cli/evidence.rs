@@ -1,5 +1,5 @@
 //! `defib evidence`: lists the files saved for an incident: logs collected before an action, logs received from nodes,
-//! etcd snapshots, and the flight recording (defib's probe results, for `defib replay`).
+//! etcd snapshots, and the flight recordings (defib's probe results, for `defib replay`).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use defib_clusters::action_execution::{EVIDENCE_DIR, evidence_file_stem};
 use defib_config::Config;
 use defib_engine::time::UnixMs;
-use defib_journal::recording;
+use defib_journal::{RecordBody, RecordRow, recording};
 use defib_node_logs::{NodeLogDirectory, ReceivedLogsRoot};
 use defib_presentation::api::{API_VERSION, SIMULATION_NOTICE};
 use defib_presentation::journal_replay::JournalHistory;
@@ -114,6 +114,8 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
     }
     for item in of_kind(EvidenceKind::FlightRecording) {
         print_line(&format!("NEXT  defib replay {}", shell_quote(&item.file)));
+    }
+    if of_kind(EvidenceKind::FlightRecording).next().is_some() {
         print_line("      Shows what defib would have done with different playbooks or limits");
     }
     CliExit::Success
@@ -157,7 +159,7 @@ fn print_evidence(item: &EvidenceFile) -> CliExit {
     }
 }
 
-/// Collects the files saved by the incident's actions, the log lines stored with it, and its recording.
+/// Collects the files saved by the incident's actions, the log lines stored with it, and its recordings.
 fn collect_evidence(incident: &LoadedIncident, journal_dir: &Path) -> Vec<EvidenceFile> {
     let files: Vec<PathBuf> = match std::fs::read_dir(journal_dir.join(EVIDENCE_DIR)) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
@@ -202,14 +204,16 @@ fn collect_evidence(incident: &LoadedIncident, journal_dir: &Path) -> Vec<Eviden
             evidence.push(EvidenceFile { bytes: log.size_bytes().unwrap_or(0), received_log: Some(log), ..item });
         }
     }
-    let find_recording =
-        |name: &String| recording::find_recording(journal_dir, name, &incident.id, UnixMs(incident.opened_at_ms));
-    let recordings: BTreeSet<PathBuf> =
-        incident.cluster_names_during_incident.iter().filter_map(find_recording).collect();
-    evidence.extend(
-        recordings
-            .iter()
-            .filter_map(|file| describe_file(EvidenceKind::FlightRecording, None, incident.opened_at_ms, file)),
-    );
+    for (begun_at, file) in find_recordings(incident, journal_dir) {
+        evidence.extend(describe_file(EvidenceKind::FlightRecording, None, begun_at.0, &file));
+    }
     evidence
+}
+
+/// A restart, a reload or a recurrence begins another recording, so an incident can have several.
+fn find_recordings(incident: &LoadedIncident, journal_dir: &Path) -> BTreeSet<(UnixMs, PathBuf)> {
+    let is_change = |row: &&RecordRow| matches!(&row.body, RecordBody::Incident(body) if body.incident == incident.id);
+    let changed_at = Vec::from_iter(incident.rows.iter().filter(is_change).map(|row| UnixMs(row.at_ms)));
+    let names = incident.cluster_names_during_incident.iter();
+    names.flat_map(|name| recording::find_recordings(journal_dir, name, &incident.id, &changed_at)).collect()
 }

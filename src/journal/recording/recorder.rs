@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::command::OperatorCommandPayload;
@@ -20,6 +20,7 @@ use defib_engine::interface::record::{IncidentState, JournalBatch, JournalRecord
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::time::{ClockReading, UnixMs};
+use defib_system::wall_clock;
 
 use super::codec::RecordingCodec;
 use super::line_buffer::LineBuffer;
@@ -400,21 +401,36 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
     }
 }
 
-/// Finds the recording of an incident: its own, or that of an earlier incident of the same cluster that was still being
-/// written then.
-pub fn find_recording(journal_dir: &Path, cluster: &str, incident: &str, opened_at: UnixMs) -> Option<PathBuf> {
-    let incident_number = |id: &str| id.strip_prefix("I-")?.split('-').next()?.parse::<u64>().ok();
-    let wanted = incident_number(incident)?;
-    let prefix = format!("{}-", sanitize(cluster));
-    let covers_incident = |entry: std::fs::DirEntry| {
-        let recorded = incident_number(entry.file_name().to_str()?.strip_prefix(&prefix)?)?;
-        let modified = entry.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-        let overlaps = recorded < wanted && modified.as_millis() >= u128::try_from(opened_at.0).unwrap_or(0);
-        if recorded == wanted || overlaps { Some((recorded, entry.path())) } else { None }
+/// Finds the recordings of an incident, oldest first, each with the time at which its file was begun. These are the
+/// incident's own, and those of other incidents that were being written at one of the times in `changed_at`.
+pub fn find_recordings(
+    journal_dir: &Path,
+    cluster: &str,
+    incident: &str,
+    changed_at: &[UnixMs],
+) -> Vec<(UnixMs, PathBuf)> {
+    let prefix = format!("{}-I-", sanitize(cluster));
+    let own_prefix = format!("{}-{}-", sanitize(cluster), sanitize(incident));
+    let describe = |entry: std::fs::DirEntry| {
+        let path = entry.path();
+        let name = path.file_stem()?.to_str()?;
+        let (_, timestamp) = name.strip_prefix(&prefix)?.split_once('-')?;
+        let modified_at = wall_clock::to_unix_ms(entry.metadata().ok()?.modified().ok()?)?;
+        let begun_at = wall_clock::parse_compact_utc(timestamp).unwrap_or(modified_at);
+        Some((UnixMs(begun_at), UnixMs(modified_at), name.starts_with(&own_prefix), path))
     };
-    let entries = std::fs::read_dir(journal_dir.join(RECORDINGS_DIR)).ok()?;
-    let (_, path) = entries.flatten().filter_map(covers_incident).max()?;
-    Some(path)
+    let entries = std::fs::read_dir(journal_dir.join(RECORDINGS_DIR)).into_iter().flatten().flatten();
+    let mut files = Vec::from_iter(entries.filter_map(describe));
+    files.sort();
+    let mut found = Vec::new();
+    for (index, (begun_at, modified_at, is_own, path)) in files.iter().enumerate() {
+        // A cluster has one recording at a time. That bounds a file whose modification time comes from a copy.
+        let is_before_next = |at: &UnixMs| files.get(index + 1).is_none_or(|(next_begun_at, ..)| at < next_begun_at);
+        if *is_own || changed_at.iter().any(|at| (begun_at..=modified_at).contains(&at) && is_before_next(at)) {
+            found.push((*begun_at, path.clone()));
+        }
+    }
+    found
 }
 
 /// Replaces every character that should not be in a file's name by `_`.
@@ -424,7 +440,5 @@ fn sanitize(text: &str) -> String {
 
 /// Returns a name such as `prod-I-7-20260217T000530Z`.
 fn file_name(cluster: &str, incident: &str, now: ClockReading) -> String {
-    let timestamp: String =
-        defib_system::wall_clock::format_utc_date_time(now.wall.0).chars().filter(|c| !"-:".contains(*c)).collect();
-    format!("{}-{}-{timestamp}", sanitize(cluster), sanitize(incident))
+    format!("{}-{}-{}", sanitize(cluster), sanitize(incident), wall_clock::format_compact_utc(now.wall.0))
 }

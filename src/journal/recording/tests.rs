@@ -491,3 +491,30 @@ fn declared_failures_round_trip_and_are_empty_in_older_recordings() {
     encoded.as_object_mut().unwrap().remove("declare_failed").unwrap();
     assert_eq!(RecoveryRequest::decode(&encoded).unwrap(), RecoveryRequest::default());
 }
+
+#[test]
+fn finds_every_recording_of_an_incident_with_its_own_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let recordings = dir.path().join(RECORDINGS_DIR);
+    std::fs::create_dir(&recordings).unwrap();
+    // Each with the second of its last write.
+    for (name, written_until) in [
+        ("prod-I-1-20260217T000000Z", 9_000),
+        ("prod-I-2-20260217T000100Z", 100),
+        ("prod-I-2-20260217T000300Z", 200),
+        ("prod-I-20-20260217T000400Z", 400),
+        ("prod-I-21-20260217T000700Z", 430),
+        ("test-I-2-20260217T000100Z", 100),
+    ] {
+        let file = std::fs::File::create(recordings.join(name).with_extension(RECORDING_EXTENSION)).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH + clock_at(written_until).wall.duration_since(UnixMs(0))).unwrap();
+    }
+    let begun_at = |incident: &str, changed_at: &[u64]| {
+        let changed_at = Vec::from_iter(changed_at.iter().map(|second| clock_at(*second).wall));
+        let found = find_recordings(dir.path(), "prod", incident, &changed_at);
+        Vec::from_iter(found.iter().map(|(at, _)| at.duration_since(clock_at(0).wall).as_secs()))
+    };
+    assert_eq!(begun_at("I-2", &[60, 180]), [60, 180]);
+    assert_eq!(begun_at("I-2", &[60, 180, 300, 500]), [60, 180, 240], "it recurred during the recording of I-20");
+    assert_eq!(begun_at("I-3", &[70, 180]), [60, 180]);
+}
