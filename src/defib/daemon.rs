@@ -343,6 +343,7 @@ async fn run_until_exit(
         let wake_at = run_loop_iteration(driver, pending.drain(..), began_at);
         if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // Even an empty batch fails if the journal was removed or replaced, which triggers `journal_replaced`.
+            // It also makes the journal retry a pause that it could not save.
             last_journal_check = clock.monotonic_now();
             let unsaved = driver.io.pauses_and_limits.take_unsaved_node_identities();
             driver.io.append_to_journal(WriteBatch { known_nodes_update: unsaved, ..WriteBatch::default() });

@@ -118,6 +118,14 @@ impl ClusterExport {
         &self.state.cluster
     }
 
+    /// Returns when the exported pause ends, if there is one.
+    pub fn pause_expires_at_ms(&self) -> Option<i64> {
+        self.state.records.iter().rev().find_map(|record| match &record.body {
+            RecordBody::OperatorCommand(command) => command.pause_until_ms,
+            _ => None,
+        })
+    }
+
     /// The cluster name under which the rows are imported. A configured name cannot contain `@`.
     fn temporary_cluster_name(&self) -> String {
         format!("{}@{}", self.state.cluster, self.document.checksum)

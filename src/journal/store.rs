@@ -146,8 +146,15 @@ impl Journal {
         let open_files = OpenFileIdentities::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
 
         let (sender, jobs) = sync_channel(QUEUE_CAPACITY);
-        let writer =
-            JournalWriter { connection, database_path: file.clone(), retention_limits, jobs, open_files, mark_file };
+        let writer = JournalWriter {
+            connection,
+            database_path: file.clone(),
+            retention_limits,
+            jobs,
+            open_files,
+            mark_file,
+            unsaved_records: Vec::new(),
+        };
         let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run())
@@ -165,7 +172,8 @@ impl Journal {
     ///
     /// - with `Ok` when the batch is on the disk, by the writer thread,
     /// - with [`JournalError::QueueFull`] at once, by the caller's thread,
-    /// - or with another error; then nothing of the batch is written.
+    /// - or with another error; then nothing of the batch is written. If the database rejected it, its pauses,
+    ///   acknowledgements and disabled repairs are written ahead of the next batch that succeeds.
     ///
     /// `reply` must neither block nor panic.
     pub fn append(&self, batch: WriteBatch, reply: impl FnOnce(Result<(), JournalError>) + Send + 'static) {

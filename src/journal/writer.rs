@@ -3,6 +3,9 @@
 //! An *intent* is the row that must be durable before a playbook step may run. Intents, operator commands and
 //! regressions after a repair are *safety records*: they restrict later actions. The *high-water mark* is a separate
 //! file with their count, which reveals a lost or outdated journal.
+//!
+//! Pauses, acknowledgements and disabled repairs take effect even if the database rejects their batch. The writer keeps
+//! these records and commits them before any later batch, so that they stay in order.
 
 use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
@@ -17,11 +20,14 @@ use super::error::JournalError;
 use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
 use super::open_file_identity_check::OpenFileIdentities;
 use super::prune::{self, RetentionLimits};
+use super::record_body::OperatorCommandKind;
 use super::row::{INTENT_INSERT_COLUMNS, NewRecord, RECORD_VERSION, StepIntentRow, StepOutcomeRow, WriteBatch};
 use super::{RecordBody, daily_cluster_uptime, engine_output_to_rows, state_transfer_on_rename};
 
 /// The maximum number of batches per commit. Bounds the latency of the first batch.
 const MAX_BATCHES_PER_COMMIT: usize = 64;
+/// The maximum number of rejected records to keep. Older ones are dropped.
+const MAX_UNSAVED_RECORDS: usize = 10_000;
 /// The maximum size of a record's body.
 pub(super) const MAX_BODY_BYTES: usize = 256 * 1024;
 /// An outcome's detail text is truncated to this size.
@@ -53,6 +59,8 @@ pub(super) struct JournalWriter {
     pub(super) open_files: OpenFileIdentities,
     /// `None` for a simulation's journal, which may be deleted at any time.
     pub(super) mark_file: Option<HighWaterMarkFile>,
+    /// Records that are in effect although the database rejected them, oldest first.
+    pub(super) unsaved_records: Vec<NewRecord>,
 }
 
 impl JournalWriter {
@@ -103,6 +111,9 @@ impl JournalWriter {
             }
             Err(error) if is_single || error.prevents_further_writes() => {
                 let fatal = if error.prevents_further_writes() { Some(error.clone()) } else { None };
+                if matches!(error, JournalError::Sqlite { .. }) {
+                    self.keep_records_in_effect(&batches);
+                }
                 reply_to_all(group, || Err(error.clone()));
                 fatal
             }
@@ -119,8 +130,27 @@ impl JournalWriter {
         }
     }
 
+    fn keep_records_in_effect(&mut self, rejected: &[&WriteBatch]) {
+        let records = rejected.iter().flat_map(|batch| &batch.records);
+        self.unsaved_records.extend(records.filter(|record| takes_effect_unsaved(&record.body)).cloned());
+        self.unsaved_records.drain(..self.unsaved_records.len().saturating_sub(MAX_UNSAVED_RECORDS));
+    }
+
+    fn commit_unsaved_records(&mut self) -> Result<(), JournalError> {
+        if self.unsaved_records.is_empty() {
+            return Ok(());
+        }
+        let batch = WriteBatch { records: std::mem::take(&mut self.unsaved_records), ..WriteBatch::default() };
+        let result = self.commit_durably(&[&batch]);
+        // After any other error, the records are either committed or can never be.
+        if matches!(result, Err(JournalError::Sqlite { .. })) {
+            self.unsaved_records = batch.records;
+        }
+        result
+    }
+
     fn write_batches(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
-        let result = self.commit_durably(batches);
+        let result = self.commit_unsaved_records().and_then(|()| self.commit_durably(batches));
         if result.as_ref().is_err_and(JournalError::requires_restart) {
             self.disable_checkpoint_on_close();
         }
@@ -182,6 +212,17 @@ impl JournalWriter {
             tracing::warn!(file = %self.database_path.display(), %error, "cannot disable the checkpoint on close for the \
                 journal");
         }
+    }
+}
+
+/// Whether the engine applies this record to later repairs without waiting for the journal. It withdraws the run of an
+/// unsaved `recover` command.
+fn takes_effect_unsaved(body: &RecordBody) -> bool {
+    match body {
+        RecordBody::OperatorCommand(command) => command.command_kind != OperatorCommandKind::Recover,
+        RecordBody::RunEnd(run_end) => run_end.unresolved_findings.is_some(),
+        RecordBody::PostRepairRegression(_) => true,
+        _ => false,
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use defib_harness::exit_codes::{EXIT_REJECTED, EXIT_USAGE};
 
 use crate::journal::{install_released_journal, pause_reason_and_run_count};
-use crate::{CliTestEnv, exit_code_stdout_stderr};
+use crate::{CliTestEnv, exit_code_stdout_stderr, wait_until};
 
 const ARM_RESTART_KUBELET: &str = "arm: [restart-kubelet]";
 const ARM_NOTHING: &str = "arm: []";
@@ -84,4 +84,19 @@ fn bad_export_is_rejected_and_nothing_is_staged() {
     assert_fails(env.run_defib(&["journal", "import", "missing.json"]), EXIT_USAGE, "cannot read missing.json");
     assert_fails(env.run_defib(&["journal", "export", "--cluster", "prd"]), EXIT_USAGE, "did you mean");
     assert_eq!(defib_journal::cluster_transfer::staged_imports(&env.journal_dir()).unwrap(), []);
+}
+
+#[test]
+fn export_is_rejected_until_an_unsaved_pause_is_in_the_journal() {
+    let env = CliTestEnv::new();
+    env.replace_in_config(ARM_RESTART_KUBELET, ARM_NOTHING);
+    let _daemon = env.start_daemon();
+    wait_until("the journal knows the cluster", || env.exit_code_of(EXPORT) == 0);
+    let journal = rusqlite::Connection::open(env.journal_dir().join("journal.sqlite")).unwrap();
+    journal.execute_batch("CREATE TRIGGER full BEFORE INSERT ON record BEGIN SELECT RAISE(ABORT, ''); END").unwrap();
+    let stderr = env.stderr_of(&["pause", "--reason", "racks"]);
+    assert!(stderr.contains("was not saved"), "{stderr}");
+    assert_fails(env.run_defib(EXPORT), EXIT_REJECTED, "the pause of prod is not in the journal yet");
+    journal.execute_batch("DROP TRIGGER full").unwrap();
+    wait_until("the export has the pause", || env.run_defib(EXPORT).1.contains("racks"));
 }

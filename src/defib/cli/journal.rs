@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use defib_config::Config;
 use defib_engine::interface::settings::OperatingMode;
+use defib_engine::safety::pause::PauseKind;
 use defib_journal::cluster_transfer::{self, ClusterExport, ClusterTransferError};
 use defib_presentation::api::ClusterStateJson;
 use defib_system::clock::{self, Clock};
@@ -30,8 +31,8 @@ const MAX_EXPORT_BYTES: u64 = 16 * 1024 * 1024;
                   defib journal import prod.json\n\nExit codes:\n  \
                   0  exported, imported, or already imported\n  \
                   2  usage error, or an invalid file\n  \
-                  3  repairs are still enabled for the cluster, or an import is pending\n  \
-                  4  the journal is missing, or the daemon did not respond")]
+                  3  repairs are still enabled for the cluster, a pause is not saved, or an import is pending\n  \
+                  4  the journal is missing or unreadable, or the daemon did not respond")]
 pub(super) struct JournalArgs {
     #[command(subcommand)]
     command: JournalSubcommand,
@@ -69,11 +70,19 @@ pub(super) fn main(args: &JournalArgs, config: &Config) -> CliExit {
 
 fn export_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
     let cluster = resolve_journal_cluster_name(name, config)?;
-    require_no_repairs(&cluster, config)?;
+    let pauses = require_no_repairs(&cluster, config)?.map(|state| state.pauses).unwrap_or_default();
     let now = Clock::start().now().wall;
     let export =
         cluster_transfer::export_cluster(&config.journal_dir, &cluster, now, clock::boot_id_and_uptime().as_ref());
-    let text = export.and_then(|export| export.to_json()).map_err(report_transfer_error)?;
+    let export = export.map_err(report_transfer_error)?;
+    let mut command_pauses = pauses.iter().filter(|pause| pause.kind == PauseKind::OperatorCommand.name());
+    if command_pauses.any(|pause| pause.expires_at_ms > export.pause_expires_at_ms()) {
+        return refuse(&format!(
+            "the pause of {cluster} is not in the journal yet. Make the journal writable and try again. If that does \
+             not help, restart defib and repeat the pause"
+        ));
+    }
+    let text = export.to_json().map_err(report_transfer_error)?;
     // `print_line` escapes invisible characters, which would invalidate the checksum.
     let mut stdout = std::io::stdout().lock();
     output::record_stdout_write_result(writeln!(stdout, "{text}").and_then(|()| stdout.flush()));
@@ -115,16 +124,13 @@ fn read_export(file: &Path) -> std::io::Result<Vec<u8>> {
 }
 
 /// Fails if the configuration file or the running daemon allows a playbook in the cluster, or if a run is in progress.
-fn require_no_repairs(name: &str, config: &Config) -> Result<(), CliExit> {
-    let refuse = |reason: String| {
-        print_error(&format!("defib: rejected: {reason}"));
-        Err(CliExit::Blocked)
-    };
+/// Returns the cluster's state if a daemon monitors it.
+fn require_no_repairs(name: &str, config: &Config) -> Result<Option<ClusterStateJson>, CliExit> {
     if config.mode != OperatingMode::Observe
         && let Some(cluster) = config.clusters.iter().find(|cluster| cluster.name == name)
         && !(cluster.allowed_playbooks.is_empty() && cluster.allowed_simulation_only_playbooks.is_empty())
     {
-        return refuse(format!(
+        return refuse(&format!(
             "defib may repair {name}. Remove its `arm` and `arm-unproven` and reload, or list it in `moving` in the \
              Helm chart"
         ));
@@ -132,17 +138,22 @@ fn require_no_repairs(name: &str, config: &Config) -> Result<(), CliExit> {
     let client = DaemonClient::new(&config.journal_dir);
     let states: Vec<ClusterStateJson> = match build_tokio_runtime()?.block_on(client.get("status")) {
         Ok(states) => states,
-        Err(DaemonClientError::NotListening(_)) => return Ok(()),
+        Err(DaemonClientError::NotListening(_)) => return Ok(None),
         Err(error) => return Err(report_daemon_unreachable(&error, config)),
     };
-    let Some(state) = states.iter().find(|state| state.cluster == name) else { return Ok(()) };
+    let Some(state) = states.into_iter().find(|state| state.cluster == name) else { return Ok(None) };
     if state.mode != OperatingMode::Observe.to_string() && !state.allowed_playbooks.is_empty() {
-        return refuse(format!("the running daemon may still repair {name}; reload or restart it first"));
+        return refuse(&format!("the running daemon may still repair {name}; reload or restart it first"));
     }
     match &state.active_run {
-        Some(active) => refuse(format!("run {} is in progress in {name}; try again after it finishes", active.run)),
-        None => Ok(()),
+        Some(active) => refuse(&format!("run {} is in progress in {name}; try again after it finishes", active.run)),
+        None => Ok(Some(state)),
     }
+}
+
+fn refuse<T>(reason: &str) -> Result<T, CliExit> {
+    print_error(&format!("defib: rejected: {reason}"));
+    Err(CliExit::Blocked)
 }
 
 fn report_transfer_error(error: ClusterTransferError) -> CliExit {

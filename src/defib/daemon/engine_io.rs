@@ -205,8 +205,12 @@ impl<Backend> DaemonEngineIo<Backend> {
     pub(super) fn append_to_journal(&self, batch: WriteBatch) {
         let Ok(journal) = &self.journal else { return };
         let journal_replaced = Arc::clone(&self.journal_replaced_signal);
+        // The periodic empty batch loses nothing, and would repeat the same error in the log.
+        let is_empty = batch == WriteBatch::default();
         journal.append(batch, move |result| {
-            if let Err(error) = result {
+            if let Err(error) = result
+                && (!is_empty || error.requires_restart())
+            {
                 handle_write_error(&error, &journal_replaced);
             }
         });

@@ -149,3 +149,31 @@ fn querying_lock_holder_reports_writer_and_never_blocks_it() {
         drop(stop);
     });
 }
+
+#[test]
+fn rejected_records_that_are_in_effect_are_saved_later_in_order() {
+    let dir = temp_journal_dir();
+    let opened = open_journal(dir.path());
+    let write = |kind: &str, body: Value| {
+        let body = RecordBody::from_kind_and_json(kind, &body);
+        write_batch(&opened.journal, record_batch(vec![NewRecord { at_ms: NOW.0, cluster: "lab".to_owned(), body }]))
+    };
+    let saboteur = Connection::open(dir.path().join(JOURNAL_FILE)).unwrap();
+    saboteur.execute_batch("CREATE TRIGGER full BEFORE INSERT ON record BEGIN SELECT RAISE(ABORT, ''); END").unwrap();
+    for (kind, body) in [
+        ("command", json!({"command": "pause"})),
+        ("command", json!({"command": "recover"})),
+        ("finding", json!({"finding": "vip-lost"})),
+        (RUN_END_KIND, json!({"run": "R-1"})),
+        (RUN_END_KIND, json!({"run": "R-2", "left": {"playbook": "restart-kubelet"}})),
+        (REGRESSION_KIND, json!({"run": "R-3"})),
+    ] {
+        write(kind, body).unwrap_err();
+    }
+    saboteur.execute_batch("DROP TRIGGER full").unwrap();
+    write("command", json!({"command": "resume"})).unwrap();
+    write_batch(&opened.journal, WriteBatch::default()).unwrap();
+    let rows = JournalReader::open(dir.path()).unwrap().recent_records(10, None, &[]).unwrap().rows;
+    let saved = rows.iter().rev().map(|row| row.raw_body["command"].as_str().or(row.body.run_id()).unwrap());
+    assert_eq!(Vec::from_iter(saved), ["pause", "R-2", "R-3", "resume"]);
+}
