@@ -101,6 +101,8 @@ notify:
     secret-file: secrets/webhook-secret
     # The CA certificate for verifying the receiver (PEM). Default: the system trust store.
     ca: pki/bot-ca.crt
+    # Whether to connect directly if the proxy in HTTPS_PROXY fails, as `direct` or `none`. Default: direct.
+    proxy-fallback: none
   # The ping URL of a check at healthchecks.io or a similar service, which alerts you when defib itself is down.
   - { name: alive, to: heartbeat, url-file: secrets/heartbeat-url }
 

@@ -213,6 +213,12 @@ pub(super) const NOTIFICATION_RECEIVER_KEYS: &[ConfigKeySpec] = &[
     optional("secret-file", Text, "the path of a file whose first line is the secret for signing webhook payloads"),
     optional("ca", Text, "the CA certificate for verifying the receiver. Default: the system trust store"),
     optional(
+        "proxy-fallback",
+        Keyword(|| notify::PROXY_FALLBACKS.map(|(keyword, _)| keyword).to_vec()),
+        "whether defib connects directly if the proxy in `HTTPS_PROXY` cannot connect to the receiver. Default: \
+         `direct`",
+    ),
+    optional(
         "quiet",
         Map(QUIET_HOURS_KEYS),
         "quiet hours, during which notifications are silent unless there is an outage or an operator must act (ntfy, \

@@ -47,7 +47,8 @@ pub use hypervisors::{
 pub use log_receiver::LogReceiverConfig;
 pub use metrics::MetricsListenerConfig;
 pub use notify::{
-    CommandInputFormat, NotificationReceiverConfig, NotificationReceiverKind, SYSTEMD_CREDENTIALS_PATH_PREFIX,
+    CommandInputFormat, NotificationReceiverConfig, NotificationReceiverKind, ProxyFallback,
+    SYSTEMD_CREDENTIALS_PATH_PREFIX,
 };
 pub use parse::{
     AllowedPlaybook, UnvalidatedConfig, load_config, load_config_lenient, load_config_without_clusters,

@@ -43,6 +43,8 @@ pub(super) const RECEIVER_KINDS: [(&str, NotificationReceiverKind); 10] = [
 ];
 pub(super) const COMMAND_INPUT_FORMATS: [(&str, CommandInputFormat); 3] =
     [("text", CommandInputFormat::Text), ("json", CommandInputFormat::Json), ("mail", CommandInputFormat::Mail)];
+pub(super) const PROXY_FALLBACKS: [(&str, ProxyFallback); 2] =
+    [("direct", ProxyFallback::Direct), ("none", ProxyFallback::Forbidden)];
 /// ntfy shows three buttons at most.
 pub(super) const MAX_NTFY_BUTTONS: usize = 3;
 pub(super) const MAX_COMMAND_ARGS: usize = 64;
@@ -91,6 +93,7 @@ pub struct NotificationReceiverConfig {
     pub signing_secret_file: Option<PathBuf>,
     /// The CA of the receiver's certificate; `None` for the public web CAs.
     pub ca_file: Option<PathBuf>,
+    pub proxy_fallback: ProxyFallback,
     /// The hours in which only urgent messages make a sound.
     pub quiet_hours: Option<MaintenanceWindow>,
     /// For ntfy: the file whose first line is the URL of the topic to which the acknowledge button publishes.
@@ -116,6 +119,16 @@ impl NotificationReceiverConfig {
         }
         Some(NotificationReceiverConfig { ack_link_host: None, ..self.clone() })
     }
+}
+
+/// What defib does if `HTTPS_PROXY` applies to a receiver, but the proxy does not connect to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProxyFallback {
+    /// Connects directly, with a warning.
+    #[default]
+    Direct,
+    /// The delivery fails.
+    Forbidden,
 }
 
 /// The format in which a command receives a notification.
@@ -201,6 +214,10 @@ fn parse_receiver(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> 
         token_file: parse_credential_path(reader, &map, "token-file", base_dir),
         signing_secret_file: parse_credential_path(reader, &map, "secret-file", base_dir),
         ca_file: parse_credential_path(reader, &map, "ca", base_dir),
+        proxy_fallback: map
+            .get("proxy-fallback")
+            .and_then(|node| parse_keyword(reader, node, "proxy-fallback", &PROXY_FALLBACKS))
+            .unwrap_or_default(),
         quiet_hours: map.get("quiet").and_then(|node| maintenance_windows::parse_quiet_hours(reader, node)),
         ack_topic_url_file: parse_credential_path(reader, &map, "seen-url-file", base_dir),
         ack_button_user_names: map
@@ -227,7 +244,7 @@ fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Not
             reader.report_error(node.position, format!("`{key}` is only supported for {names} receivers"));
         }
     }
-    for key in ["url-file", "ca"] {
+    for key in ["url-file", "ca", "proxy-fallback"] {
         if let Some(node) = map.get(key)
             && receiver.kind == NotificationReceiverKind::Command
         {

@@ -181,7 +181,8 @@ pub(crate) fn receiver_warnings(config: &Config, receiver: &NotificationReceiver
         }
     };
     let proxy = |path: &Path| {
-        let error = input_file::read_first_line(path).ok().and_then(|address| notify::find_proxy_error(&address));
+        let error =
+            input_file::read_first_line(path).ok().and_then(|address| notify::find_proxy_error(receiver, &address));
         error.map_or(Ok(()), |error| Err(error.to_string()))
     };
     let files: [(Option<&PathBuf>, &FileCheck<'_>); 2] =

@@ -7,7 +7,7 @@ use defib_journal::{NotificationBody, NotificationEvent};
 use defib_presentation::notify::{DeliveryConfirmationError, NotificationSendError, acknowledge, send_notification};
 use defib_system::clock::Clock;
 
-use super::{CliExit, build_tokio_runtime, print_error, print_wrapped_text, report_usage_error};
+use super::{CliExit, build_tokio_runtime, init_logging, print_error, print_wrapped_text, report_usage_error};
 use crate::config_file_checks;
 
 #[derive(Debug, clap::Args)]
@@ -36,6 +36,8 @@ pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
     if config.notification_receivers.is_empty() {
         return report_usage_error(&format!("{} has no receivers under `notify`", config.file.display()));
     }
+    // Shows the same warnings as the daemon, such as the one about a bypassed proxy.
+    init_logging("warn");
     match build_tokio_runtime() {
         Ok(runtime) => runtime.block_on(send_test_messages(config)),
         Err(exit) => exit,

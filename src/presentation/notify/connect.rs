@@ -1,10 +1,16 @@
 //! Opens the TCP connection to a receiver: directly, or through the proxy that `HTTPS_PROXY` names.
 //!
+//! The fallback from the proxy to a direct connection ends before the request is written. A proxy may have forwarded a
+//! request that got no response, so sending it directly as well could deliver it twice.
+//!
 //! Probes use [`defib_transport::proxy`] instead, which has kubectl's rules and shorter timeouts meant for a LAN.
 
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
@@ -27,8 +33,8 @@ use super::NotificationSendError;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The next address of a name is tried after this time, while earlier attempts go on (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Timeout for a DNS lookup after the proxy has failed. Behind a proxy, DNS may not respond.
-const LOCAL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// A direct connection is tried after this time, while the attempt through the proxy goes on.
+pub(super) const PROXY_HEAD_START: Duration = Duration::from_secs(2);
 
 /// The values of `HTTPS_PROXY` and `NO_PROXY`.
 #[derive(Default)]
@@ -85,21 +91,61 @@ pub(super) async fn connect(
     port: u16,
     proxy: Option<&Intercept>,
 ) -> Result<TcpStream, NotificationSendError> {
-    let lookup = resolve_host(host_without_brackets(target), port);
-    let resolved = match proxy {
-        None => lookup.await.map_err(|_| NotificationSendError::DnsFailure)?,
-        Some(proxy) => match open_tunnel(proxy, target).await {
-            Ok(stream) => return Ok(stream),
+    if let Some(proxy) = proxy {
+        return open_tunnel(proxy, target).await;
+    }
+    let resolved = resolve_host(host_without_brackets(target), port).await;
+    Ok(dial(resolved.map_err(|_| NotificationSendError::DnsFailure)?).await?)
+}
+
+/// Returns the connection through the proxy, or else the direct connection and the reason for using it.
+pub(super) async fn prefer_proxy<Stream>(
+    proxied: impl Future<Output = Result<Stream, NotificationSendError>>,
+    direct: impl Future<Output = Result<Stream, NotificationSendError>>,
+    head_start: Duration,
+) -> Result<(Stream, Option<NotificationSendError>), NotificationSendError> {
+    let mut proxied = pin!(proxied);
+    let mut direct = pin!(async { timeout(CONNECT_TIMEOUT, direct).await.map_err(|_| connect_timeout())? });
+    let mut direct_error = None;
+    let proxy_result = tokio::select! {
+        biased;
+        result = &mut proxied => result,
+        result = async { sleep(head_start).await; (&mut direct).await } => match result {
+            Ok(stream) => return Ok((stream, Some(NotificationSendError::ProxyFailed("timed out".to_owned())))),
             Err(error) => {
-                // A proxy cannot reach a name that resolves to this host's loopback address.
-                match timeout(LOCAL_LOOKUP_TIMEOUT, lookup).await {
-                    Ok(Ok(resolved)) if resolved.iter().all(|address| is_loopback(address.ip())) => resolved,
-                    _ => return Err(error),
-                }
+                direct_error = Some(error);
+                proxied.await
             }
         },
     };
-    Ok(dial(resolved).await?)
+    let proxy_error = match proxy_result {
+        Ok(stream) => return Ok((stream, None)),
+        Err(error) => error,
+    };
+    let direct_result = match direct_error {
+        Some(error) => Err(error),
+        None => direct.await,
+    };
+    match direct_result {
+        Ok(stream) => Ok((stream, Some(proxy_error))),
+        Err(error) => Err(NotificationSendError::ProxyAndDirectFailed(Box::new(proxy_error), Box::new(error))),
+    }
+}
+
+/// Logs a warning when a receiver begins to bypass the proxy. Otherwise, each heartbeat would repeat the warning.
+pub(super) fn warn_if_newly_bypassing_proxy(receiver: &str, proxy_error: Option<&NotificationSendError>) {
+    static BYPASSING_RECEIVERS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut receivers = BYPASSING_RECEIVERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(error) = proxy_error else {
+        receivers.remove(receiver);
+        return;
+    };
+    if receivers.insert(receiver.to_owned()) {
+        tracing::warn!(
+            to = receiver,
+            "{error}, so defib connected directly. To skip the proxy, add the host to NO_PROXY"
+        );
+    }
 }
 
 /// Opens a `CONNECT` tunnel through the proxy, which resolves the target's name.
@@ -144,9 +190,11 @@ async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, ProbeError> {
         }
         Err(last_error)
     };
-    timeout(CONNECT_TIMEOUT, first_success)
-        .await
-        .unwrap_or_else(|_| Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
+    timeout(CONNECT_TIMEOUT, first_success).await.map_err(|_| connect_timeout())?
+}
+
+fn connect_timeout() -> ProbeError {
+    ProbeFailure::Timeout(TimeoutStage::Connect).into()
 }
 
 #[cfg(test)]
@@ -187,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reports_proxy_refusal_and_falls_back_for_loopback_names() {
+    async fn reports_proxy_refusal_and_falls_back() {
         let server = LoopbackServer::start_tcp(|mut stream| async move {
             let _ = stream.read(&mut [0; 4_096]).await;
             let _ = stream.write_all(b"HTTP/1.1 407 Who\r\n\r\n").await;
@@ -201,7 +249,33 @@ mod tests {
         let error = open_tunnel(&proxy, &target).await.unwrap_err().to_string();
         assert!(error.contains("HTTPS_PROXY") && error.contains("authorization required"), "{error}");
         assert!(!error.contains("s3cret"), "{error}");
-        assert_eq!(connect(&target, port, Some(&proxy)).await.unwrap().peer_addr().unwrap().port(), port);
+        let proxied = connect(&target, port, Some(&proxy));
+        let (stream, _) = prefer_proxy(proxied, connect(&target, port, None), PROXY_HEAD_START).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap().port(), port);
+    }
+
+    #[tokio::test]
+    async fn prefers_the_proxy_and_keeps_waiting_for_it_if_the_direct_connection_fails() {
+        let succeeds = |name| ready(Ok(name));
+        let fails = || ready(Err::<&str, _>(NotificationSendError::DnsFailure));
+        let result = prefer_proxy(succeeds("proxy"), succeeds("direct"), Duration::ZERO).await;
+        assert!(matches!(result, Ok(("proxy", None))), "{result:?}");
+        let result = prefer_proxy(std::future::pending(), succeeds("direct"), Duration::ZERO).await;
+        assert!(matches!(result, Ok(("direct", Some(_)))), "{result:?}");
+        let result = prefer_proxy(fails(), fails(), Duration::ZERO).await;
+        assert!(matches!(result, Err(NotificationSendError::ProxyAndDirectFailed(..))), "{result:?}");
+
+        let direct_failed = tokio::sync::Notify::new();
+        let slow_proxy = async {
+            direct_failed.notified().await;
+            Ok("proxy")
+        };
+        let direct = async {
+            direct_failed.notify_one();
+            fails().await
+        };
+        let result = prefer_proxy(slow_proxy, direct, Duration::ZERO).await;
+        assert!(matches!(result, Ok(("proxy", None))), "{result:?}");
     }
 
     /// A listener with a full queue, which drops further attempts to connect, and the connection that fills it.
@@ -216,7 +290,7 @@ mod tests {
     #[tokio::test]
     async fn connect_timeout_exceeds_lan_timeout() {
         let (listener, _queued) = congested_listener().await;
-        let mut dialing = std::pin::pin!(dial(vec![listener.local_addr().unwrap()]));
+        let mut dialing = pin!(dial(vec![listener.local_addr().unwrap()]));
         assert!(timeout(Duration::from_millis(1_700), &mut dialing).await.is_err(), "dial should still be pending");
         listener.accept().await.unwrap();
         dialing.await.unwrap();

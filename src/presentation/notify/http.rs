@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use defib_config::{NotificationReceiverConfig, ProxyFallback};
 use defib_engine::observation::TimeoutStage;
 use defib_engine::time::UnixMs;
 use defib_formats::pem;
 use defib_system::clock::Clock;
 use defib_transport::http_request::send_single_request;
 use defib_transport::io_errors::probe_error_from_io;
+use defib_transport::proxy::BoxedStream;
 use defib_transport::tls::ca_bundle_client_config;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
@@ -29,7 +31,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::NotificationSendError;
-use super::connect::{ProxySettings, connect, host_without_brackets};
+use super::connect::{
+    PROXY_HEAD_START, ProxySettings, connect, host_without_brackets, prefer_proxy, warn_if_newly_bypassing_proxy,
+};
 
 /// Timeout for a request, from the DNS lookup to the response status.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,18 +75,27 @@ pub(super) struct ReceiverEndpoint {
     port: u16,
     /// `None` for a direct connection.
     proxy: Option<Intercept>,
+    proxy_fallback: ProxyFallback,
+    receiver_name: String,
     /// `None` for plain HTTP.
     tls: Option<Arc<ClientConfig>>,
 }
 
 impl ReceiverEndpoint {
-    /// Parses an `http://` or `https://` URL. The server's certificate must be issued by `ca`, or by a public CA if
-    /// `ca` is `None`.
-    pub(super) fn parse(text: &str, ca: Option<&Path>) -> Result<ReceiverEndpoint, NotificationSendError> {
+    /// Parses an `http://` or `https://` URL of this receiver, and reads the CAs that verify the server.
+    pub(super) fn parse(
+        text: &str,
+        receiver: NotificationReceiverConfig,
+    ) -> Result<ReceiverEndpoint, NotificationSendError> {
+        let NotificationReceiverConfig { name: receiver_name, ca_file, proxy_fallback, .. } = receiver;
         let (uri, port) = parse_url(text)?;
-        let proxy = ProxySettings::from_env().proxy_for(&uri);
-        let tls = if uri.scheme_str() == Some("https") { Some(tls_config(ca)?) } else { None };
-        Ok(ReceiverEndpoint { uri, port, proxy, tls })
+        let proxy_settings = ProxySettings::from_env();
+        if proxy_fallback == ProxyFallback::Forbidden && proxy_settings.is_unsupported_for(&uri) {
+            return Err(NotificationSendError::UnsupportedProxy(proxy_fallback));
+        }
+        let proxy = proxy_settings.proxy_for(&uri);
+        let tls = if uri.scheme_str() == Some("https") { Some(tls_config(ca_file.as_deref())?) } else { None };
+        Ok(ReceiverEndpoint { uri, port, proxy, proxy_fallback, receiver_name, tls })
     }
 
     /// Returns the URL's path and query, extended by those of the request.
@@ -138,17 +151,31 @@ impl ReceiverEndpoint {
         // This fails if the token cannot be a header's value.
         let request =
             request.body(Full::new(Bytes::from(spec.body))).map_err(|_| NotificationSendError::InvalidToken)?;
-        let stream = connect(&self.uri, self.port, self.proxy.as_ref()).await?;
-        let Some(tls) = &self.tls else { return send_single_request(stream, request, read).await };
+        send_single_request(self.connect_with_fallback().await?, request, read).await
+    }
+
+    async fn connect_with_fallback(&self) -> Result<BoxedStream, NotificationSendError> {
+        let preferred = self.connect_via(self.proxy.as_ref());
+        if self.proxy.is_none() || self.proxy_fallback == ProxyFallback::Forbidden {
+            return preferred.await;
+        }
+        let (stream, proxy_error) = prefer_proxy(preferred, self.connect_via(None), PROXY_HEAD_START).await?;
+        warn_if_newly_bypassing_proxy(&self.receiver_name, proxy_error.as_ref());
+        Ok(stream)
+    }
+
+    /// Includes the TLS handshake, because a proxy may open a tunnel that does not lead to the receiver.
+    async fn connect_via(&self, proxy: Option<&Intercept>) -> Result<BoxedStream, NotificationSendError> {
+        let stream = connect(&self.uri, self.port, proxy).await?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
         let name = ServerName::try_from(host_without_brackets(&self.uri).to_owned())
             .map_err(|_| NotificationSendError::InvalidUrl)?;
-        let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-        send_single_request(
-            stream.map_err(|error| probe_error_from_io(&error, TimeoutStage::Handshake))?,
-            request,
-            read,
-        )
-        .await
+        let handshake = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
+        match handshake.map_err(|error| probe_error_from_io(&error, TimeoutStage::Handshake)) {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) if proxy.is_some() => Err(NotificationSendError::ProxyFailed(error.to_string())),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

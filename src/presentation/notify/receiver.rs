@@ -6,7 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_config::{NotificationReceiverConfig, NotificationReceiverKind, SYSTEMD_CREDENTIALS_PATH_PREFIX};
+use defib_config::{
+    NotificationReceiverConfig, NotificationReceiverKind, ProxyFallback, SYSTEMD_CREDENTIALS_PATH_PREFIX,
+};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_journal::NotificationBody;
@@ -55,11 +57,16 @@ pub enum NotificationSendError {
     #[error("the URL contains a password, which the button would expose to every subscriber; remove the password")]
     PasswordInButton,
     /// The proxy cannot be reached, or refuses the connection.
-    #[error("cannot connect through the proxy in HTTPS_PROXY ({0}). To connect directly, add the host to NO_PROXY")]
+    #[error("cannot connect through the proxy in HTTPS_PROXY ({0})")]
     ProxyFailed(String),
-    /// defib cannot use the proxy. This is only a warning.
-    #[error("HTTPS_PROXY is not a URL such as http://proxy.example:3128, so defib connects directly")]
-    UnsupportedProxy,
+    #[error("{0}. Without the proxy, {1}")]
+    ProxyAndDirectFailed(Box<NotificationSendError>, Box<NotificationSendError>),
+    /// defib cannot use the proxy. This is only a warning if defib may connect directly.
+    #[error("HTTPS_PROXY is not a URL such as http://proxy.example:3128, {}", match .0 {
+        ProxyFallback::Direct => "so defib connects directly",
+        ProxyFallback::Forbidden => "and `proxy-fallback` forbids a direct connection",
+    })]
+    UnsupportedProxy(ProxyFallback),
     /// The token is not a valid header value.
     #[error("the first line of `token-file` is not a valid token")]
     InvalidToken,
@@ -230,7 +237,7 @@ pub(super) async fn ack_topic_request(
         topic.truncate(topic.find('?').unwrap_or(topic.len()));
         request.headers.push(("authorization", authorization));
     }
-    Ok((load_endpoint(topic, receiver.ca_file.clone()).await?, request))
+    Ok((load_endpoint(topic, receiver.clone()).await?, request))
 }
 
 /// The first line of each of a receiver's URL and secret files.
@@ -283,7 +290,7 @@ impl ReceiverSecrets {
             NotificationReceiverKind::Telegram => telegram::base_url(&self.url),
             _ => self.url.clone(),
         };
-        let endpoint = load_endpoint(base, receiver.ca_file.clone()).await?;
+        let endpoint = load_endpoint(base, receiver.clone()).await?;
         let authorization = self.authorization(receiver.kind)?;
         let mut last_body = String::new();
         for mut request in requests {
@@ -321,8 +328,11 @@ fn has_bearer_token(kind: NotificationReceiverKind) -> bool {
     kind != NotificationReceiverKind::PagerDuty
 }
 
-async fn load_endpoint(url: String, ca: Option<PathBuf>) -> Result<ReceiverEndpoint, NotificationSendError> {
-    read_blocking(move || ReceiverEndpoint::parse(&url, ca.as_deref())).await
+async fn load_endpoint(
+    url: String,
+    receiver: NotificationReceiverConfig,
+) -> Result<ReceiverEndpoint, NotificationSendError> {
+    read_blocking(move || ReceiverEndpoint::parse(&url, receiver)).await
 }
 
 /// Runs `read` on a blocking thread with a timeout, so that a hung disk blocks only that thread.
@@ -367,10 +377,10 @@ pub fn find_ntfy_ack_topic_error(address: &str) -> Option<NotificationSendError>
 }
 
 /// Returns an error if the proxy applies to `address` but is unsupported.
-pub fn find_proxy_error(address: &str) -> Option<NotificationSendError> {
+pub fn find_proxy_error(receiver: &NotificationReceiverConfig, address: &str) -> Option<NotificationSendError> {
     let (uri, _) = http::parse_url(address).ok()?;
     if ProxySettings::from_env().is_unsupported_for(&uri) {
-        Some(NotificationSendError::UnsupportedProxy)
+        Some(NotificationSendError::UnsupportedProxy(receiver.proxy_fallback))
     } else {
         None
     }

@@ -13,6 +13,8 @@ use rustls::{ServerConnection, StreamOwned};
 use super::{CliTestEnv, MockReceiver, ReceivedRequest, env_with_receivers, read_request, wait_until};
 use crate::fake_apiserver::tls_server_config;
 
+const NO_CONTENT: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
+
 /// Returns the exit code, and stdout and stderr joined on one line.
 fn exit_code_and_output(command: &mut Command) -> (i32, String) {
     let (code, stdout, stderr) = crate::run_to_completion(command);
@@ -20,7 +22,7 @@ fn exit_code_and_output(command: &mut Command) -> (i32, String) {
 }
 
 /// Starts a proxy that impersonates `host`. Returns its port, the certificate, and the requests that it receives.
-fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
+fn start_proxy(host: &str, response: &'static [u8]) -> (u16, String, Receiver<ReceivedRequest>) {
     let certified = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
     let config = tls_server_config(&certified.cert, &certified.signing_key);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -35,7 +37,7 @@ fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
             let mut reader = BufReader::new(StreamOwned::new(connection, reader.into_inner()));
             let Ok(Some(message)) = read_request(&mut reader) else { continue };
             let _ = sender.send(message);
-            let _ = reader.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
+            let _ = reader.get_mut().write_all(response);
             let _ = reader.get_mut().flush();
         }
     });
@@ -45,7 +47,7 @@ fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
 #[test]
 fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
     let mock_receiver = MockReceiver::with_status(200);
-    let (port, certificate, requests) = start_proxy("receiver.invalid");
+    let (port, certificate, requests) = start_proxy("receiver.invalid", NO_CONTENT);
     let env = env_with_receivers(&mock_receiver, &[("webhook", ""), ("ntfy", "/topic")]);
     env.write_file("webhook", "https://receiver.invalid/hook");
     env.write_file("ca.pem", certificate);
@@ -67,6 +69,60 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
     let (_, output) =
         exit_code_and_output(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
     assert!(output.contains("warning: receiver webhook: HTTPS_PROXY") && !output.contains("receiver ntfy"), "{output}");
+}
+
+#[test]
+fn a_failed_proxy_is_bypassed_unless_that_is_forbidden_or_the_request_was_sent() {
+    const HOST: &str = "receiver.invalid";
+    if !crate::has_root_or_skip() {
+        return;
+    }
+    let identity = rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap();
+    let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
+    let env = CliTestEnv::new();
+    env.write_file("url", format!("https://{HOST}:{}/hook", receiver.local_addr().unwrap().port()));
+    env.write_file("hosts", format!("127.0.0.1 {HOST}\n"));
+    let (silent_port, silent_certificate, forwarded) = start_proxy(HOST, b"");
+    env.write_file("ca.pem", identity.cert.pem() + &silent_certificate);
+    env.append_config("notify: [{ name: hook, to: webhook, url-file: url, ca: ca.pem }]\n");
+    let (sender, deliveries) = channel();
+    let config = tls_server_config(&identity.cert, &identity.signing_key);
+    std::thread::spawn(move || {
+        for stream in receiver.incoming().flatten() {
+            let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
+            let mut reader = BufReader::new(StreamOwned::new(connection, stream));
+            let Ok(Some(message)) = read_request(&mut reader) else { continue };
+            let _ = sender.send(message);
+            let _ = reader.get_mut().write_all(NO_CONTENT);
+            let _ = reader.get_mut().flush();
+        }
+    });
+    let notify_test = |proxy: &str| {
+        // The receiver's name resolves only in this private mount namespace.
+        let script = "mount --bind hosts /etc/hosts && exec \"$0\" --config defib.yaml notify test";
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script, crate::DEFIB_BIN]).current_dir(env.path_in_temp_dir(""));
+        let (code, output) =
+            exit_code_and_output(command.env("HTTPS_PROXY", proxy).env_remove("NO_PROXY").env_remove("no_proxy"));
+        ((code, deliveries.try_iter().count()), output)
+    };
+    let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (untrusted_port, _, _) = start_proxy(HOST, NO_CONTENT);
+    let failing_proxies =
+        [defib_harness::reserve_port(), untrusted_port].map(|port| format!("http://127.0.0.1:{port}"));
+    for proxy in failing_proxies.iter().chain([&format!("http://{}", unresponsive.local_addr().unwrap())]) {
+        let (result, output) = notify_test(proxy);
+        assert!(result == (0, 1) && output.contains("so defib connected directly"), "{proxy}: {result:?} {output}");
+    }
+    let (result, output) = notify_test(&format!("http://127.0.0.1:{silent_port}"));
+    let copies = result.1 + forwarded.try_iter().filter(|request| request.path == "/hook").count();
+    assert_eq!(copies, 1, "{output}");
+
+    env.replace_in_config("ca: ca.pem }", "ca: ca.pem, proxy-fallback: none }");
+    for proxy in failing_proxies.iter().map(String::as_str).chain(["socks5://127.0.0.1"]) {
+        let (result, output) = notify_test(proxy);
+        assert!(result == (EXIT_ERROR, 0) && output.contains("HTTPS_PROXY"), "{proxy}: {result:?} {output}");
+    }
 }
 
 #[test]
