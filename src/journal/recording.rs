@@ -171,6 +171,29 @@ pub struct RecordedRow {
     pub body: Value,
 }
 
+impl RecordedRow {
+    /// Returns the row without the text for operators, whose wording changes between versions. Keys that an older
+    /// version did not write get their default.
+    pub fn without_text(&self) -> RecordedRow {
+        let mut row = RecordedRow::from(&RecordBody::from_kind_and_json(&self.kind, &self.body));
+        remove_text_keys(&mut row.body);
+        row
+    }
+}
+
+fn remove_text_keys(value: &mut Value) {
+    /// Descriptions, what clears a blocker, a suggested command, and the placeholder values in suggested steps.
+    const TEXT_KEYS: [&str; 4] = ["text", "lifts", "acknowledged_by", "values"];
+    match value {
+        Value::Object(map) => {
+            map.retain(|key, _| !TEXT_KEYS.contains(&key.as_str()));
+            map.values_mut().for_each(remove_text_keys);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_text_keys),
+        _ => {}
+    }
+}
+
 impl From<&RecordBody> for RecordedRow {
     fn from(body: &RecordBody) -> RecordedRow {
         let (kind, body) = body.to_columns().unwrap_or_default();

@@ -40,6 +40,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
 
     let (code, report) = replay(file, &[]);
     assert_eq!((code, &report["differs"], &report["row_differs"]), (0, &Value::Null, &Value::Null), "{report:#}");
+    assert_eq!(report["text_differs"], Value::Null, "{report:#}");
     assert_eq!(report["same"][0]["act"]["action"], "restart-service kubelet", "{report:#}");
     assert!(report["rows_same"].as_u64().unwrap() > 50, "{report:#}");
     assert_eq!(report["model"], true);
@@ -154,7 +155,7 @@ fn disruption_limits_can_be_overridden() {
         );
         let budget = |side: &str| {
             let passed =
-                report["row_differs"][side]["body"]["passed"].as_array().unwrap_or_else(|| panic!("{report:#}"));
+                report["text_differs"][side]["body"]["passed"].as_array().unwrap_or_else(|| panic!("{report:#}"));
             passed.iter().find(|check| check["check"] == "budget").unwrap()["text"].as_str().unwrap().to_owned()
         };
         assert!(budget("now").contains(expected) && !budget("then").contains(expected), "{report:#}");
@@ -224,4 +225,13 @@ fn invalid_recordings_and_overrides_are_reported() {
     assert!(stderr.contains(".recording:") && stderr.contains("checksum mismatch"), "{stderr}");
     let (code, _, stderr) = run_isolated_defib(&["replay", "Cargo.toml"]);
     assert!(code == EXIT_USAGE && stderr.contains("is not a defib recording"), "{stderr}");
+}
+
+#[test]
+fn wording_of_an_older_version_is_no_difference_and_hides_none() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/d08f6dbb/lab-I-1.recording");
+    let (_, report) = replay(&file, &[]);
+    assert!(report["row_differs"].is_null() && report["text_differs"].is_object(), "{report:#}");
+    let (_, report) = replay(&file, &["--mode", "observe"]);
+    assert!(report["row_differs"]["at_ms"].as_i64() > report["text_differs"]["at_ms"].as_i64(), "{report:#}");
 }

@@ -22,7 +22,7 @@ use defib_system::wall_clock;
 use serde_json::{Value, json};
 
 use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_wrapped_text};
-use crate::daemon::replay::{self, DecisionDiff, FailedCheck, PassedCheck, ReplayDecision, ReplayResult};
+use crate::daemon::replay::{self, DecisionDiff, FailedCheck, PassedCheck, RecordDiff, ReplayDecision, ReplayResult};
 
 /// The configuration key of the limit on rebooted machines.
 const DISRUPTION_LIMIT_KEY: &str = "disruptive";
@@ -314,8 +314,9 @@ fn print_replay(recording: &Recording, changes: &[String], replay_result: &Repla
     match &replay_result.first_record_diff {
         Some(row) => print_wrapped_text(&format!("findings or blockers differ from {} onward", time(row.diverged_at))),
         None => print_wrapped_text(&format!(
-            "the journal matches entry by entry ({} compared)",
-            replay_result.matching_record_count
+            "the journal matches entry by entry ({} compared){}",
+            replay_result.matching_record_count,
+            if replay_result.first_text_diff.is_some() { ", except for the text of some entries" } else { "" }
         )),
     }
     match &recording.end_reason {
@@ -421,6 +422,8 @@ fn replay_json(recording: &Recording, changes: &[String], replay_result: &Replay
         }
         ReplayDecision::NoSuchPlaybook(playbook) => json!({"held": [], "no_playbook": playbook}),
     };
+    let row_diff_json =
+        |row: &RecordDiff| json!({"at_ms": row.diverged_at.wall.0, "then": row.recorded, "now": row.replayed});
     json!({
         "version": defib_presentation::api::API_VERSION, "model": header.simulated,
         "cluster": header.cluster, "incident": header.incident, "program": header.defib_version,
@@ -435,10 +438,8 @@ fn replay_json(recording: &Recording, changes: &[String], replay_result: &Replay
             "then": decision(&difference.recorded), "now": decision(&difference.replayed),
         })),
         "rows_same": replay_result.matching_record_count,
-        "row_differs": replay_result.first_record_diff.as_ref().map(|row| json!({
-            "at_ms": row.diverged_at.wall.0,
-            "then": row.recorded, "now": row.replayed,
-        })),
+        "row_differs": replay_result.first_record_diff.as_ref().map(row_diff_json),
+        "text_differs": replay_result.first_text_diff.as_ref().map(row_diff_json),
     })
 }
 

@@ -44,8 +44,10 @@ pub struct ReplayResult {
     pub first_action_diff: Option<DecisionDiff>,
     /// The number of records that were compared: from the opening of the incident to the first difference.
     pub matching_record_count: usize,
-    /// The first record that differs.
+    /// The first record that differs in more than its text.
     pub first_record_diff: Option<RecordDiff>,
+    /// The first matching record whose text differs, for example in its wording or in the limit that it names.
+    pub first_text_diff: Option<RecordDiff>,
     /// The safety check that was skipped because the recording predates its probe.
     pub skipped_safety_check: Option<&'static str>,
 }
@@ -120,6 +122,7 @@ pub fn replay_recording(
         first_action_diff: None,
         matching_record_count: 0,
         first_record_diff: None,
+        first_text_diff: None,
         skipped_safety_check: changed_settings.enabled_safety_checks.disabled_check(),
     };
     for (input, recorded_batches) in &iterations {
@@ -428,9 +431,12 @@ fn compare_rows(result: &mut ReplayResult, at: ClockReading, recorded: &[Recorde
         let expected = recorded.get(index);
         let actual = replayed.get(index);
         if expected != actual {
-            result.first_record_diff =
-                Some(RecordDiff { diverged_at: at, recorded: expected.cloned(), replayed: actual.cloned() });
-            return;
+            let difference = RecordDiff { diverged_at: at, recorded: expected.cloned(), replayed: actual.cloned() };
+            if expected.map(RecordedRow::without_text) != actual.map(RecordedRow::without_text) {
+                result.first_record_diff = Some(difference);
+                return;
+            }
+            result.first_text_diff.get_or_insert(difference);
         }
         result.matching_record_count += 1;
     }
