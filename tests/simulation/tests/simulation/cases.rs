@@ -218,7 +218,9 @@ fn check_recordings_replay() -> Result<(), Failed> {
             });
             match replayed {
                 Ok((from_start, result))
-                    if result.first_action_diff.is_none() && !(from_start && result.first_record_diff.is_some()) =>
+                    if result.first_action_diff.is_none()
+                        && !(from_start
+                            && (result.first_record_diff.is_some() || result.first_text_diff.is_some())) =>
                 {
                     recording_count += 1;
                     mid_run_count += usize::from(!from_start);
