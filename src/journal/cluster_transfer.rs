@@ -13,6 +13,7 @@ mod import;
 
 use std::collections::BTreeMap;
 
+use defib_system::input_file::decode_utf8_or_utf16;
 pub use export::export_cluster;
 pub(crate) use import::apply_staged_imports;
 pub use import::{StagedImport, is_already_imported, stage_import, staged_imports};
@@ -81,12 +82,13 @@ impl ClusterExport {
         Ok(ClusterExport { state, document })
     }
 
-    /// Parses and verifies an export.
+    /// Parses and verifies an export in UTF-8 or UTF-16.
     ///
     /// # Errors
     /// The text is incomplete, was edited, or comes from a newer version.
-    pub fn parse(text: &[u8]) -> Result<ClusterExport, ClusterTransferError> {
-        let document: ExportDocument = serde_json::from_slice(text)?;
+    pub fn parse(bytes: &[u8]) -> Result<ClusterExport, ClusterTransferError> {
+        let (Ok(text) | Err(text)) = decode_utf8_or_utf16(bytes);
+        let document: ExportDocument = serde_json::from_str(&text)?;
         if document.format != FORMAT_VERSION {
             return Err(ClusterTransferError::UnsupportedFormat(document.format));
         }

@@ -3,9 +3,10 @@
 //! A *recording* is a file with the engine's inputs and outputs during an incident, for `defib replay`.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, Read};
 use std::path::Path;
 
+use defib_system::input_file::decode_utf8_or_utf16;
 use serde_json::Value;
 
 use super::codec::{RecordingCodec, decode_field};
@@ -38,7 +39,13 @@ impl Recording {
         if file.metadata().map_err(unreadable)?.len() > MAX_FILE_BYTES {
             return Err(RecordingError::FileTooLarge(path.to_owned()));
         }
-        Recording::from_reader(BufReader::new(file.take(MAX_FILE_BYTES)), path)
+        let mut bytes = Vec::new();
+        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(unreadable)?;
+        // A file with invalid text is read as it is, so that the error names the damaged line.
+        if let Ok(text) = decode_utf8_or_utf16(&bytes) {
+            bytes = text.into_bytes();
+        }
+        Recording::from_reader(bytes.as_slice(), path)
     }
 
     /// Reads a recording from any reader; `path` is only used in errors.
@@ -119,7 +126,10 @@ fn next_line(source: &mut impl BufRead) -> std::io::Result<NextLine> {
     let length = source.by_ref().take(limit).read_until(b'\n', &mut line)?;
     Ok(match line.pop() {
         None => NextLine::End,
-        Some(b'\n') => NextLine::Line(line),
+        Some(b'\n') => {
+            line.pop_if(|last| *last == b'\r');
+            NextLine::Line(line)
+        }
         Some(_) if length > MAX_LINE_BYTES => NextLine::TooLong,
         Some(_) => NextLine::Truncated(length),
     })

@@ -518,3 +518,14 @@ fn finds_every_recording_of_an_incident_with_its_own_time() {
     assert_eq!(begun_at("I-2", &[60, 180, 300, 500]), [60, 180, 240], "it recurred during the recording of I-20");
     assert_eq!(begun_at("I-3", &[70, 180]), [60, 180]);
 }
+
+#[test]
+fn reads_recording_saved_on_windows() {
+    let original = sample_recording();
+    let text = format!("\u{feff}{}", std::str::from_utf8(&original).unwrap().replace('\n', "\r\n"));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+        std::fs::write(file.path(), bytes).unwrap();
+        assert_eq!(Recording::read(file.path()).unwrap(), parse(&original).unwrap());
+    }
+}

@@ -162,3 +162,14 @@ fn outdated_copy_of_a_journal_is_not_exported() {
     let result = export_cluster(copy.path(), "prod", NOW, None);
     assert!(matches!(result, Err(ClusterTransferError::Journal(JournalError::DataLost { .. }))), "{result:?}");
 }
+
+#[test]
+fn export_saved_on_windows_is_accepted() {
+    let source = JournalFixture::new(PROD);
+    source.pause_for_hours("prod", 1);
+    let original = export_prod(&source).to_json().unwrap();
+    let text = format!("\u{feff}{}", original.replace('\n', "\r\n"));
+    for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+        assert_eq!(ClusterExport::parse(&bytes).unwrap().to_json().unwrap(), original);
+    }
+}

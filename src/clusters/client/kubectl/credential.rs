@@ -195,9 +195,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn read_token_file(file: &Path) -> Result<String, KubectlError> {
     let bytes = input_file::read_with_size_limit(file, MAX_TOKEN_BYTES)
         .map_err(|reason| KubectlError::TokenFile { file: file.to_owned(), reason })?;
-    let token = String::from_utf8_lossy(&bytes).trim().to_owned();
+    let token = input_file::decode_utf8_or_utf16(&bytes).unwrap_or_default().trim().to_owned();
     if token.is_empty() || bytes.len() as u64 > MAX_TOKEN_BYTES {
-        let reason = std::io::Error::other("it is empty or too large");
+        let reason = std::io::Error::other("it is empty, too large or not text");
         return Err(KubectlError::TokenFile { file: file.to_owned(), reason });
     }
     Ok(token)

@@ -164,6 +164,10 @@ async fn merges_files_and_resolves_paths_by_the_defining_file() {
     write_file(other_dir.path(), "token", "rotated");
     get_version_status(&client).await.unwrap();
     assert!(server.last_request().contains("authorization: Bearer rotated\r\n"));
+    let utf16 = Vec::from_iter("\u{feff}from-windows\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(other_dir.path().join("token"), utf16).unwrap();
+    get_version_status(&client).await.unwrap();
+    assert!(server.last_request().contains("authorization: Bearer from-windows\r\n"));
     selection.context = Some("other".to_owned());
     assert_eq!(KubectlClient::load(&selection).unwrap().context_name(), "other");
     selection.files = vec![missing];
