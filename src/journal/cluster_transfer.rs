@@ -27,6 +27,8 @@ use crate::{JournalError, NewRecord, RecordBody, StepIntentRow};
 const FORMAT_VERSION: u64 = 1;
 /// The bytes of the SHA-256 hash that form the checksum. It detects accidents, not attacks.
 const CHECKSUM_BYTES: usize = 8;
+/// Enough for about 10,000 repair steps. Limits the memory for parsing, because a value takes up to 700 bytes.
+const MAX_JSON_VALUES: usize = 200_000;
 
 /// Why a cluster cannot be exported or imported. No journal was changed.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +37,8 @@ pub enum ClusterTransferError {
     Journal(#[from] JournalError),
     #[error("the file is not a complete export from `defib journal export`")]
     Malformed(#[from] serde_json::Error),
+    #[error("the file has more than {MAX_JSON_VALUES} JSON values, which is too many for an export")]
+    TooManyValues,
     #[error("the export has format version {0}, but this binary reads only version {FORMAT_VERSION}")]
     UnsupportedFormat(u64),
     #[error("the export does not match its checksum; export the cluster again and do not edit the file")]
@@ -85,9 +89,13 @@ impl ClusterExport {
     /// Parses and verifies an export in UTF-8 or UTF-16.
     ///
     /// # Errors
-    /// The text is incomplete, was edited, or comes from a newer version.
+    /// The text is incomplete or too large, was edited, or comes from a newer version.
     pub fn parse(bytes: &[u8]) -> Result<ClusterExport, ClusterTransferError> {
         let (Ok(text) | Err(text)) = decode_utf8_or_utf16(bytes);
+        // Each nested value follows one of these characters.
+        if text.matches(['{', '[', ',']).count() > MAX_JSON_VALUES {
+            return Err(ClusterTransferError::TooManyValues);
+        }
         let document: ExportDocument = serde_json::from_str(&text)?;
         if document.format != FORMAT_VERSION {
             return Err(ClusterTransferError::UnsupportedFormat(document.format));

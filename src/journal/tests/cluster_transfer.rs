@@ -173,3 +173,11 @@ fn export_saved_on_windows_is_accepted() {
         assert_eq!(ClusterExport::parse(&bytes).unwrap().to_json().unwrap(), original);
     }
 }
+
+#[test]
+fn file_with_too_many_values_is_rejected_before_parsing() {
+    for item in [r#"{"a":0},"#, "0,", r#"{"":{"":{"":0}}},"#] {
+        let text = format!(r#"{{"format": 1, "checksum": "", "state": [{}0]}}"#, item.repeat(200_000));
+        assert!(matches!(ClusterExport::parse(text.as_bytes()), Err(ClusterTransferError::TooManyValues)), "{item}");
+    }
+}
