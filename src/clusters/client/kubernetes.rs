@@ -5,16 +5,16 @@
 //! machine is down, so the client dials the address again before the deadline and reports the stage that failed.
 //! [`DisconnectCallback`] is called when the persistent connection closes between requests.
 //!
-//! One deadline covers the whole request, and a response body is limited to [`BODY_BYTES_MAX`]. A request that was sent
-//! is retried only on a new connection, when a caller's cached connection turns out to be closed
-//! ([`ApiServerClient::get_with_connection`]). `probing::protocol_probes` interprets the responses.
+//! One deadline covers the whole request, and a response body is limited to [`BODY_BYTES_MAX`]. A longer error body is
+//! truncated, because its status still counts. A request that was sent is retried only on a new connection, when a
+//! caller's cached connection turns out to be closed ([`ApiServerClient::get_with_connection`]).
+//! `probing::protocol_probes` interprets the responses.
 
 mod routed_connection;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::convert::Infallible;
-use std::error::Error;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,9 +32,9 @@ use defib_transport::io_errors::{classify_io_error, dial};
 use defib_transport::proxy::BoxedStream;
 use defib_transport::server_route::dial_address;
 use defib_transport::{ProbeError, dns};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::Method;
-use hyper::body::Bytes;
+use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{
     ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, RETRY_AFTER, USER_AGENT,
@@ -393,7 +393,7 @@ async fn establish_connection(
 
 impl ApiServerConnection {
     fn is_open(&self) -> bool {
-        !self.sender.is_closed()
+        !self.sender.is_closed() && !self.disconnect_notifier.is_connection_closed()
     }
 
     /// Returns whether the connection is open, uses this credential, and still reflects what a new client would get.
@@ -478,8 +478,16 @@ impl ApiServerConnection {
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
                 self.disconnect_notifier.mark_closed_without_notifying();
             }
-            let body = Limited::new(response.into_body(), self.body_bytes_max).collect().await;
-            let body = body.map_err(|error| classify_body_error(error.as_ref()))?.to_bytes();
+            let is_success = response.status().is_success();
+            let (body, is_truncated) = read_body_prefix(response.into_body(), self.body_bytes_max).await?;
+            if is_truncated {
+                if is_success {
+                    return Err(ProbeFailure::ResponseTooLarge.into());
+                }
+                // The unread rest of the body makes the connection unusable.
+                self.disconnect_notifier.mark_closed_without_notifying();
+                self.driver.abort();
+            }
             self.in_flight.store(false, Ordering::Relaxed);
             if self.sender.is_closed() {
                 self.disconnect_notifier.notify_disconnect();
@@ -519,12 +527,16 @@ impl ApiServerResponse {
     }
 }
 
-fn classify_body_error(error: &(dyn Error + Send + Sync + 'static)) -> ProbeError {
-    if error.is::<LengthLimitError>() {
-        return ProbeFailure::ResponseTooLarge.into();
+/// Returns at most `bytes_max` bytes of the body, and whether the body is longer.
+pub(super) async fn read_body_prefix(mut body: Incoming, bytes_max: usize) -> Result<(Vec<u8>, bool), ProbeError> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| classify_hyper_error(&error))?;
+        bytes.extend_from_slice(frame.data_ref().map_or(&[][..], |chunk| chunk));
+        if bytes.len() > bytes_max {
+            bytes.truncate(bytes_max);
+            return Ok((bytes, true));
+        }
     }
-    match error.downcast_ref::<hyper::Error>() {
-        Some(error) => classify_hyper_error(error),
-        None => ProbeFailure::ProtocolViolation(sanitize_server_text(&error.to_string())).into(),
-    }
+    Ok((bytes, false))
 }

@@ -24,6 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
 use super::handshake_queue;
+use super::kubernetes::read_body_prefix;
 
 /// Maximum size of a response body. An idle etcd returns about 150 KiB.
 pub const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -104,9 +105,12 @@ async fn scan_response(
 ) -> Result<(u16, Vec<u8>), ProbeError> {
     let status = response.status().as_u16();
     let mut body = response.into_body();
+    if status != 200 {
+        let (error_body, _) = read_body_prefix(body, MAX_SERVER_TEXT_CHARS).await?;
+        return Ok((status, error_body));
+    }
     let mut scanner = MetricsScanner::new(metric_names);
     let mut total_bytes = 0;
-    let mut error_body = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| classify_hyper_error(&error))?;
         let Some(chunk) = frame.data_ref() else { continue };
@@ -114,12 +118,8 @@ async fn scan_response(
         if total_bytes > BODY_BYTES_MAX {
             return Err(ProbeError::ServerFailed(ProbeFailure::ResponseTooLarge));
         }
-        if status == 200 {
-            scanner.feed(chunk, &mut on_sample);
-        } else if error_body.len() < MAX_SERVER_TEXT_CHARS {
-            error_body.extend_from_slice(&chunk[..chunk.len().min(MAX_SERVER_TEXT_CHARS)]);
-        }
+        scanner.feed(chunk, &mut on_sample);
     }
     scanner.finish(&mut on_sample);
-    Ok((status, error_body))
+    Ok((status, Vec::new()))
 }

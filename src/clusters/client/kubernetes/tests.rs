@@ -340,6 +340,27 @@ async fn endless_responses_are_too_large() {
     assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::ResponseTooLarge);
 }
 
+async fn respond_with_endless_error(mut stream: impl AsyncRead + tokio::io::AsyncWrite + Unpin) {
+    read_request_head(&mut stream).await;
+    let _ = stream.write_all(b"HTTP/1.1 500 Internal Server Error\r\n\r\n[-]etcd failed\n").await;
+    while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
+}
+
+#[tokio::test]
+async fn error_status_counts_although_its_body_is_too_large() {
+    let fixture = TlsFixture::new();
+    let (address, _) = fixture.serve(respond_with_endless_error).await;
+    let timeouts = ProbeTimeouts { first_response: LONG_TIMEOUT, total: LONG_TIMEOUT };
+    let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
+    let ProbeOutcome::Succeeded(ProbeData::Apiserver(health)) = outcome else { panic!("{outcome:?}") };
+    assert!(!health.is_ready && health.failing_checks == ["etcd"], "{health:?}");
+
+    let server = defib_transport::testing::LoopbackServer::start_tcp(respond_with_endless_error).await;
+    let metrics = crate::client::metrics_scrape::EtcdMetricsClient::new(server.address, None);
+    let error = metrics.scrape(&[], long_deadline(), |_| ()).await.unwrap_err();
+    assert!(matches!(error, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 500, .. })), "{error:?}");
+}
+
 #[tokio::test]
 async fn distinguishes_certificate_errors() {
     let fixture = TlsFixture::new();
