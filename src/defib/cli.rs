@@ -532,7 +532,7 @@ fn report_journal_error(error: &JournalError) -> CliExit {
             ));
             CliExit::StateUnknown
         }
-        JournalError::DataLost { .. } => {
+        JournalError::DataLost { .. } | JournalError::Sqlite { .. } => {
             print_error_chain(error);
             CliExit::StateUnknown
         }

@@ -2,7 +2,7 @@
 //!
 //! A WAL reader needs the shared-memory file, so the database is opened read-write with writes disabled. In a read-only
 //! directory it is opened as immutable, which is only correct if there is no WAL. Closing does not checkpoint the WAL:
-//! what a crash left there stays as evidence.
+//! what a crash left there stays as evidence. On a full disk, the WAL index is kept in memory instead of that file.
 //!
 //! A *record* is one logged event. A *step intent* is the write-ahead row for a repair step.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
-use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
+use rusqlite::{Connection, ErrorCode, OpenFlags, ffi, params_from_iter};
 
 use super::cluster_renames::{ClusterRenames, StoredClusterName};
 use super::daily_cluster_uptime::{self, DailyUptime};
@@ -29,6 +29,7 @@ const MAX_LISTED_ROWS: usize = 5;
 const MAX_STORED_NAMES: usize = 200;
 /// How long a reader waits for a writer's checkpoint or recovery.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
+const READ_WRITE_FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_WRITE.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
 
 /// The journal, open for reading.
 #[derive(Debug)]
@@ -157,6 +158,7 @@ impl JournalReader {
         let connection = match open_beside_writer(&file) {
             Err(error) if is_read_only(&error) && has_wal(&file) => return Err(JournalError::UnrecoveredWal(file)),
             Err(error) if is_read_only(&error) => open_immutable(&file),
+            Err(error) if cannot_create_shared_memory(&error) => open_without_shared_memory(&file),
             other => other,
         }
         .map_err(JournalError::sqlite("open", &file))?;
@@ -341,8 +343,18 @@ fn missing_error(dir: &Path, file: PathBuf) -> JournalError {
 }
 
 fn open_beside_writer(file: &Path) -> rusqlite::Result<Connection> {
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let connection = Connection::open_with_flags(file, flags)?;
+    disable_writes(Connection::open_with_flags(file, READ_WRITE_FLAGS)?)
+}
+
+/// Only correct if no writer is running. A running writer would have created the shared-memory file.
+fn open_without_shared_memory(file: &Path) -> rusqlite::Result<Connection> {
+    // The exclusive mode needs no shared memory. This VFS takes no locks, so the reader cannot block a daemon's start.
+    let connection = Connection::open_with_flags_and_vfs(file, READ_WRITE_FLAGS, "unix-none")?;
+    connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
+    disable_writes(connection)
+}
+
+fn disable_writes(connection: Connection) -> rusqlite::Result<Connection> {
     connection.busy_timeout(BUSY_TIMEOUT)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     connection.pragma_update(None, "query_only", true)?;
@@ -364,6 +376,11 @@ fn check_readable(connection: &Connection) -> rusqlite::Result<()> {
 
 fn is_read_only(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::CannotOpen | ErrorCode::ReadOnly | ErrorCode::PermissionDenied))
+}
+
+fn cannot_create_shared_memory(error: &rusqlite::Error) -> bool {
+    let code = error.sqlite_error().map(|error| error.extended_code);
+    matches!(code, Some(ffi::SQLITE_IOERR_SHMOPEN | ffi::SQLITE_IOERR_SHMSIZE))
 }
 
 fn has_wal(file: &Path) -> bool {

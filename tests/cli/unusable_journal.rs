@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use defib_harness::exit_codes::EXIT_ERROR;
 
-use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, wait_until};
+use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, run_to_completion, wait_until};
 
 /// Asserts that a daemon with an unusable journal logs that once, only observes, and reports it at `/readyz`.
 fn assert_observe_only(env: &CliTestEnv, mut command: Command, reason: &str) {
@@ -67,4 +67,32 @@ fn full_or_read_only_disk_only_disables_actions() {
     }
     assert_observe_only(&env, daemon_on_tmpfs("size=8k"), "journal");
     assert_observe_only(&env, daemon_on_tmpfs("ro,size=1m"), "journal");
+}
+
+#[test]
+fn journal_of_a_stopped_daemon_is_readable_on_a_full_disk() {
+    if !has_root_or_skip() {
+        return;
+    }
+    let env = CliTestEnv::new();
+    let history_on_full_disk = || {
+        let script = "cd \"$1\" && mkdir -p full && mount -t tmpfs -o size=2m none full && \
+                      cp -r defib.yaml journal* full && cd full && rm -f journal/*-shm && \
+                      ! cat /dev/zero > filler && exec \"$2\" history";
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script, "sh"]).arg(env.path_in_temp_dir("")).arg(DEFIB_BIN);
+        let (code, stdout, stderr) = run_to_completion(command.env_remove("DEFIB_CONFIG"));
+        assert_eq!(code, 0, "{stderr}");
+        stdout
+    };
+    assert_eq!(env.start_daemon().terminate_for_exit_code(), 0);
+    assert_eq!(history_on_full_disk(), env.stdout_of(&["history"]));
+
+    // A killed daemon leaves its latest records in the write-ahead log.
+    let history_before = env.stdout_of(&["history"]);
+    let mut daemon = env.start_daemon();
+    wait_until("the start is journaled", || env.stdout_of(&["history"]) != history_before);
+    daemon.0.kill().unwrap();
+    daemon.0.wait().unwrap();
+    assert_eq!(history_on_full_disk(), env.stdout_of(&["history"]));
 }
