@@ -375,6 +375,9 @@ fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
         print_error(&format!(
             "defib: no configuration found (tried ./{DEFAULT_CONFIG_FILE} and {SYSTEM_CONFIG_PATH})."
         ));
+        if let Some(error) = KubeconfigArgs::default().missing_kubeconfig_error() {
+            print_error(&format!("defib: {error}"));
+        }
         print_error("To create defib.yaml, see `defib init --help`.");
         print_error("`defib check`, `defib audit` and `defib top` also work with only a kubeconfig.");
         print_error("They read it from --kubeconfig, KUBECONFIG or ~/.kube/config.");

@@ -64,11 +64,18 @@ fn config_path_precedence_is_flag_then_env_then_current_dir() {
         for part in [
             "no configuration found (tried ./defib.yaml",
             "/etc/defib/defib.yaml",
+            "no kubeconfig found at /nonexistent/kubeconfig",
             "--config FILE",
             "DEFIB_CONFIG",
             "defib init",
         ] {
             assert!(code == EXIT_USAGE && stderr.contains(part), "{part}: {stderr}");
+        }
+        for command in ["check", "init"] {
+            let mut defib = isolated_defib_command();
+            defib.arg(command).current_dir(&dir).env("HOME", &dir).env_remove("TALOSCONFIG").env_remove("DEFIB_CONFIG");
+            let (code, _, stderr) = run_to_completion(&mut defib);
+            assert!(code == EXIT_USAGE && stderr.contains("/nonexistent/kubeconfig"), "{command}: {stderr}");
         }
     }
 }

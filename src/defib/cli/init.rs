@@ -175,9 +175,12 @@ fn init_without_talosconfig(args: &InitArgs) -> CliExit {
         context: args.context.clone(),
         nodes: args.nodes.clone(),
     };
-    if !args.no_talos && args.kubeconfig.is_none() && !kubeconfig.has_kubeconfig_file() {
+    if !args.no_talos
+        && args.kubeconfig.is_none()
+        && let Some(error) = kubeconfig.missing_kubeconfig_error()
+    {
         return report_usage_error(&format!(
-            "no kubeconfig or talosconfig found ({searched}). Pass --kubeconfig FILE or --talosconfig FILE"
+            "{error}, and no talosconfig either ({searched}). Pass --kubeconfig FILE or --talosconfig FILE"
         ));
     }
     from_kubeconfig::run(args, &kubeconfig).err().unwrap_or(CliExit::Success)

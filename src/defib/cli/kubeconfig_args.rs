@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_clusters::client::kubectl::{KubectlClient, kubeconfig_files};
+use defib_clusters::client::kubectl::{KubectlClient, KubectlError, kubeconfig_files};
 use defib_clusters::discovery::cache::DiscoveryCache;
 use defib_clusters::discovery::{self, DiscoveredCluster, UserSpecifiedNode};
 use defib_config::KubeconfigSelection;
@@ -100,6 +100,11 @@ impl KubeconfigArgs {
     /// An inaccessible file counts as existing, so that the error says why it cannot be read.
     pub(super) fn has_kubeconfig_file(&self) -> bool {
         self.selection().files.iter().any(|file| !matches!(file.try_exists(), Ok(false)))
+    }
+
+    /// Returns the error that names the kubeconfig files, if none of them exists.
+    pub(super) fn missing_kubeconfig_error(&self) -> Option<KubectlError> {
+        if self.has_kubeconfig_file() { None } else { Some(KubectlError::NotFound(self.selection().files)) }
     }
 
     /// Returns the flags that select the same cluster in `kubectl`, each after a space.
