@@ -359,7 +359,7 @@ impl TimelineBuilder {
 
     fn on_run_end(&mut self, at: UnixMs, run_end: &RunEndBody) {
         let text = match run_end.outcome() {
-            Some(RunOutcome::Recovered) => format!("verified that {}", run_end.text),
+            Some(RunOutcome::Recovered) => format!("verified: {}", run_end.text),
             Some(RunOutcome::PartiallyRecovered) => format!("partially fixed the problem: {}", run_end.text),
             Some(RunOutcome::ReadOnlyStepsDispatched) => return,
             _ => format!(
@@ -564,5 +564,14 @@ mod tests {
         };
         assert_eq!(lines(false), ["defib did not run restart-kubelet on cp1 because why"]);
         assert_eq!(lines(true), ["defib did not run restart-kubelet on cp1 because why"; 3]);
+    }
+
+    #[test]
+    fn stored_result_of_an_older_version_is_not_continued_as_a_sentence() {
+        let mut timeline = TimelineBuilder::default();
+        timeline.apply_new_record(&record(0, "decision", json!({"run": "R-1", "playbook": "restart-kubelet"})));
+        let body = json!({"run": "R-1", "state": "recovered", "text": "gone 903ms after the action"});
+        timeline.apply_new_record(&record(1_000, "run", body));
+        assert_eq!(texts(timeline.drain_all()).last().unwrap(), "defib verified: gone 903ms after the action");
     }
 }
