@@ -163,7 +163,7 @@ impl CommandQueue {
 fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
     CommandReply::Refused(match reply {
         CommandReply::Done(text) => {
-            format!("{text}. This was not saved because {reason}, so it lasts only until defib restarts")
+            format!("{text}. This was not saved because {reason}. A restart undoes it until defib can save it")
         }
         _ => format!("the command was not saved because {reason}"),
     })
