@@ -6,7 +6,8 @@ MANIFESTS=/etc/kubernetes/manifests
 STOPPED=/etc/kubernetes/defib-stopped
 # shellcheck disable=SC2034 # The other scripts use it.
 PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
-export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/rke2/bin" LC_ALL=C no_proxy='*' NO_PROXY='*'
+export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/bin:/opt/rke2/bin"
+export LC_ALL=C no_proxy='*' NO_PROXY='*'
 
 fail() { echo "$1" >&2; exit 1; }
 has() { command -v "$1" > /dev/null; }
