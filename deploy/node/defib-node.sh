@@ -32,6 +32,10 @@ KUBELET_CONFIGS='/var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env
 KUBELET_OVERRIDES='/etc/kubernetes/kubelet* /etc/systemd/system/kubelet.service* /lib/systemd/system/kubelet.*'
 CONFIGS="$MANIFESTS/*.yaml $RKE2/pod-manifests/*.yaml /etc/rancher/*/config.yaml /etc/systemd/system/k3s.service
   $KUBELET_CONFIGS /etc/containerd/config.toml /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf"
+DATA_DIRS='/var /var/log /var/lib/etcd /var/lib/kubelet /var/lib/containerd /var/lib/rancher
+  /var/lib/rancher/*/server/db /var/lib/rancher/*/server/db/etcd'
+ETCD_CONFIGS="$MANIFESTS/etcd.yaml /etc/etcd.env"
+POD_LOGS=/var/log/pods
 CURL_OPTIONS='--silent --show-error --fail --max-time 0.8'
 KUBELET_HEALTH="$CURL_OPTIONS http://127.0.0.1:10248/healthz"
 CONTAINERD_HEALTH="$CURL_OPTIONS --unix-socket /run/containerd/containerd.sock http://localhost/"
@@ -163,12 +167,24 @@ list_configs() {
   done
 }
 
+# Whether a path resolves to a regular file that is named like a log of the component. Arguments: COMPONENT PATH.
+is_log_of() {
+  [ -f "$2" ] && case $(realpath "$2") in */kube-system_"$1"-*/"$1"/*.log | */agent/*/"$1".log) ;; *) false ;; esac
+}
+
+# A pod that mounts /var/log can replace a log with a link at any time, so this also checks the open file.
+# Arguments: COMPONENT FILE LINES.
+tail_log() (
+  is_log_of "$1" "$2" && exec < "$2" && is_log_of "$1" /dev/stdin || fail 1 "$1 has no regular log file" >&2 || return
+  limited tail -n "$3"
+)
+
 # A component logs to the files of its last two containers, to a file of k3s or RKE2, or to the journal.
-# shellcheck disable=SC2012,SC2086 # The kubelet names the log files.
+# shellcheck disable=SC2012 # tail_log checks each name.
 print_component_log() {
-  files=$(ls -tr /var/log/pods/kube-system_"$1"-*/"$1"/*.log /var/lib/rancher/*/agent/*/"$1".log | tail -n 2)
+  files=$(ls -tr $POD_LOGS/kube-system_"$1"-*/"$1"/*.log /var/lib/rancher/*/agent/*/"$1".log | tail -n 2)
   if [ -n "$files" ]; then
-    log=$(limited tail -qn 600 $files)
+    log=$(for file in $files; do tail_log "$1" "$file" 600 || [ $? -lt $TIMED_OUT ] || exit $TIMED_OUT; done)
   else
     log=$(limited journalctl -q -b -u "$1.service" -n 600 -o short-unix)
   fi
@@ -264,9 +280,9 @@ read_state() {
     pod-log)
       # Works without the container runtime.
       is_listed "$2" "$PODS" && print_time &&
-        file=$(ls -t /var/log/pods/kube-system_"$2"-*/"$2"/*.log | head -n 1) && limited tail -n 200 "$file" ;;
+        file=$(ls -t $POD_LOGS/kube-system_"$2"-*/"$2"/*.log | head -n 1) && tail_log "$2" "$file" 200 ;;
     unit-log) is_listed "$2" "$UNITS" && print_time && limited journalctl -q -b -u "$2" -n 800 -o cat ;;
-    rke2-kubelet-log) print_time && limited tail -n 800 $RKE2/logs/kubelet.log ;;
+    rke2-kubelet-log) print_time && tail_log kubelet $RKE2/logs/kubelet.log 800 ;;
     # The ring buffer is readable even if the disk with the journal has failed.
     kernel-log) print_time && print_uptime && log=$(limited dmesg -k) && printf '%s\n' "$log" | tail -n 5000 ;;
     *) fail $INVALID "unknown verb" ;;
