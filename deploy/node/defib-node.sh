@@ -191,6 +191,14 @@ print_component_log() {
   [ $? -lt $TIMED_OUT ] && printf '%s\n' "$log" | tail -c 1000000
 } 2> /dev/null
 
+# Includes etcd's data and WAL directories, and the host volumes that may hold them.
+# shellcheck disable=SC2086
+print_disk_usage() {
+  etcd_dirs=$(limited sed -nE -e '/^ *#|\/etc\//d' \
+    -e "s,.*(-(data|wal)-dir=|_(DATA|WAL)_DIR=| path: )[\"']?(/[[:alnum:]/._-]+).*,\4,p" $ETCD_CONFIGS)
+  limited df -Pk $DATA_DIRS $etcd_dirs || true
+} 2> /dev/null
+
 # The first line of /proc/swaps is a header.
 # shellcheck disable=SC2086
 print_swap() {
@@ -271,7 +279,7 @@ read_state() {
       grep -hE '^(Mem|Swap|cpu |btime |procs_| *[0-9])' /proc/meminfo /proc/stat /proc/loadavg /proc/diskstats
       print_swap
       print_watchdogs
-      limited df -Pk /var /var/log /var/lib/etcd /var/lib/kubelet /var/lib/containerd /var/lib/rancher || true ;;
+      print_disk_usage ;;
     containers)
       requires crictl && limited crictl ps -a --label io.kubernetes.pod.namespace=kube-system -o json ;;
     last-container)

@@ -22,7 +22,7 @@ use crate::node_driver::kernel_log::KernelLogParsers;
 const MAX_CONTAINERS: usize = 512;
 const MAX_CERTIFICATE_FILES: usize = 128;
 const MAX_KERNEL_LOG_LINES: usize = 5_000;
-const MAX_FILESYSTEMS: usize = 8;
+const MAX_FILESYSTEMS: usize = 16;
 /// The unit of the times in `/proc/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -141,7 +141,7 @@ pub fn parse_metrics(
         load.filter(|load| load.is_finite()).ok_or_else(|| missing_field("load average"))
     };
     let local_time = sent_at.duration_since(UNIX_EPOCH).unwrap_or_default() + round_trip / 2;
-    let by_mount_point: BTreeMap<_, _> = output.lines().filter_map(parse_df_line).take(MAX_FILESYSTEMS).collect();
+    let by_mount_point: BTreeMap<_, _> = output.lines().filter_map(parse_df_line).collect();
     let [swap_kib, free_swap_kib] = ["SwapTotal:", "SwapFree:"].map(|name| column(name, 0).unwrap_or(0));
     let swap = SwapStatus {
         used_bytes: swap_kib.saturating_sub(free_swap_kib).saturating_mul(1024),
@@ -170,7 +170,7 @@ pub fn parse_metrics(
         processes_running: column("procs_running ", 0)?,
         processes_blocked: column("procs_blocked ", 0)?,
         disks: DiskStats::take_non_virtual_disks(output.lines().filter_map(parse_diskstats_line)),
-        filesystems: by_mount_point.into_values().collect(),
+        filesystems: by_mount_point.into_values().take(MAX_FILESYSTEMS).collect(),
         swap: (swap_kib > 0 || swap.is_rejected_by_kubelet).then_some(swap),
         has_hardware_watchdog: value_for_key(output, "watchdog").map(|_| has_active_watchdog),
         clock_offset_ms: Some(node_time_ms(output)? - to_ms(local_time)),
