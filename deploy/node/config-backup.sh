@@ -2,6 +2,7 @@
 # Keeps the last known good configuration of each control plane component, for `defib recover --revert-config`.
 # A systemd timer calls `record`, which writes only below BACKUPS. Follows common.sh.
 BACKUPS=/var/lib/defib-config
+KUBESPRAY_CONFIG=etc/kubernetes/kubelet-config.yaml KUBESPRAY_FLAGS=etc/kubernetes/kubelet.env
 
 # Prints the components, each before those that depend on it.
 components() {
@@ -16,7 +17,8 @@ files_of() (
   cd "$2" 2> /dev/null || return 0
   case $1 in
     kubelet) set -- var/lib/kubelet/config.yaml var/lib/kubelet/kubeadm-flags.env etc/default/kubelet \
-      etc/sysconfig/kubelet ;;
+      etc/sysconfig/kubelet
+      if $tracks_kubespray_files; then set -- "$@" $KUBESPRAY_CONFIG $KUBESPRAY_FLAGS; fi ;;
     k3s | rke2-server) set -- "etc/rancher/${1%-server}/config.yaml" "etc/rancher/${1%-server}"/config.yaml.d/*.y*ml ;;
     *) set -- "${MANIFESTS#/}/$1.yaml" ;;
   esac
@@ -60,7 +62,8 @@ start_time() {
   [ -n "$started" ] && date -d "$started" +%s
 }
 
-kubelet_setting() { sed -n "s/^$1: *//p" /var/lib/kubelet/config.yaml | tr -d "\"'\r" | grep . || echo "$2"; }
+kubelet_config() { [ -f /$KUBESPRAY_FLAGS ] && echo /$KUBESPRAY_CONFIG || echo /var/lib/kubelet/config.yaml; }
+kubelet_setting() { sed -n "s/^$1: *//p" "$(kubelet_config)" | tr -d "\"'\r" | grep . || echo "$2"; }
 host_and_port() { case $1 in *:*) echo "[$1]:$2" ;; *) echo "$1:$2" ;; esac; }
 
 # Arguments: POD DEFAULT_PORT.
@@ -127,6 +130,10 @@ record() {
   # A component can pass its own health check with a configuration that breaks another one.
   if $is_node_healthy; then for component in $(components); do save_if_proven "$component" "$1"; done; fi
 }
+
+# A backup by an older version of this script lacks kubespray's files. A revert must not delete them as additions.
+tracks_kubespray_files=true
+[ "$1" = record ] || [ -f $BACKUPS/kubelet/good/$KUBESPRAY_FLAGS ] || tracks_kubespray_files=false
 
 lock_node
 "$@"

@@ -28,7 +28,7 @@ CERTIFICATES='/etc/kubernetes/pki/*.crt /etc/kubernetes/pki/etcd/*.crt /etc/kube
   /var/lib/rancher/*/server/tls/etcd/*.crt /var/lib/rancher/*/server/tls/kube-*/*.crt'
 TRUST_STORES='ca-(certificates|bundle)\.|(ssl|tls)/cert\.pem'
 KUBELET_CONFIGS='/var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet
-  /etc/sysconfig/kubelet'
+  /etc/sysconfig/kubelet /etc/kubernetes/kubelet-config.yaml /etc/kubernetes/kubelet.env'
 KUBELET_OVERRIDES='/etc/kubernetes/kubelet* /etc/systemd/system/kubelet.service* /lib/systemd/system/kubelet.*'
 CONFIGS="$MANIFESTS/*.yaml $RKE2/pod-manifests/*.yaml /etc/rancher/*/config.yaml /etc/systemd/system/k3s.service
   $KUBELET_CONFIGS /etc/containerd/config.toml /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf"
@@ -143,7 +143,12 @@ check_health() { key=$1; shift; curl --disable "$@" > /dev/null 2>&1; echo "$key
 # shellcheck disable=SC2086
 list_certificates() {
   named=$(limited grep -shv '^ *#' $CONFIGS | grep -oE '/[[:alnum:]/._-]+\.(crt|pem)' | grep -vE "$TRUST_STORES")
-  for file in $(printf '%s\n' $CERTIFICATES $named | sort -u); do
+  set -- $CERTIFICATES
+  # A file with several paths keeps the standard one. On kubespray, pki is a link to ssl.
+  for file in $(echo "$named" | sort -u); do
+    realpath -q "$@" | grep -qFx "$(realpath -q "$file")" || set -- "$@" "$file"
+  done
+  for file in $(printf '%s\n' "$@" | sort -u); do
     [ -f "$file" ] || continue
     printf '\nfile=%s\n' "$file"
     case $file in

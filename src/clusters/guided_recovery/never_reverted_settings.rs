@@ -145,6 +145,7 @@ mod tests {
             ("server : https://a", "", "server"),
             ("token: >-\n  a", "token: >-\n  b", "token"),
             ("cluster-cidr+: # pods\n- 10.0.0.0/16", "cluster-cidr+: # pods\n- 10.1.0.0/16", "cluster-cidr"),
+            ("KUBELET_ADDRESS=\"--node-ip=192.0.2.1\"", "KUBELET_ADDRESS=\"--node-ip=192.0.2.2\"", "--node-ip"),
             ("  clientCAFile: /a", "  clientCAFile: /b", "clientCAFile"),
             ("- hostPath:\n    path: /a", "- hostPath:\n    path: /b", "hostPath"),
             ("image: example.org:5000/etcd:3.5.21-0", "image: example.org:5000/etcd:3.6.4-0", "minor version"),

@@ -62,7 +62,7 @@ pub fn parse_configs(output: &str, platform: Platform, now_ms: i64) -> Vec<Confi
 /// Returns the program that the file is named after, or else its directory.
 fn configured_program(paragraph: &str, platform: Platform) -> Option<NodeProgram> {
     responses::value_for_key(paragraph, "file")?.rsplit('/').take(2).find_map(|part| {
-        let name = part.split('.').next()?;
+        let name = part.split('.').next()?.trim_end_matches("-config");
         programs_on(platform).find(|program| program.name().trim_end_matches("-server") == name)
     })
 }

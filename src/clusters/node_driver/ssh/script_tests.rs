@@ -226,6 +226,83 @@ fn certificates_verb_follows_paths_in_configuration_files() {
 }
 
 #[test]
+fn certificate_with_several_paths_is_listed_under_the_standard_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let commands = r#"mkdir ssl; ln -s ssl pki; ln -s ssl tls; touch ssl/ca.crt ssl/custom.pem; openssl() { :; }
+        printf -- "- --flag=$PWD/%s\n" ssl/ca.crt ssl/custom.pem tls/custom.pem > manifest
+        CERTIFICATES="$PWD/pki/*.crt" CONFIGS=manifest; read_state certificates | sed -n "s,^file=$PWD/,,p""#;
+    assert_eq!(run_with_script_functions(dir.path(), commands), "pki/ca.crt\nssl/custom.pem\n");
+}
+
+#[test]
+fn kubespray_files_configure_the_kubelet() {
+    let dir = tempfile::tempdir().unwrap();
+    let commands = r#"echo 'maxPods: 1' > kubelet-config.yaml; echo 'ARGS="--v=2"' > kubelet.env
+        CONFIGS=$(printf '%s\n' $KUBELET_CONFIGS | sed -n 's,^/etc/kubernetes,.,p'); read_state configs"#;
+    let stdout = run_with_script_functions(dir.path(), commands);
+    let [kubelet] = &super::component_report::parse_configs(&stdout, super::Platform::Kubeadm, 0)[..] else {
+        panic!("{stdout}")
+    };
+    assert_eq!((kubelet.checksum.len(), kubelet.option_names.contains("maxPods")), (8, true), "{stdout}");
+}
+
+#[test]
+fn log_verbs_read_only_regular_log_files() {
+    let link_file = "ln -sf $PWD/other/0.log $pod/0.log; ln -sf $PWD/other/0.log $RKE2/logs/kubelet.log";
+    let link_after_check = format!(r#"realpath() {{ command realpath "$1"; {link_file}; }}"#);
+    for (setup, expected_logs) in [
+        ("", 3),
+        ("mv pods moved; ln -s moved pods", 3),
+        (link_file, 0),
+        (&link_after_check, 0),
+        ("rm -r $pod $RKE2/logs; ln -s $PWD/other $pod; ln -s $PWD/other $RKE2/logs", 0),
+        ("rm $pod/0.log $RKE2/logs/*; mkfifo $pod/0.log $RKE2/logs/kubelet.log", 0),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let commands = format!(
+            r#"POD_LOGS=$PWD/pods RKE2=$PWD/agent pod=pods/kube-system_etcd-cp1_1/etcd; mkdir -p $pod $RKE2/logs other
+            echo logged | tee $pod/0.log > $RKE2/logs/kubelet.log; echo secret | tee other/0.log > other/kubelet.log
+            {setup}
+            for verb in pod-log component-log rke2-kubelet-log; do read_state $verb etcd; done 2>&1 < /dev/null; true"#
+        );
+        let stdout = run_with_script_functions(dir.path(), &commands);
+        assert!(!stdout.contains("secret") && stdout.matches("logged").count() == expected_logs, "{setup}: {stdout}");
+    }
+}
+
+#[test]
+fn metrics_include_each_filesystem_that_etcd_uses() {
+    let dir = tempfile::tempdir().unwrap();
+    let manifest = r#"
+    - --data-dir=/disk/data
+    - "--wal-dir=/disk/wal"
+    # - --data-dir=/disk/old
+  - hostPath:
+      path: /etc/kubernetes/pki/etcd
+  - hostPath:
+      path: /disk/volume
+"#;
+    std::fs::write(dir.path().join("etcd.yaml"), manifest).unwrap();
+    // All other directories are on the root filesystem.
+    let commands = r#"echo ETCD_DATA_DIR=/disk/service > etcd.env; ETCD_CONFIGS='etcd.yaml etcd.env'
+        limited() { "$@"; }
+        df() {
+          for dir; do
+            case $dir in /disk/* | /etc/* | */db/etcd) ;; *) dir=/ ;; esac
+            echo "device 100 100 0 100% $dir"
+          done | sed 's,rancher/[^/]*,rancher/k3s,'
+        }
+        print_disk_usage"#;
+    let output = super::tests::REQUIRED_METRICS.to_owned() + &run_with_script_functions(dir.path(), commands);
+    let sent_at = std::time::UNIX_EPOCH;
+    let round_trip = std::time::Duration::ZERO;
+    let metrics = super::responses::parse_metrics(&output, super::Platform::Kubeadm, sent_at, round_trip).unwrap();
+    let mount_points = Vec::from_iter(metrics.filesystems.iter().map(|filesystem| filesystem.mount_point.as_str()));
+    let expected = "/ /disk/data /disk/service /disk/volume /disk/wal /var/lib/rancher/k3s/server/db/etcd";
+    assert_eq!(mount_points.join(" "), expected);
+}
+
+#[test]
 fn configs_response_has_option_names_but_no_values() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("rke2")).unwrap();

@@ -350,8 +350,8 @@ fn files_without_a_certificate_are_skipped() {
     assert_eq!((file.path.as_str(), file.not_after.0, file.validity_period.as_secs()), expected);
 }
 
-const REQUIRED_METRICS: &str = "time=1 +0000\nMemTotal: 9\nMemAvailable: 8\ncpu  1 2 3 4 5 6 7 8 9 10\nbtime 1\n\
-                                procs_running 1\nprocs_blocked 0\n0.5 0.4 0.3 1/9 7\n";
+pub(super) const REQUIRED_METRICS: &str = "time=1 +0000\nMemTotal: 9\nMemAvailable: 8\ncpu  1 2 3 4 5 6 7 8 9 10\n\
+                                           btime 1\nprocs_running 1\nprocs_blocked 0\n0.5 0.4 0.3 1/9 7\n";
 
 #[test]
 fn metrics_include_disks_but_no_loop_devices() {
