@@ -105,11 +105,14 @@ reissue() {
   mv -T "$new" "$file"
 }
 
-# The controllers read their kubeconfigs only when they start. A working API server keeps running.
+# The controllers and kube-vip read their kubeconfigs only when they start. A working API server keeps running.
 renew_all() {
   pods='controller-manager|scheduler'
   if is_expired $PKI/apiserver.crt || ! is_apiserver_ready "$(apiserver_endpoint)" $PKI/apiserver-kubelet-client; then
     pods="$pods|apiserver"
+  fi
+  if containers kube-vip --state=running | xargs -r crictl inspect | grep -q '"hostPath":.*admin\.conf"'; then
+    pods="$pods|vip"
   fi
   log=$(kubeadm certs renew all 2>&1) || fail "$(echo "$log" | grep -v '^To see the stack')"
   if ! ids=$(containers "kube-($pods)" --state=running) || ! echo "$ids" | xargs -r crictl -t 30s stop -t 5; then
@@ -138,6 +141,13 @@ check_served() {
   endpoint=${urls%%,*}
   served=$(timeout 5 openssl s_client -connect "${endpoint#https://}" < /dev/null 2> /dev/null | fingerprint)
   if [ "$served" = "$(fingerprint -in "$file")" ]; then printf '\nserved=true\n'; fi
+}
+
+# Passes on a node without kube-vip. Argument: the VIP's HOST:PORT, or nothing for the endpoint in admin.conf.
+check_vip() {
+  ids=$(containers kube-vip --all)
+  endpoint=${1:-$(kubeconfig_endpoint /etc/kubernetes/admin.conf)}
+  if [ -z "$ids" ] || is_apiserver_ready "$endpoint" $PKI/apiserver-kubelet-client; then printf '\nready=true\n'; fi
 }
 
 lock_node

@@ -58,6 +58,11 @@ find_container() {
   limited crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name "^$1\$" "$2" | grep -m 1 .
 }
 
+kube_vip_uses_admin_conf() {
+  id=$(timeout 10 crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name '^kube-vip$' --latest) &&
+    [ -n "$id" ] && timeout 10 crictl inspect "$id" | grep -q '"hostPath":.*admin\.conf"'
+} 2> /dev/null
+
 # Removing the exited containers ends their restart backoff.
 # shellcheck disable=SC2086
 restart_containers() {
@@ -80,11 +85,14 @@ renew_certificates() (
   backup=$KUBERNETES/tmp/defib-certificates-$(date +%s).tar
   (umask 077 && mkdir -p tmp && tar -chf "$backup" "$@") || return
   log=$(timeout 90 kubeadm certs renew all 2>&1) || fail $? "$(echo "$log" | grep -v '^To see the stack')" || return
+  # These read their kubeconfigs only when they start.
+  clients='kube-controller-manager|kube-scheduler'
+  if kube_vip_uses_admin_conf; then clients="$clients|kube-vip"; fi
   restart_containers kube-apiserver
   status=$?
   # The controller manager exits if it starts before the API server.
   timeout 40 curl --disable -sk --retry 40 --retry-delay 1 --retry-connrefused https://localhost:6443/readyz > /dev/null
-  restart_containers 'kube-controller-manager|kube-scheduler' && [ $status = 0 ] ||
+  restart_containers "$clients" && [ $status = 0 ] ||
     fail 1 "renewed the certificates, but could not restart the static pods; restart them manually" || return
   echo "saved the old certificates in $backup"
 )

@@ -66,6 +66,8 @@ pub(crate) enum VerificationFailure {
     LeaseNotRenewed(String),
     #[error("{node} does not serve its new {certificate} certificate")]
     CertificateNotServed { node: String, certificate: &'static str },
+    #[error("no API server is ready at the VIP; check the kube-vip log on {0}")]
+    VipDown(String),
     #[error("{0} is not ready with the reverted configuration")]
     NotReady(String),
     #[error("{0} restarted with the reverted configuration")]

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use defib_config::VipConfig;
 use defib_formats::sanitize::sanitize_server_text;
 
 use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections, values_for_key};
@@ -102,5 +103,12 @@ impl<'a> CertificateReissueScript<'a> {
     /// Whether the server presents the certificate that is on disk.
     pub fn serves_on_disk_certificate(&self, certificate: NodeCertificateKind) -> Result<bool> {
         Ok(value_for_key(&self.0.call(&["check_served", certificate.name()])?, "served").is_some())
+    }
+
+    /// Whether an API server is ready at the VIP, which defaults to the endpoint in `admin.conf`. Always true on a node
+    /// without kube-vip.
+    pub fn is_kube_vip_working(&self, vip: Option<&VipConfig>) -> Result<bool> {
+        let endpoint = vip.map(VipConfig::to_string).unwrap_or_default();
+        Ok(value_for_key(&self.0.call(&["check_vip", &endpoint])?, "ready").is_some())
     }
 }

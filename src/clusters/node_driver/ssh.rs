@@ -156,7 +156,7 @@ fn describe_renewal_undo(output: &str) -> String {
     format!(
         "unless the old certificates have expired, you can undo this as root on the node with `tar -xf \
          /etc/kubernetes/tmp/defib-certificates-{timestamp}.tar -C /etc/kubernetes`. Then restart the API server, \
-         followed by the controller manager and the scheduler"
+         followed by the controller manager, the scheduler and any kube-vip that uses admin.conf"
     )
 }
 

@@ -102,6 +102,17 @@ impl<'a> ReissuePlan<'a> {
                 })?;
             }
         }
+        // Comes before the node leases, which the kubelets may renew through the VIP.
+        for NodeReissue { node, .. } in &self.nodes {
+            let script = CertificateReissueScript::new(&access.login, node.address);
+            access.retry_until_timeout(|| {
+                let is_working = script.is_kube_vip_working(access.cluster.vip.as_ref());
+                if is_working.map_err(RecoveryError::for_node(&node.name))? {
+                    return Ok(());
+                }
+                Err(VerificationFailure::VipDown(node.name.clone()).into())
+            })?;
+        }
         let node_leases = self.nodes.iter().map(|entry| (entry.kubernetes_name.as_str(), entry.node.address));
         access.verify_leases_are_renewed(NODE_LEASE_NAMESPACE, node_leases)?;
         let addresses = self.nodes.iter().map(|entry| entry.node.address).cycle();

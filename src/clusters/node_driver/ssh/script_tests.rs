@@ -419,7 +419,8 @@ fn renew_certificates_after(setup: &str) -> String {
         r#"role=operator KUBERNETES=$PWD; mkdir -p pki/etcd; touch calls admin.conf
         for name in ca etcd/ca apiserver; do touch pki/$name.crt pki/$name.key; done; ln -s missing pki/apiserver.old
         timeout() {{ shift; "$@"; }}; xargs() {{ :; }}; curl() {{ :; }}; kubeadm() {{ echo "kubeadm $*" >> calls; }}
-        crictl() {{ case $1 in ps) echo "$6" ;; *) echo "stop $6" >> calls ;; esac; }}; {setup}
+        crictl() {{ case $1 in ps) echo "$6" ;; inspect) echo "$mounts" ;; *) echo "stop $6" >> calls ;; esac; }}
+        mounts=; {setup}
         change_state renew-certificates ''; echo "status $?"; cat calls
         for file in tmp/*.tar; do [ ! -f "$file" ] || {{ stat -c %a "$file"; tar -tf "$file" | sort; }}; done"#
     );
@@ -455,6 +456,15 @@ fn renewal_saves_the_old_certificates_and_does_not_restart_etcd() {
         "pki/apiserver.key",
     ];
     assert_eq!(Vec::from_iter(stdout.lines().skip(1)), expected);
+}
+
+#[test]
+fn renewal_restarts_only_a_kube_vip_that_mounts_a_renewed_kubeconfig() {
+    for (file, is_restarted) in [("admin.conf", true), ("super-admin.conf", true), ("kube-vip.conf", false)] {
+        let mounts = format!("\"containerPath\": \"/admin.conf\",\n\"hostPath\": \"/etc/kubernetes/{file}\",");
+        let stdout = renew_certificates_after(&format!("mounts='{mounts}'"));
+        assert_eq!(stdout.contains("|kube-scheduler|kube-vip)$\n"), is_restarted, "{stdout}");
+    }
 }
 
 #[test]

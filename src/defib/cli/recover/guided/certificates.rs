@@ -34,6 +34,7 @@ fn print_plan(plan: &ReissuePlan<'_>) {
         if entry.renews_all_kubeadm_certs {
             print_line("  renew all of kubeadm's certificates, including admin.conf");
             print_line("  restart the controller manager, the scheduler and, if it is failing, the API server");
+            print_line("  restart kube-vip, if it uses admin.conf");
         }
         for state in &entry.certificates {
             let problem = match &state.missing_sans[..] {
