@@ -5,8 +5,9 @@
 
 use super::ClusterEngine;
 use super::active_run::ActiveRun;
+use crate::action::RestartableContainer;
 use crate::diagnosis::apiserver::{certificate_expiring, controller_manager_down, scheduler_down};
-use crate::diagnosis::{DiagnosisRule, tls_endpoints};
+use crate::diagnosis::{DiagnosisRule, tls_endpoints, vip};
 use crate::observation::{
     CONTROLLER_MANAGER_POD_NAME, NodeName, PodContainer, ProbeKind, SCHEDULER_POD_NAME, TlsServer,
 };
@@ -32,6 +33,11 @@ impl NodeStateBeforeStep {
 
 fn running_containers<'a>(view: &ClusterView<'a>, node: &NodeName) -> impl Iterator<Item = &'a PodContainer> + use<'a> {
     view.node_probe_data::<Vec<PodContainer>>(node).into_iter().flatten().filter(|container| container.is_running)
+}
+
+fn has_kube_vip(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let mut containers = view.node_probe_data::<Vec<PodContainer>>(node).into_iter().flatten();
+    containers.any(|container| container.name == RestartableContainer::KubeVip.name())
 }
 
 impl ClusterEngine {
@@ -64,6 +70,10 @@ impl ClusterEngine {
         if !is_apiserver_back(view, node) {
             let must_serve = before.is_apiserver_ready || view.etcd_serves_linearizable_reads(node);
             return must_serve.then_some("still has no ready API server");
+        }
+        // kube-vip takes its lease through the local API server, with the renewed admin.conf.
+        if view.is_apiserver_ready(node) && has_kube_vip(view, node) && is_present(&vip::lost::RULE) {
+            return Some("has new certificates, but the VIP is still down");
         }
         let is_lease_stale = is_present(&controller_manager_down::RULE) || is_present(&scheduler_down::RULE);
         // k3s runs both in its own process.
