@@ -22,7 +22,10 @@ fn run_defib(dir: &Path, keys: &str, arguments: &str) -> (i32, String) {
 #[test]
 fn refused_install_writes_nothing() {
     let other_etcd = "distribution: kubeadm, etcd: { ca: a, certificate: b, key: c }";
+    let multi_line_scalar = "distribution: kubeadm, ssh: { known-hosts: h, reader-key: two\n  words }";
     for (keys, arguments, expected) in [
+        (multi_line_scalar, "node install --yes --operator", "ssh/a-operator\" No node was changed"),
+        (multi_line_scalar, "node uninstall --yes", "remove `ssh` No node was changed"),
         ("distribution: kubeadm", "node install", "use --yes to apply the plan"),
         ("distribution: kubeadm", "node uninstall", "use --yes to apply the plan"),
         ("distribution: talos", "node install --yes", "requires `distribution`"),

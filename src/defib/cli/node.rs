@@ -2,6 +2,7 @@
 
 mod config_edit;
 mod install;
+mod yaml_edit;
 
 use clap::{Args, Subcommand};
 use defib_clusters::node_driver::ssh::installation::UNINSTALL_SCRIPT;
@@ -112,6 +113,8 @@ fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> 
         print_line(UNINSTALL_SCRIPT.trim_end());
         return Ok(());
     }
+    let updated = ClusterConfig { ssh: None, ..cluster.clone() };
+    config_edit::check_cluster_can_be_saved(config, &updated)?;
     print_wrapped_text(&format!("On {}, defib will:", describe_nodes(cluster)));
     print_line("  remove the user defib-node and end its sessions");
     print_line("  remove /etc/defib-node, /etc/sudoers.d/defib-node and /usr/local/sbin/defib-node");
@@ -122,7 +125,7 @@ fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> 
     run_on_each_node(&cluster.nodes, "uninstalled", |node| {
         login.run_as_root(node.address, UNINSTALL_SCRIPT).map(drop)
     })?;
-    config_edit::save_cluster(config, &ClusterConfig { ssh: None, ..cluster.clone() })?;
+    config_edit::save_cluster(config, &updated)?;
     print_wrapped_text(&format!("If the daemon is running, run `{} reload`.", defib_command_prefix(config)));
     Ok(())
 }

@@ -49,11 +49,13 @@ pub(super) fn run(args: &InstallArgs, config: &Config, cluster: &ClusterConfig) 
         key_file: new_file("pki", "etcd.key"),
     });
     etcd.iter().try_for_each(|files| require_no_other_credential(cluster, files))?;
+    let mut updated = ClusterConfig { ssh: Some(ssh.clone()), ..cluster.clone() };
+    let etcd_credential = etcd.clone().or_else(|| cluster.etcd_credential.clone());
+    config_edit::check_cluster_can_be_saved(config, &ClusterConfig { etcd_credential, ..updated.clone() })?;
     print_plan(args, config, cluster, &ssh, etcd.as_ref());
     args.setup.confirm()?;
 
     let installed = install_on_nodes(args, &login, cluster, &ssh)?;
-    let mut updated = ClusterConfig { ssh: Some(ssh), ..cluster.clone() };
     let mut result = if installed.len() == cluster.nodes.len() { Ok(()) } else { Err(CliExit::StateUnknown) };
     if let Some(files) = etcd {
         let issued = issue_etcd_credential(&login, cluster, &installed, &files);
