@@ -6,7 +6,7 @@
 # The response is the line "TAG begin", the output, and the line "TAG end STATUS".
 # Only change_state and the three functions before it change the node. Lists are unquoted on purpose (SC2086).
 set -u
-export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/var/lib/rancher/rke2/bin
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin:/var/lib/rancher/rke2/bin
 # Without a trust store, openssl starts faster.
 export LC_ALL=C no_proxy='*' SSL_CERT_FILE=/dev/null
 role=${1:-reader}

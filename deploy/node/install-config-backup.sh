@@ -1,15 +1,16 @@
 #!/bin/sh
 # Follows install.sh. Installs the timer that keeps the last known good configuration, or upgrades an existing one.
 is_requested='@IS_REQUESTED@'
-script=/usr/local/sbin/defib-config-backup
+# shellcheck disable=SC2154 # install.sh sets the directory.
+script=$script_dir/defib-config-backup
 unit=/etc/systemd/system/defib-config-backup
-[ "$is_requested" = true ] || [ -f $script ] || exit 0
+[ "$is_requested" = true ] || [ -f "$script" ] || exit 0
 
-cat > $script.new <<'END_OF_SCRIPT'
+cat > "$script.new" <<'END_OF_SCRIPT'
 @BACKUP_SCRIPT@
 END_OF_SCRIPT
-chmod 0755 $script.new
-mv $script.new $script
+chmod 0755 "$script.new"
+mv "$script.new" "$script"
 
 cat > $unit.service <<END_OF_UNIT
 [Unit]

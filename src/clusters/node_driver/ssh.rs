@@ -80,7 +80,11 @@ impl SshDriver {
     }
 
     fn start_session(&self, role: SshRole) -> Result<NodeScriptSession, ProbeError> {
-        let command = login::login_command(&self.config, self.node.address, role);
+        self.start_session_as(role, role.user())
+    }
+
+    fn start_session_as(&self, role: SshRole, user: &str) -> Result<NodeScriptSession, ProbeError> {
+        let command = login::login_command(&self.config, self.node.address, role, user);
         let command = command.map_err(ProbeError::from_local_error)?;
         NodeScriptSession::spawn(command, self.node.address, role, self.expected_hostnames()?)
     }
@@ -121,14 +125,20 @@ impl SshDriver {
         })
     }
 
-    async fn send_operation(&self, mut session: NodeScriptSession, request: NodeOperationRequest) -> StepOutcome {
+    /// `connect` starts a session with the operator key, as the given user.
+    async fn send_operation(
+        &self,
+        connect: impl Fn(&str) -> Result<NodeScriptSession, ProbeError>,
+        request: NodeOperationRequest,
+    ) -> StepOutcome {
         let verb = match self.script_request(request.operation) {
             Ok(verb) => verb,
             Err(reason) => return StepOutcome::Refused(reason),
         };
-        if let Err(reason) = log_in_before(&mut session, request.send_before).await {
-            return StepOutcome::Failed(format!("request not sent: {reason}"));
-        }
+        let mut session = match log_in_before(connect, request.send_before).await {
+            Ok(session) => session,
+            Err(reason) => return StepOutcome::Failed(format!("request not sent: {reason}")),
+        };
         let is_renewal =
             matches!(request.operation, NodeOperation::RenewCertificates) && !self.platform.is_k3s_or_rke2();
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
@@ -160,8 +170,28 @@ fn describe_renewal_undo(output: &str) -> String {
     )
 }
 
-async fn log_in_before(session: &mut NodeScriptSession, deadline: Instant) -> Result<(), String> {
-    let login = tokio::time::timeout_at(deadline.into(), session.log_in()).await;
+/// An older installation has only the reader's user, with both keys.
+async fn log_in_as_operator(
+    connect: impl Fn(&str) -> Result<NodeScriptSession, ProbeError>,
+) -> Result<NodeScriptSession, ProbeError> {
+    let mut session = connect(SshRole::Operator.user())?;
+    let Err(error) = session.log_in().await else { return Ok(session) };
+    if !session.was_key_rejected {
+        return Err(error);
+    }
+    let mut session = connect(SshRole::Reader.user())?;
+    match session.log_in().await {
+        Ok(()) => Ok(session),
+        Err(_) if session.was_key_rejected => Err(error),
+        Err(error) => Err(error),
+    }
+}
+
+async fn log_in_before(
+    connect: impl Fn(&str) -> Result<NodeScriptSession, ProbeError>,
+    deadline: Instant,
+) -> Result<NodeScriptSession, String> {
+    let login = tokio::time::timeout_at(deadline.into(), log_in_as_operator(connect)).await;
     let login = login.ok().filter(|_| Instant::now() < deadline).ok_or("the SSH login took too long")?;
     login.map_err(|error| error.to_string())
 }
@@ -183,14 +213,7 @@ impl NodeDriver for SshDriver {
     }
 
     fn perform_operation(&self, request: NodeOperationRequest) -> DriverFuture<'_, StepOutcome> {
-        Box::pin(async move {
-            match self.start_session(SshRole::Operator) {
-                Ok(session) => {
-                    let send_before = request.send_before + LOGIN_GRACE_PERIOD;
-                    self.send_operation(session, NodeOperationRequest { send_before, ..request }).await
-                }
-                Err(error) => StepOutcome::Failed(format!("request not sent: {error}")),
-            }
-        })
+        let request = NodeOperationRequest { send_before: request.send_before + LOGIN_GRACE_PERIOD, ..request };
+        Box::pin(self.send_operation(|user| self.start_session_as(SshRole::Operator, user), request))
     }
 }

@@ -32,12 +32,12 @@ pub(super) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
-    /// Set up or update defib's SSH access on every node (a user, SSH keys and a helper script)
+    /// Set up or update defib's SSH access on every node (users, SSH keys and a helper script)
     ///
     /// This command logs in with your own SSH access, as root or as a user with passwordless sudo. It shows the changes
     /// and asks for confirmation. Then it adds the keys to defib.yaml. You can run it again at any time.
     Install(InstallArgs),
-    /// Remove defib's SSH access from every node (the user, SSH keys and helper script)
+    /// Remove defib's SSH access from every node (the users, SSH keys and helper script)
     Uninstall(NodeSetupArgs),
 }
 
@@ -116,8 +116,8 @@ fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> 
     let updated = ClusterConfig { ssh: None, ..cluster.clone() };
     config_edit::check_cluster_can_be_saved(config, &updated)?;
     print_wrapped_text(&format!("On {}, defib will:", describe_nodes(cluster)));
-    print_line("  remove the user defib-node and end its sessions");
-    print_line("  remove /etc/defib-node, /etc/sudoers.d/defib-node and /usr/local/sbin/defib-node");
+    print_line("  remove the users defib-node and defib-node-operator, and end their sessions");
+    print_line("  remove /etc/defib-node, /etc/sudoers.d/defib-node and the script defib-node");
     print_line("  remove the defib-config-backup timer and /var/lib/defib-config, if present");
     print_line(&format!("On this host, defib will remove `ssh` from {}.", config.file.display()));
     args.confirm()?;

@@ -15,7 +15,9 @@ use crate::support::stdout_and_stderr;
 /// The nodes see the host's `/proc/stat`, whose CPU steal is no fault of the cluster.
 const IGNORE_HOST_STEAL: &str =
     "thresholds: { host-starved: { raised-from-percent: 100, clear-below-percent: 100 } }\n";
-const PRINT_GRANTS: &str = "cat /etc/sudoers.d/defib-node /etc/defib-node/.ssh/authorized_keys";
+const PRINT_GRANTS: &str = "cat /etc/sudoers.d/defib-node $(find /etc/defib-node -name authorized_keys)";
+pub(super) const PRINT_LEFTOVERS: &str =
+    "grep defib /etc/passwd /etc/group || true; find /etc /usr/local /opt -name '*defib*'";
 
 pub(super) fn shell_on_defib_host(cluster: &KubeadmCluster, line: &str) -> Command {
     let mut command = cluster.command_on_defib_host(Path::new("bash"));
@@ -35,8 +37,9 @@ pub(super) fn edit_config(cluster: &KubeadmCluster, edit: impl FnOnce(String) ->
 
 /// Sends one request to the node script, and returns the response. sshd must ignore the requested command.
 pub(super) fn send_request(cluster: &KubeadmCluster, role: &str, node: LabNode, request: &str) -> String {
+    let user = if role == "operator" { "defib-node-operator" } else { "defib-node" };
     let line = format!(
-        "printf %-64s 'T {request}' | ssh -F admin-config -i ssh/*-{role} defib-node@{} 'touch /tmp/x'",
+        "printf %-64s 'T {request}' | ssh -F admin-config -i ssh/*-{role} {user}@{} 'touch /tmp/x'",
         node.address()
     );
     String::from_utf8(shell_on_defib_host(cluster, &line).output().unwrap().stdout).unwrap()
@@ -111,8 +114,9 @@ pub(super) fn await_every_layer_monitored(cluster: &KubeadmCluster) {
 
 pub(super) fn uninstall(cluster: &KubeadmCluster) {
     run_defib_node_subcommand(cluster, &["uninstall"]);
-    let leftovers = "grep defib /etc/passwd /etc/group || true; find /etc /usr/local -name '*defib*'";
-    assert_eq!(cluster.run_on_node(Cp3, leftovers), "");
+    for node in LabNode::CONTROL_PLANES {
+        assert_eq!(cluster.run_on_node(node, PRINT_LEFTOVERS), "");
+    }
     assert!(!std::fs::read_to_string(cluster.home.join("defib.yaml")).unwrap().contains("reader-key"));
 }
 

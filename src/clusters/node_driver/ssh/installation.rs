@@ -79,6 +79,7 @@ pub fn install_script(
         .replace("@BACKUP_SCRIPT@", BACKUP_SCRIPT.trim_end())
         .replace("@READER_KEY@", &reader_key.0)
         .replace("@OPERATOR_KEY@", operator_key.map_or("", |key| &key.0))
+        .replace("@UNINSTALL_SCRIPT@", UNINSTALL_SCRIPT.trim_end())
         .replace("@NODE_SCRIPT@", NODE_SCRIPT.trim_end())
 }
 

@@ -8,9 +8,6 @@ use std::process::Command;
 use defib_config::SshConfig;
 use defib_system::input_file::{absolute_path_if_readable, read_with_size_limit};
 
-/// The user that `deploy/node/install.sh` creates.
-const NODE_USER: &str = "defib-node";
-
 const MAX_CLIENT_CONFIG_BYTES: u64 = 64 << 10;
 
 /// These take precedence over the configured client configuration.
@@ -57,9 +54,17 @@ impl SshRole {
             SshRole::Operator => "operator",
         }
     }
+
+    /// Returns the user that `deploy/node/install.sh` creates for this role.
+    pub fn user(self) -> &'static str {
+        match self {
+            SshRole::Reader => "defib-node",
+            SshRole::Operator => "defib-node-operator",
+        }
+    }
 }
 
-pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole) -> io::Result<Command> {
+pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole, user: &str) -> io::Result<Command> {
     let key_file = match (role, &config.operator_key_file) {
         (SshRole::Reader, _) => &config.reader_key_file,
         (SshRole::Operator, Some(file)) => file,
@@ -81,7 +86,7 @@ pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole) 
     }
     command.args(SSH_OPTIONS.map(|option| format!("-o{option}")));
     // If the key has no forced command, `false` keeps a shell from running the requests.
-    command.args(["-l", NODE_USER, "-p", &config.port.to_string(), &address.to_string(), "false"]);
+    command.args(["-l", user, "-p", &config.port.to_string(), &address.to_string(), "false"]);
     // ssh starts the client for a jump host through the shell, and a service user's shell is nologin.
     command.env("SHELL", "/bin/sh").env_remove("SSH_AUTH_SOCK");
     Ok(command)

@@ -92,16 +92,19 @@ fn print_plan(
     etcd: Option<&PemFilePaths>,
 ) {
     print_wrapped_text(&format!("On {}, defib will:", describe_nodes(cluster)));
-    print_line("  create the system user defib-node");
-    print_line("  write /usr/local/sbin/defib-node (to read it, use --print)");
-    print_line("  write /etc/sudoers.d/defib-node, so that the user can run that script as root");
-    print_line("  write /etc/defib-node/.ssh/authorized_keys, with");
+    print_line("  write the script defib-node to /usr/local/sbin or, if that is read-only, to /opt/bin");
+    print_line("      (to read it, use --print)");
+    print_line(&format!("  create the system user {}, with", SshRole::Reader.user()));
     print_line("      a key that can only read the node's state and logs");
     if ssh.operator_key_file.is_some() {
+        print_line(&format!("  create the system user {}, with", SshRole::Operator.user()));
         print_line("      a key that can also restart services, renew certificates and reboot the node");
     }
+    print_line("  write the public keys to /etc/defib-node");
+    print_line("  write /etc/sudoers.d/defib-node, so that each key can run the script as root");
+    print_line("  end defib's open SSH sessions");
     if args.config_backup {
-        print_line("  write /usr/local/sbin/defib-config-backup, and a systemd timer that runs it every");
+        print_line("  write the script defib-config-backup, and a systemd timer that runs it every");
         print_line("      five minutes to copy working configuration files to /var/lib/defib-config");
     }
     if etcd.is_some() {
