@@ -6,6 +6,8 @@
 
 pub mod component_report;
 pub mod installation;
+#[cfg(test)]
+mod installation_tests;
 pub mod known_hosts;
 mod login;
 mod persistent_session;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use defib_clusters::node_driver::ssh::installation::AdminLogin;
-use defib_config::{ClusterConfig, DEFAULT_SSH_PORT};
+use defib_config::ClusterConfig;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct AdminLoginArgs {
@@ -13,15 +13,15 @@ pub(super) struct AdminLoginArgs {
     /// SSH client configuration for your own login (default: ~/.ssh/config)
     #[arg(long, value_name = "FILE")]
     ssh_config: Option<PathBuf>,
-    /// SSH port of the nodes (default: from defib.yaml, otherwise 22)
+    /// SSH port of the nodes (default: from defib.yaml, otherwise from your SSH configuration)
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
 }
 
 impl AdminLoginArgs {
     pub(super) fn admin_login(&self, cluster: &ClusterConfig) -> AdminLogin {
-        let port = self.port.or(cluster.ssh.as_ref().map(|ssh| ssh.port)).unwrap_or(DEFAULT_SSH_PORT);
-        AdminLogin { user: self.user.clone(), client_config_file: self.ssh_config.clone(), port }
+        let port = self.port.or(cluster.ssh.as_ref().map(|ssh| ssh.port));
+        AdminLogin::new(self.user.clone(), self.ssh_config.clone(), port, &cluster.nodes)
     }
 
     pub(super) fn has_any_flag(&self) -> bool {

@@ -5,7 +5,7 @@ mod install;
 mod yaml_edit;
 
 use clap::{Args, Subcommand};
-use defib_clusters::node_driver::ssh::installation::UNINSTALL_SCRIPT;
+use defib_clusters::node_driver::ssh::installation::{NodeSetupError, UNINSTALL_SCRIPT};
 use defib_config::{ClusterConfig, Config, NodeConfig};
 
 use super::admin_login_args::AdminLoginArgs;
@@ -122,7 +122,7 @@ fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> 
     print_line(&format!("On this host, defib will remove `ssh` from {}.", config.file.display()));
     args.confirm()?;
     let login = args.login.admin_login(cluster);
-    run_on_each_node(&cluster.nodes, "uninstalled", |node| {
+    set_up_each_node(&cluster.nodes, "uninstalled", |node| {
         login.run_as_root(node.address, UNINSTALL_SCRIPT).map(drop)
     })?;
     config_edit::save_cluster(config, &updated)?;
@@ -132,6 +132,26 @@ fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> 
 
 fn describe_nodes(cluster: &ClusterConfig) -> String {
     Vec::from_iter(cluster.nodes.iter().map(|node| format!("{} ({})", node.name, node.address))).join(", ")
+}
+
+/// Like [`run_on_each_node`], and explains the requirements if the administrator's login fails.
+fn set_up_each_node(
+    nodes: &[NodeConfig],
+    success_text: &str,
+    mut operation: impl FnMut(&NodeConfig) -> Result<(), NodeSetupError>,
+) -> Result<(), CliExit> {
+    let mut has_login_failed = false;
+    let result = run_on_each_node(nodes, success_text, |node| {
+        operation(node).inspect_err(|error| has_login_failed |= matches!(error, NodeSetupError::LoginFailed(_)))
+    });
+    if has_login_failed {
+        print_error(
+            "defib: this command needs SSH access as root or as a user with passwordless sudo (see --user and --port). \
+             A `Host` entry in your SSH configuration must match the node's address, or match its name and have that \
+             address as `HostName`",
+        );
+    }
+    result
 }
 
 /// Prints the result for each node. A failure does not skip the other nodes.

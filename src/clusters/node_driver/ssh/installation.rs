@@ -1,10 +1,12 @@
 //! Sets up defib's SSH access to a node, through the administrator's own SSH access.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use defib_config::{DEFAULT_SSH_PORT, NodeConfig};
 use defib_engine::platform::Platform;
 use defib_formats::sanitize::sanitize_server_text;
 
@@ -17,15 +19,17 @@ const INSTALL_TEMPLATE: &str = concat!(
     include_str!("../../../../deploy/node/install.sh"),
     include_str!("../../../../deploy/node/install-config-backup.sh")
 );
-const BACKUP_SCRIPT: &str = concat!(
+pub(super) const BACKUP_SCRIPT: &str = concat!(
     include_str!("../../../../deploy/node/common.sh"),
     include_str!("../../../../deploy/node/config-backup.sh")
 );
-const SIGN_TEMPLATE: &str = include_str!("../../../../deploy/node/sign-etcd-client.sh");
+pub(super) const SIGN_TEMPLATE: &str = include_str!("../../../../deploy/node/sign-etcd-client.sh");
 pub const UNINSTALL_SCRIPT: &str = include_str!("../../../../deploy/node/uninstall.sh");
 
 /// Runs the following words as root, in any login shell.
 const AS_ROOT: &str = r#"sh -c '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"' sh"#;
+/// Shows that the login and sudo have worked.
+const SCRIPT_STARTED_LINE: &str = "defib-script-started\n";
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +39,9 @@ pub enum NodeSetupError {
     /// Holds the last line of the command's output.
     #[error("{0}")]
     CommandFailed(String),
+    /// ssh or sudo failed before the script started. Holds the last line of their output.
+    #[error("{0}")]
+    LoginFailed(String),
     #[error("the output contains no {0}")]
     MissingOutput(&'static str),
 }
@@ -60,7 +67,7 @@ impl SshPublicKey {
         let keygen = |arguments: &[&str]| {
             let mut command = Command::new("ssh-keygen");
             command.args(arguments).arg("-f").arg(file);
-            run_with_input(command, "")
+            run_with_input(command, "")?.into_text()
         };
         if !file.exists() {
             keygen(&["-q", "-t", "ed25519", "-N", "", "-C", "defib"])?;
@@ -86,22 +93,56 @@ pub fn install_script(
 /// How the administrator logs in to the nodes. Their own keys, agent and known hosts apply.
 #[derive(Debug)]
 pub struct AdminLogin {
-    pub user: Option<String>,
-    pub client_config_file: Option<PathBuf>,
+    user: Option<String>,
+    client_config_file: Option<PathBuf>,
+    /// The host argument and the port for each node's address.
+    destinations: BTreeMap<IpAddr, (String, u16)>,
+    /// The SSH port of the first node. defib's own logins use one port for the whole cluster.
     pub port: u16,
 }
 
 impl AdminLogin {
-    /// Runs a shell script on a node, and returns its output.
-    ///
-    /// # Errors
-    /// The login or the script fails.
-    pub fn run_as_root(&self, address: IpAddr, script: &str) -> Result<String, NodeSetupError> {
-        // With the braces, the shell runs nothing unless it has received the whole script.
-        run_with_input(self.root_command(address, "timeout 60 sh"), &format!("{{\n{script}\n}} < /dev/null\n"))
+    /// Reads the client configuration, and connects to no node. A given `port` overrides that configuration.
+    pub fn new(
+        user: Option<String>,
+        client_config_file: Option<PathBuf>,
+        port: Option<u16>,
+        nodes: &[NodeConfig],
+    ) -> AdminLogin {
+        let mut login = AdminLogin { user, client_config_file, destinations: BTreeMap::new(), port: DEFAULT_SSH_PORT };
+        for node in nodes {
+            let (host, configured_port) = login.find_destination(node);
+            let port = port.or(configured_port).unwrap_or(DEFAULT_SSH_PORT);
+            if login.destinations.is_empty() {
+                login.port = port;
+            }
+            login.destinations.insert(node.address, (host, port));
+        }
+        login
     }
 
-    pub(crate) fn root_command(&self, address: IpAddr, remote_command: &str) -> Command {
+    /// Uses the node's name only if it is an alias for the node's address, because other clusters reuse such names.
+    fn find_destination(&self, node: &NodeConfig) -> (String, Option<u16>) {
+        match self.configured_address_and_port(&node.name) {
+            Some((Some(address), port)) if address == node.address => (node.name.clone(), Some(port)),
+            _ => {
+                let host = node.address.to_string();
+                let port = self.configured_address_and_port(&host).map(|(_, port)| port);
+                (host, port)
+            }
+        }
+    }
+
+    /// Returns `None` if ssh fails. The login then reports why.
+    fn configured_address_and_port(&self, host: &str) -> Option<(Option<IpAddr>, u16)> {
+        let mut command = self.ssh_command();
+        command.args(["-G", "--", host]);
+        let options = run_with_input(command, "").ok()?.text;
+        let value = |prefix| options.lines().find_map(|line| line.strip_prefix(prefix));
+        Some((value("hostname ")?.parse().ok(), value("port ")?.parse().ok()?))
+    }
+
+    fn ssh_command(&self) -> Command {
         let mut command = Command::new("ssh");
         if let Some(file) = &self.client_config_file {
             command.arg("-F").arg(file);
@@ -111,7 +152,29 @@ impl AdminLogin {
         }
         // A persistent master process would keep the output pipe open.
         command.args(["-T", "-a", "-oControlMaster=no", "-oConnectTimeout=15", "-oServerAliveInterval=10"]);
-        command.args(["-p", &self.port.to_string(), &address.to_string(), &format!("{AS_ROOT} {remote_command}")]);
+        // These settings are meant for interactive logins.
+        command.args(["-oRemoteCommand=none", "-oClearAllForwardings=yes"]);
+        command
+    }
+
+    /// Runs a shell script on a node, and returns its output.
+    ///
+    /// # Errors
+    /// The login or the script fails.
+    pub fn run_as_root(&self, address: IpAddr, script: &str) -> Result<String, NodeSetupError> {
+        // With the braces, the shell runs nothing unless it has received the whole script.
+        let input = format!("{{\necho {SCRIPT_STARTED_LINE}{script}\n}} < /dev/null\n");
+        let output = run_with_input(self.root_command(address, "timeout 60 sh"), &input)?;
+        if !output.is_success && !output.text.contains(SCRIPT_STARTED_LINE) {
+            return Err(NodeSetupError::LoginFailed(sanitized_last_line(&output.text)));
+        }
+        CommandOutput { text: output.text.replace(SCRIPT_STARTED_LINE, ""), ..output }.into_text()
+    }
+
+    pub(crate) fn root_command(&self, address: IpAddr, remote_command: &str) -> Command {
+        let (host, port) = self.destinations.get(&address).cloned().unwrap_or((address.to_string(), self.port));
+        let mut command = self.ssh_command();
+        command.args(["-p", &port.to_string(), "--", &host, &format!("{AS_ROOT} {remote_command}")]);
         command
     }
 
@@ -154,8 +217,24 @@ impl AdminLogin {
     }
 }
 
-/// Returns stdout and stderr together. `input` must fit into a pipe's buffer.
-fn run_with_input(mut command: Command, input: &str) -> Result<String, NodeSetupError> {
+struct CommandOutput {
+    is_success: bool,
+    /// stdout and stderr together.
+    text: String,
+}
+
+impl CommandOutput {
+    fn into_text(self) -> Result<String, NodeSetupError> {
+        if self.is_success {
+            Ok(self.text)
+        } else {
+            Err(NodeSetupError::CommandFailed(sanitized_last_line(&self.text)))
+        }
+    }
+}
+
+/// `input` must fit into a pipe's buffer.
+fn run_with_input(mut command: Command, input: &str) -> Result<CommandOutput, NodeSetupError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let run = move || {
         let (reader, writer) = io::pipe()?;
@@ -168,8 +247,7 @@ fn run_with_input(mut command: Command, input: &str) -> Result<String, NodeSetup
         if reader.take(MAX_OUTPUT_BYTES).read_to_end(&mut output)? as u64 == MAX_OUTPUT_BYTES {
             child.kill()?;
         }
-        Ok((child.wait()?, String::from_utf8_lossy(&output).into_owned()))
+        Ok(CommandOutput { is_success: child.wait()?.success(), text: String::from_utf8_lossy(&output).into_owned() })
     };
-    let (status, output) = run().map_err(|source| NodeSetupError::Spawn { program, source })?;
-    if status.success() { Ok(output) } else { Err(NodeSetupError::CommandFailed(sanitized_last_line(&output))) }
+    run().map_err(|source| NodeSetupError::Spawn { program, source })
 }

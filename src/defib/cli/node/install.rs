@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use defib_clusters::certificate_authority::KeyAndCsr;
 use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
-use defib_clusters::node_driver::ssh::installation::{AdminLogin, NodeSetupError, SshPublicKey, install_script};
+use defib_clusters::node_driver::ssh::installation::{AdminLogin, SshPublicKey, install_script};
 use defib_clusters::node_driver::ssh::{SshDriver, SshRole};
 use defib_config::{ClusterConfig, Config, NodeConfig, PemFilePaths, SshConfig};
 use defib_engine::observation::is_same_hostname;
@@ -19,7 +19,7 @@ use super::super::{
     CliExit, build_tokio_runtime, defib_command_prefix, format_error_chain, print_error, print_line,
     print_wrapped_text, report_usage_error, shell_quote,
 };
-use super::{InstallArgs, config_edit, describe_nodes, run_on_each_node};
+use super::{InstallArgs, config_edit, describe_nodes, run_on_each_node, set_up_each_node};
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -162,7 +162,7 @@ fn install_on_nodes(
         Err(error) => return Err(report_file_error(file, &error)),
     };
     let mut installed = Vec::new();
-    let result = run_on_each_node(&cluster.nodes, "installed", |node| {
+    let result = set_up_each_node(&cluster.nodes, "installed", |node| {
         let identity = login.install(node.address, &script)?;
         if identity.conflicts_with(&known_hosts, node.address, login.port) {
             print_error(&format!("defib: warning: the host key of {} has changed; pinning the new key", node.name));
@@ -172,10 +172,9 @@ fn install_on_nodes(
         }
         identity.pin(&mut known_hosts, node.address, login.port);
         installed.push(node.clone());
-        Ok::<_, NodeSetupError>(())
+        Ok(())
     });
     if installed.is_empty() {
-        print_error("defib: this command needs SSH access as root or as a user with passwordless sudo (see --user)");
         result?;
     }
     write_files(&[(file, &(known_hosts.join("\n") + "\n"))])?;
