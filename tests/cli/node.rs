@@ -1,9 +1,10 @@
 //! `defib node` and the `ssh` key, as far as they need no node. `tests/e2e/kubeadm` tests the rest.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use defib_harness::exit_codes::{EXIT_REJECTED, EXIT_USAGE};
+use defib_harness::exit_codes::{EXIT_ERROR, EXIT_REJECTED, EXIT_USAGE};
 use defib_harness::has_program_or_skip;
 
 const SSH: &str = "ssh: { known-hosts: defib.yaml, reader-key: defib.yaml, operator-key: /dev/null }";
@@ -57,6 +58,35 @@ fn install_shows_its_changes_and_asks_on_a_terminal() {
     assert!(plan.contains("/etc/sudoers.d/defib-node") && !plan.contains("reboot"), "{screen}");
     assert_eq!(output.status.code(), Some(EXIT_REJECTED), "{screen}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn only_a_failed_login_is_blamed_on_the_administrators_access() {
+    // The stub runs only the first command of the script.
+    let starts_script = "read -r _ && read -r command && $command";
+    for (before_failure, is_login_failure) in [("", true), (starts_script, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let ssh = dir.path().join("ssh");
+        std::fs::write(&ssh, format!("#!/bin/sh\n{before_failure}\necho the cause >&2; exit 1\n")).unwrap();
+        std::fs::set_permissions(&ssh, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let (code, text) = run_defib(dir.path(), "distribution: kubeadm", "node uninstall --yes");
+        assert!(code == EXIT_ERROR && text.contains("n: the cause"), "{text}");
+        assert_eq!(text.contains("passwordless sudo"), is_login_failure, "{text}");
+    }
+}
+
+#[test]
+fn removing_the_package_warns_about_the_access_on_the_nodes() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = include_str!("../../deploy/package/prerm").replace("/etc/defib/", "").replace("systemctl", "true");
+    for (config, action, is_warned) in
+        [(SSH, "remove", true), (SSH, "upgrade", false), (&format!("# {SSH}"), "remove", false)]
+    {
+        std::fs::write(dir.path().join("defib.yaml"), config).unwrap();
+        let output = Command::new("sh").args(["-c", &script, "prerm", action]).current_dir(&dir).output().unwrap();
+        assert!(output.status.success());
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("uninstall.sh"), is_warned, "{config} {action}");
+    }
 }
 
 #[test]
