@@ -20,6 +20,7 @@ mod ssh_certificates;
 mod ssh_deployments;
 mod ssh_etcd_repairs;
 mod ssh_faults;
+mod ssh_layouts;
 mod ssh_maintenance;
 mod ssh_reconnect;
 mod ssh_repairs;
@@ -332,6 +333,16 @@ pub(crate) fn monitors_healthy_nodes_over_ssh() {
         ssh_setup::revoke_operator_key(cluster);
         ssh_setup::install_operator_key(cluster);
         ssh_repairs::reboot_request_shuts_node_down(cluster);
+    });
+}
+
+pub(crate) fn supports_other_node_layouts() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_layouts::reader_key_stays_read_only_with_force_command(cluster);
+        ssh_layouts::etcd_disk_at_another_path_is_monitored(cluster);
+        ssh_layouts::single_user_works_until_it_is_upgraded(cluster);
+        ssh_layouts::renewals_restart_kube_vip(cluster);
+        ssh_layouts::installs_completely_or_not_at_all(cluster);
     });
 }
 
