@@ -4,7 +4,9 @@
 # This script is never installed. defib sends it through the operator's own SSH login, to call one function each time.
 # Every function can be repeated after an interruption. None deletes a member's data. Follows common.sh.
 WORK=/var/lib/defib-recovery
-PKI=/etc/kubernetes/pki/etcd
+MANUAL='; see the manual procedure in docs/kubeadm.md'
+# config-backup.sh leaves it, because /run is empty after a reboot.
+CLUSTER_API_MARKER=/var/lib/defib-config/cluster-api
 PATH=$WORK/bin:$PATH
 # etcdctl exits if a variable repeats one of its flags.
 for variable in $(env | grep -oE '^ETCDCTL_[A-Z0-9_]+'); do unset "$variable"; done
@@ -15,14 +17,18 @@ is_etcd_running() {
   [ -n "$ids" ] || { [ -f "$database" ] && ! flock -n "$database" true; }
 }
 
+require_manifest() {
+  [ -f "$(manifest_of "$1")" ] ||
+    fail "$MANIFESTS/$1.yaml is missing. Put it back, or into $STOPPED if the pod must stay stopped"
+}
+
 require_etcd_stopped() {
   if [ -e "$MANIFESTS/etcd.yaml" ] || is_etcd_running; then fail 'etcd was started again after defib stopped it'; fi
 }
 
-local_etcdctl() {
-  etcdctl --endpoints "${client_urls%%,*}" --cacert $PKI/ca.crt --cert $PKI/healthcheck-client.crt \
-    --key $PKI/healthcheck-client.key -w json "$@"
-}
+# The peer certificate is also a client certificate, and the member cannot work without it anyway.
+local_etcdctl() { etcdctl --endpoints "$client_url" --cacert "$ca" --cert "$peer_cert" --key "$peer_key" -w json "$@"; }
+local_curl() { curl --disable -sSf -m 5 --http1.1 --cacert "$ca" --cert "$peer_cert" --key "$peer_key" "$1"; }
 
 # Images of etcd 3.5 may have only etcdctl, which has the same commands in that version.
 snapshot_tool() {
@@ -48,20 +54,71 @@ extract_tools() {
   echo "$image" > $WORK/image
 }
 
+# Arguments: CERTIFICATE KEY CA PURPOSE [URL].
+require_valid_certificate() {
+  for file in "$1" "$2" "$3"; do [ -f "$file" ] || fail "$file is missing; restore it or correct the manifest"; done
+  host=$(echo "${5:-}" | sed -E 's|^https://\[?||; s|\]?:[0-9]+/?$||')
+  case $host in
+    '') name_check= ;;
+    *:*) name_check="-verify_ip $host" ;;
+    *[!0-9.]*) name_check="-verify_hostname $host" ;;
+    *) name_check="-verify_ip $host" ;;
+  esac
+  # shellcheck disable=SC2086
+  errors=$(openssl verify -partial_chain -CAfile "$3" -untrusted "$1" -purpose "$4" $name_check "$1" 2>&1) ||
+    fail "$1 is not valid ($(echo "$errors" | sed -n 's/.*lookup: *//p' | head -n 1)); renew or reissue it"
+  [ "$(openssl x509 -noout -pubkey -in "$1")" = "$(openssl pkey -pubout -in "$2")" ] ||
+    fail "$2 is not the key of $1; reissue the certificate"
+}
+
+# A restored member with unusable certificates would leave the control plane stopped.
+check_certificates() {
+  server_cert=$(manifest_value etcd --cert-file=)
+  server_key=$(manifest_value etcd --key-file=)
+  peer_ca=$(manifest_value etcd --peer-trusted-ca-file=)
+  require_valid_certificate "$server_cert" "$server_key" "$ca" sslserver "$client_url"
+  require_valid_certificate "$peer_cert" "$peer_key" "$peer_ca" sslserver "$peer_url"
+  require_valid_certificate "$peer_cert" "$peer_key" "$ca" sslclient
+  client_cert=$(manifest_value kube-apiserver --etcd-certfile=)
+  client_key=$(manifest_value kube-apiserver --etcd-keyfile=)
+  require_valid_certificate "$client_cert" "$client_key" "$ca" sslclient
+  # The last step reads a lease with it.
+  admin=/etc/kubernetes/admin.conf
+  [ -f $admin ] || fail "$admin is missing; create it with: kubeadm init phase kubeconfig admin"
+  data=$(sed -n 's/^ *client-certificate-data: *//p' $admin | head -n 1)
+  [ -z "$data" ] || echo "$data" | base64 -d | openssl x509 -noout -checkend 3600 > /dev/null ||
+    fail "the certificate in $admin has expired; renew it with: kubeadm certs renew admin.conf"
+}
+
+# The paths in a manifest are those inside the container, and this script uses them on the node.
+check_layout() {
+  if grep -qE -e '--(wal-dir|config-file)' "$(manifest_of etcd)"; then
+    fail "etcd with --wal-dir or --config-file is not supported$MANUAL"
+  fi
+  if grep -E '^[ -]*["'"'"']?--force-new-cluster' "$(manifest_of etcd)" | grep -qv '=false'; then
+    fail "etcd would remove all other members at its next start; delete --force-new-cluster from $(manifest_of etcd)"
+  fi
+  grep -qE "^ *path: \"?$data_dir/?\"?\$" "$(manifest_of etcd)" ||
+    fail "etcd's --data-dir differs from its hostPath, which is not supported$MANUAL"
+  manifest_value etcd --initial-cluster= > /dev/null
+  apiserver_endpoint > /dev/null
+  if [ -d "$data_dir" ] && [ ! -w "$data_dir" ]; then fail "$data_dir is read-only; repair its file system"; fi
+}
+
 check_requirements() {
-  require_programs crictl curl kubectl sha256sum systemctl
+  require_programs crictl curl kubectl openssl sha256sum systemctl
   snapshot_tool restore --help 2>&1 | grep -q bump-revision ||
     fail "install etcdctl and etcdutl in etcd's version, which must be 3.5.10 or later"
   minor=$(echo "$image" | sed -nE 's/.*:v?([0-9]+\.[0-9]+)\..*/\1/p')
   [ -x $WORK/bin/etcdctl ] || { etcdutl version || etcdctl version; } | grep -qF "tl version: $minor." ||
     fail "the installed etcdutl does not match etcd $minor"
   for pod in $PODS; do
-    [ -f "$(manifest_of "$pod")" ] || fail "$MANIFESTS/$pod.yaml is missing"
-    if has_second_manifest "$pod"; then fail "$MANIFESTS contains a second manifest for $pod"; fi
+    require_manifest "$pod"
+    if has_second_manifest "$pod"; then fail "$MANIFESTS contains a second manifest for $pod; move it elsewhere"; fi
   done
-  manifest_value etcd --initial-cluster= > /dev/null
-  grep -qE "^ *path: \"?$data_dir/?\"?\$" "$(manifest_of etcd)" || fail "etcd's --data-dir differs from its hostPath"
-  if grep -qsx kubeadm /proc/[0-9]*/comm; then fail 'kubeadm is running'; fi
+  check_layout
+  check_certificates
+  if grep -qsx kubeadm /proc/[0-9]*/comm; then fail 'kubeadm is running; wait until it has finished'; fi
 }
 
 require_free_space() {
@@ -85,18 +142,36 @@ check_database() {
 describe_member() {
   printf '\nstatus=%s\n' "$(local_etcdctl endpoint status 2> /dev/null)"
   # The peer port also responds while the member waits for a leader.
-  printf 'members=%s\n' "$(curl --disable -sf -m 5 --http1.1 --cacert $PKI/ca.crt --cert $PKI/peer.crt \
-    --key $PKI/peer.key "$peer_url/members")"
+  printf 'members=%s\n' "$(local_curl "$peer_url/members" 2> /dev/null)"
   # Listing the members requires quorum. Unlike a read, it works during a CORRUPT alarm.
   if local_etcdctl member list > /dev/null 2>&1; then quorum=true && echo quorum=true; fi
+}
+
+# A member that rejects the connection may be serving others, unlike one that does not respond.
+require_working_tls() {
+  error=$(local_curl "$client_url/version" 2>&1 > /dev/null) || true
+  if echo "$error" | grep -qiE 'certificate|alert'; then
+    fail "etcd does not use the certificates in its manifest; restart it ($(echo "$error" | head -n 1))"
+  fi
+}
+
+# Prints the start of the stored namespace kube-system, whose UID identifies the cluster. No tool reads a key from the
+# file of a stopped member. In the file, the key is followed by the tag of the next protobuf field.
+print_namespace() {
+  offset=$(grep -aobFm 1 "$(printf '/namespaces/kube-system\020')" "$1" | head -n 1 | cut -d : -f 1)
+  [ -n "$offset" ] || { echo namespace=missing && return; }
+  printf 'namespace=%s\n' "$(tail -c "+$offset" "$1" | head -c 256 | tr -c '[:alnum:]-' .)"
 }
 
 # shellcheck disable=SC2012 # The kubelet names the log files.
 inspect() {
   check_requirements
   printf '\nname=%s\npeer_url=%s\ndata_dir=%s\n' "$name" "$peer_url" "$data_dir"
+  if [ -d /run/cluster-api ] || [ -f "$CLUSTER_API_MARKER" ]; then echo owner=cluster-api; fi
+  [ ! -f "$database" ] || print_namespace "$database"
   quorum=false
   if is_etcd_running; then
+    require_working_tls
     describe_member
     # A crash-looping member has exited by now.
     if is_etcd_running; then echo running=true; fi
@@ -210,14 +285,21 @@ start_control_plane() {
 remove_temporary_files() { rm -rf $WORK; }
 
 lock_node
-[ -f "$(manifest_of etcd)" ] || fail "$MANIFESTS/etcd.yaml is missing"
+if systemctl -q is-active etcd.service || systemctl -q is-enabled etcd.service 2> /dev/null; then
+  [ ! -f "$(manifest_of etcd)" ] || fail 'etcd.service could start beside the static pod; stop and disable it'
+  fail "etcd runs as etcd.service. Use its installer's procedure, such as kubespray's recover-control-plane.yml"
+fi
+require_manifest etcd
 image=$(manifest_value etcd 'image: ')
 name=$(manifest_value etcd --name=)
 peer_url=$(manifest_value etcd --initial-advertise-peer-urls=)
-client_urls=$(manifest_value etcd --listen-client-urls=)
+client_url=$(manifest_value etcd --advertise-client-urls=)
+client_url=${client_url%%,*}
+ca=$(manifest_value etcd --trusted-ca-file=)
+peer_cert=$(manifest_value etcd --peer-cert-file=)
+peer_key=$(manifest_value etcd --peer-key-file=)
 data_dir=$(manifest_value etcd --data-dir=)
 database=$data_dir/member/snap/db
-if grep -q -e --wal-dir "$(manifest_of etcd)"; then fail 'a separate --wal-dir is not supported'; fi
 # An interrupted run may have left the tools of an older etcd.
 grep -qsFx "$image" $WORK/image || extract_tools
 "$@"

@@ -21,7 +21,7 @@ type Result<T> = std::result::Result<T, RecoveryError>;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecoveryError {
     #[error(transparent)]
-    EtcdRefused(#[from] etcd::preconditions::Refusal),
+    EtcdRefused(#[from] etcd::refusal::Refused),
     #[error(transparent)]
     ReissueRefused(#[from] certificates::Refusal),
     #[error(transparent)]
@@ -36,6 +36,12 @@ pub(crate) enum RecoveryError {
     LocalFile(PathBuf, #[source] io::Error),
     #[error(transparent)]
     LocalSpawnOrIo(NodeScriptError),
+}
+
+impl From<etcd::refusal::Refusal> for RecoveryError {
+    fn from(reason: etcd::refusal::Refusal) -> RecoveryError {
+        RecoveryError::EtcdRefused(reason.into())
+    }
 }
 
 impl RecoveryError {

@@ -97,6 +97,16 @@ impl ClusterApiClient {
         }
     }
 
+    /// Returns whether the whole Cluster is paused, not only a Machine.
+    ///
+    /// # Errors
+    /// [`ProbeError`] if the request to the management cluster fails.
+    pub async fn is_cluster_paused(&self, timeout: Duration) -> Result<bool, ProbeError> {
+        let deadline = StallExcludingInstant::now() + timeout;
+        let (cluster, _) = self.fetch(&mut *self.state.lock().await, deadline).await?;
+        Ok(cluster.is_paused())
+    }
+
     async fn fetch(&self, state: &mut CapiClientState, deadline: StallExcludingInstant) -> CapiFetchResult {
         let ClusterApiClient { namespace, cluster_name, .. } = self;
         for _ in CAPI_VERSIONS {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use defib_engine::observation::ClusterUid;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -29,7 +30,9 @@ pub struct EtcdNodeState {
     pub is_running: bool,
     /// An unfinished recovery has moved the member's data aside.
     pub is_data_moved_aside: bool,
+    pub is_managed_by_cluster_api: bool,
     pub report: MemberReport,
+    pub cluster_uid: ClusterUid,
     pub database: DatabaseState,
     /// The time since the database file last changed. `None` if the file was not read.
     pub time_since_last_write: Option<Duration>,
@@ -114,7 +117,12 @@ impl EtcdNodeState {
             data_dir: required_value(output, "data_dir")?,
             is_running: value_for_key(output, "running").is_some(),
             is_data_moved_aside: value_for_key(output, "moved_aside").is_some(),
+            is_managed_by_cluster_api: value_for_key(output, "owner") == Some("cluster-api"),
             report,
+            cluster_uid: match value_for_key(output, "namespace") {
+                Some("missing") => ClusterUid::Missing,
+                stored => ClusterUid::from_stored_namespace(stored.unwrap_or_default().as_bytes()),
+            },
             database,
             time_since_last_write: number_for_key(output, "idle_seconds").map(Duration::from_secs),
             damaged_data_error: errors.next(),

@@ -24,7 +24,14 @@ impl AdminLoginArgs {
         AdminLogin::new(self.user.clone(), self.ssh_config.clone(), port, &cluster.nodes)
     }
 
+    /// Returns the flags that were given, for a command that the operator runs next.
+    pub(super) fn flags(&self) -> impl Iterator<Item = String> {
+        let user = self.user.as_ref().map(|user| format!("--user {}", super::shell_quote(user.as_ref())));
+        let ssh_config = self.ssh_config.as_ref().map(|file| format!("--ssh-config {}", super::shell_quote(file)));
+        [user, ssh_config, self.port.map(|port| format!("--port {port}"))].into_iter().flatten()
+    }
+
     pub(super) fn has_any_flag(&self) -> bool {
-        self.user.is_some() || self.ssh_config.is_some() || self.port.is_some()
+        self.flags().next().is_some()
     }
 }

@@ -105,7 +105,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
         return exit;
     }
     if args.is_guided_repair() && !talos_manual_steps::is_requested(&args, cluster) {
-        return reject_simulation_journal(&config).err().unwrap_or_else(|| guided::run(&args, cluster));
+        return reject_simulation_journal(&config).err().unwrap_or_else(|| guided::run(&args, cluster, &config));
     }
     let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,

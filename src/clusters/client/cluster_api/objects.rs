@@ -28,6 +28,12 @@ pub(super) struct CapiCluster {
     spec: CapiClusterSpec,
 }
 
+impl CapiCluster {
+    pub(super) fn is_paused(&self) -> bool {
+        self.spec.paused == Some(true) || self.metadata.annotations.contains_key(PAUSED_ANNOTATION)
+    }
+}
+
 #[derive(Debug, Default, Deserialize)]
 struct CapiClusterSpec {
     paused: Option<bool>,
@@ -165,14 +171,13 @@ pub(super) fn machine_status(
             .iter()
             .filter(|machine| if by_name { machine.matches_name(node) } else { machine.has_address(address) })
     };
-    let paused_resource_description =
-        if cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED_ANNOTATION) {
-            Some("the cluster".to_owned())
-        } else if matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)) {
-            Some("the machine".to_owned())
-        } else {
-            None
-        };
+    let paused_resource_description = if cluster.is_paused() {
+        Some("the cluster".to_owned())
+    } else if matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)) {
+        Some("the machine".to_owned())
+    } else {
+        None
+    };
     ClusterApiState {
         paused_resource_description,
         is_remediation_requested: matching().any(|machine| machine.is_being_remediated(now)),

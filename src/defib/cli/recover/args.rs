@@ -86,13 +86,20 @@ pub(in crate::cli) struct RecoverArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(super) output: OutputFormat,
-    /// Restore etcd after quorum loss, from the member with the newest data (kubeadm). On Talos, only save a
+    /// Restore etcd after quorum loss or data loss, from the member with the best data (kubeadm). On Talos, only save a
     /// snapshot and print the steps
     #[arg(long, group = "guided", help_heading = GUIDED_HEADING)]
     pub(super) restore_etcd: bool,
     /// With --restore-etcd, restore this snapshot instead of a member's data
     #[arg(long, value_name = "FILE", help_heading = GUIDED_HEADING)]
     pub(super) snapshot: Option<PathBuf>,
+    /// With --restore-etcd or --replace-etcd-member, keep this node's data if the members' data has diverged
+    #[arg(long = "from", value_name = "NODE", conflicts_with = "snapshot", help_heading = GUIDED_HEADING)]
+    pub(super) source_node: Option<String>,
+    /// With --restore-etcd or --replace-etcd-member, declare that you have paused the Cluster in Cluster API. Needed
+    /// only if defib cannot read the management cluster
+    #[arg(long = "cluster-api-paused", help_heading = GUIDED_HEADING)]
+    pub(super) is_cluster_api_paused: bool,
     /// Replace an etcd member whose data is damaged or lost (kubeadm)
     #[arg(long, value_name = "NODE", group = "guided", help_heading = GUIDED_HEADING)]
     #[arg(conflicts_with_all = ["declared_failed_nodes", "skip_trigger_wait"])]
@@ -138,12 +145,20 @@ pub(super) fn validate_args(
     {
         return Err(report_playbook_not_found(name, &names));
     }
-    let node_args = [&args.node, &args.confirm, &args.replace_etcd_member, &args.revert_config];
+    let node_args = [&args.node, &args.confirm, &args.replace_etcd_member, &args.revert_config, &args.source_node];
     for name in node_args.into_iter().flatten().chain(&args.declared_failed_nodes) {
         require_configured_node(name, cluster)?;
     }
     if args.snapshot.is_some() && !args.restore_etcd {
         return usage_error("--snapshot requires --restore-etcd".to_owned());
+    }
+    if (args.source_node.is_some() || args.is_cluster_api_paused)
+        && !args.restore_etcd
+        && args.replace_etcd_member.is_none()
+    {
+        return usage_error(
+            "--from and --cluster-api-paused require --restore-etcd or --replace-etcd-member".to_owned(),
+        );
     }
     if args.is_guided_repair() {
         return Ok(());

@@ -7,7 +7,7 @@ mod etcd_plan_text;
 
 use std::time::Duration;
 
-use defib_config::ClusterConfig;
+use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::platform::Platform;
 
@@ -19,7 +19,7 @@ use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 /// Longer than the kubelet's longest restart backoff.
 const DEFAULT_STEP_TIMEOUT: Duration = Duration::from_secs(360);
 
-pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig) -> CliExit {
+pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig, config: &Config) -> CliExit {
     if let Err(message) = validate(args, cluster) {
         return report_usage_error(&message);
     }
@@ -28,7 +28,7 @@ pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig) -> CliExit {
     let result = match cluster.nodes.iter().find(|node| args.revert_config.as_ref() == Some(&node.name)) {
         Some(node) => config_revert::run(args, &access, node),
         None if args.reissue_certificates => certificates::run(args, &access),
-        None => etcd::run(args, &access),
+        None => etcd::run(args, &access, config),
     };
     result.unwrap_or_else(|error| report_error(&error))
 }

@@ -73,6 +73,9 @@ impl Symptoms<'_> {
         if !self.is_stacked || !self.is_on(&[Platform::Kubeadm, Platform::Talos]) {
             return None;
         }
+        if self.scope_of("etcd-data-lost").is_some() {
+            return Some(("the data was not lost on purpose", "--restore-etcd".to_owned()));
+        }
         if self.scope_of("etcd-quorum-lost").is_some() {
             let is_needed = self.is_majority_missing || self.scope_of("etcd-voter-never-started").is_some();
             let condition = "the missing members cannot return and you accept losing any newer data";
@@ -105,6 +108,7 @@ mod tests {
         for (distribution, names, expected) in [
             ("kubeadm", &["etcd-member-down", "etcd-quorum-lost"][..], "--restore-etcd"),
             ("kubeadm", &["etcd-member-down"], "--replace-etcd-member cp2"),
+            ("kubeadm", &["etcd-member-down", "etcd-data-lost"], "--restore-etcd"),
             ("kubeadm", &["vip-lost"], ""),
             ("talos", &["etcd-member-removed"], "--playbook replace-removed-member --node cp2"),
             ("talos", &["etcd-corrupt"], "--playbook replace-corrupt-member --node NODE"),

@@ -11,8 +11,10 @@ use crate::cli::snapshot::take_snapshot;
 use crate::cli::{CliExit, print_error, print_line, print_wrapped_lines, print_wrapped_text};
 
 pub(super) fn is_requested(args: &RecoverArgs, cluster: &ClusterConfig) -> bool {
-    let has_kubeadm_options =
-        args.snapshot.is_some() || !args.declared_failed_nodes.is_empty() || args.login.has_any_flag();
+    let has_kubeadm_options = args.snapshot.is_some()
+        || args.source_node.is_some()
+        || !args.declared_failed_nodes.is_empty()
+        || args.login.has_any_flag();
     cluster.platform() == Platform::Talos && (args.restore_etcd || args.revert_config.is_some()) && !has_kubeadm_options
 }
 

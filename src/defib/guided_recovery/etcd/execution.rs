@@ -1,11 +1,14 @@
 //! Runs the remaining steps of a plan.
 
+use std::path::PathBuf;
+
 use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, MemberReport};
 use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange};
 
 use super::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep};
 use super::plan_store::PlanStore;
-use super::preconditions::{Refusal, newest_revision};
+use super::planner::{Repair, Request};
+use super::refusal::Refusal;
 use crate::guided_recovery::{AdminSshAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure};
 
 pub(crate) struct PlanExecution<'a> {
@@ -64,7 +67,14 @@ impl PlanExecution<'_> {
         let source = &self.plan.source;
         match step {
             RecoveryStep::TakeSnapshot => self.apply(source, EtcdNodeChange::SaveSnapshot),
-            RecoveryStep::SaveBackup => self.save_backup(),
+            RecoveryStep::SaveBackup => self.save_backup(source, self.store.backup_file(&self.plan)),
+            RecoveryStep::SaveDiscardedData { node, has_quorum } => {
+                // The inspection has copied the database of a member without quorum.
+                if *has_quorum {
+                    self.apply(node, EtcdNodeChange::SaveSnapshot)?;
+                }
+                self.save_backup(node, self.store.discarded_data_file(&self.plan, node))
+            }
             &RecoveryStep::PrepareRestore { revision_bump } => {
                 let copy = self.plan.snapshot_file().map_or(DatabaseCopy::FromLocalMember, |_| DatabaseCopy::Uploaded);
                 let cluster_token = &self.plan.created_at;
@@ -108,10 +118,9 @@ impl PlanExecution<'_> {
         Ok(report)
     }
 
-    fn save_backup(&self) -> Result<()> {
-        let file = self.store.backup_file(&self.plan);
-        self.access.on_node(&self.plan.source, |node| node.download(&file))?;
-        match self.access.on_node(&self.plan.source, |node| node.check_database(DatabaseCopy::FromLocalMember))? {
+    fn save_backup(&self, node: &PlannedNode, file: PathBuf) -> Result<()> {
+        self.access.on_node(node, |node| node.download(&file))?;
+        match self.access.on_node(node, |node| node.check_database(DatabaseCopy::FromLocalMember))? {
             DatabaseState::Intact(_) => Ok(()),
             _ => Err(Refusal::InvalidSnapshot(file).into()),
         }
@@ -143,11 +152,21 @@ impl PlanExecution<'_> {
     fn check_plan_is_current(&self) -> Result<()> {
         let is_current = match &self.plan.procedure {
             Procedure::Restore(data) => {
-                let nodes = self.access.inspect_for_restore(&data.powered_off_nodes)?;
-                newest_revision(&nodes) <= data.newest_revision
-                    && nodes.iter().map(|node| &node.identity).eq(&self.plan.changed_nodes)
+                let survey = self.access.survey(&data.powered_off_nodes)?;
+                let kept = Vec::from_iter(survey.nodes.iter().filter(|node| !self.plan.discards(&node.identity.name)));
+                survey.check_quorum_is_lost(&kept)?;
+                kept.iter().all(|node| node.state.revision() <= data.newest_revision)
+                    && survey.nodes.iter().map(|node| &node.identity).eq(&self.plan.changed_nodes)
             }
-            Procedure::ReplaceMember { node } => self.access.plan_replacement(node)?.0.steps == self.plan.steps,
+            Procedure::ReplaceMember { node } => {
+                let request = Request {
+                    repair: Repair::ReplaceMember(node.clone()),
+                    source_node: self.plan.is_source_chosen.then(|| self.plan.source.name.clone()),
+                    ..Request::default()
+                };
+                let (plan, _) = self.access.plan_replacement(&self.access.survey(&[])?, &request, node)?;
+                plan.changes().eq(self.plan.changes())
+            }
         };
         if is_current { Ok(()) } else { Err(Refusal::PlanOutdated.into()) }
     }

@@ -1,7 +1,6 @@
 //! Reads the nodes, and builds a plan if the preconditions hold. Writes only temporary files on the nodes.
 
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 use std::time::Duration;
 
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
@@ -10,7 +9,10 @@ use defib_clusters::guided_recovery::script_runner::{NodeScriptError, test_login
 use defib_config::NodeConfig;
 
 use super::plan::{PlannedNode, RecoveryPlan, RestoreSource};
-use super::preconditions::{self, HealthyMembers, InspectedNode, ProofOfDamage, Refusal};
+use super::planner::{Planner, Replacement, Request, Restore};
+use super::refusal::Refusal;
+use super::replacement::ProofOfDamage;
+use super::survey::{InspectedNode, Survey};
 use crate::guided_recovery::{AdminSshAccess, RecoveryError, VerificationFailure};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,27 +26,20 @@ impl AdminSshAccess<'_> {
         operation(EtcdRecoveryScript::new(&self.login, node.address)).map_err(RecoveryError::for_node(&node.name))
     }
 
-    fn inspect(&self, node: &NodeConfig) -> Result<InspectedNode, RecoveryError> {
-        let state = EtcdRecoveryScript::new(&self.login, node.address)
-            .inspect()
-            .map_err(RecoveryError::for_node(&node.name))?;
-        Ok(InspectedNode::new(node, state)?)
-    }
-
-    /// Returns the state of every node that is not powered off, if quorum is lost.
-    pub(crate) fn inspect_for_restore(&self, declared_failed: &[String]) -> Result<Vec<InspectedNode>, RecoveryError> {
-        let powered_off = self.check_powered_off(declared_failed)?;
-        let mut nodes = Vec::new();
+    /// Inspects every node that is not declared powered off.
+    pub(crate) fn survey(&self, declared_failed: &[String]) -> Result<Survey, RecoveryError> {
+        let powered_off = self.check_powered_off(declared_failed)?.into_iter().cloned().collect();
+        let mut survey = Survey { powered_off, ..Survey::default() };
         for node in self.cluster.nodes.iter().filter(|node| !declared_failed.contains(&node.name)) {
-            match self.inspect(node) {
-                Err(RecoveryError::Node { node, source: NodeScriptError::Unreachable(error) }) => {
-                    return Err(Refusal::Unreachable { node, error }.into());
+            match EtcdRecoveryScript::new(&self.login, node.address).inspect() {
+                Err(NodeScriptError::Unreachable(error)) => survey.unreachable.push((node.clone(), error)),
+                state => {
+                    let state = state.map_err(RecoveryError::for_node(&node.name))?;
+                    survey.nodes.push(InspectedNode::new(node, state)?);
                 }
-                result => nodes.push(result?),
             }
         }
-        preconditions::check_quorum_is_lost(&nodes, &powered_off)?;
-        Ok(nodes)
+        Ok(survey)
     }
 
     /// Returns the declared nodes, unless one of them responds. The SSH login also reaches a node behind a jump host.
@@ -68,60 +63,55 @@ impl AdminSshAccess<'_> {
         })
     }
 
-    pub(crate) fn plan_restore(
-        &self,
-        nodes: &[InspectedNode],
-        declared_failed: &[String],
-        snapshot_file: Option<&Path>,
-    ) -> Result<RecoveryPlan, RecoveryError> {
-        let survivor = preconditions::select_survivor(nodes);
-        let (source, summary) = match snapshot_file {
-            None => survivor?,
+    pub(crate) fn plan_restore(&self, survey: &Survey, request: &Request) -> Result<RecoveryPlan, RecoveryError> {
+        let Restore { source, discarded, newest_revision } = Planner::new(survey, request).restore()?;
+        let database = match &request.snapshot_file {
+            None => source.state.database,
             Some(file) => {
-                // The survivor's disk is the most likely to work.
-                let source = survivor.ok().map(|(node, _)| node).or(nodes.first()).ok_or(Refusal::NoNode)?;
                 self.on_node(&source.identity, |node| node.upload(file))?;
-                match self.on_node(&source.identity, |node| node.check_database(DatabaseCopy::Uploaded))? {
-                    DatabaseState::Intact(summary) => (source, summary),
-                    _ => return Err(Refusal::InvalidSnapshot(file.to_owned()).into()),
-                }
+                self.on_node(&source.identity, |node| node.check_database(DatabaseCopy::Uploaded))?
             }
+        };
+        let DatabaseState::Intact(summary) = database else {
+            return Err(request.snapshot_file.clone().map_or(Refusal::PlanOutdated, Refusal::InvalidSnapshot).into());
         };
         let data = RestoreSource {
-            snapshot_file: snapshot_file.map(Path::to_owned),
+            snapshot_file: request.snapshot_file.clone(),
             revision: summary.revision,
             key_count: summary.key_count,
-            newest_revision: preconditions::newest_revision(nodes),
-            powered_off_nodes: declared_failed.to_vec(),
+            newest_revision,
+            powered_off_nodes: request.declared_failed_nodes.clone(),
         };
-        let changed_nodes = nodes.iter().map(|node| node.identity.clone()).collect();
-        Ok(RecoveryPlan::for_restore(data, source.identity.clone(), changed_nodes))
+        let changed_nodes = survey.nodes.iter().map(|node| node.identity.clone()).collect();
+        Ok(RecoveryPlan::for_restore(data, source.identity.clone(), changed_nodes, discarded))
     }
 
-    pub(crate) fn plan_replacement(&self, target_name: &str) -> Result<(RecoveryPlan, ProofOfDamage), RecoveryError> {
-        let mut target = None;
-        let mut others = Vec::new();
-        for node in &self.cluster.nodes {
-            match self.inspect(node) {
-                result if node.name == target_name => target = Some(result?),
-                // An unreachable node blocks the replacement only if it is in the member list.
-                Err(RecoveryError::Node { source: NodeScriptError::Unreachable(_), .. }) => {}
-                result => others.push(result?),
-            }
+    pub(crate) fn plan_replacement(
+        &self,
+        survey: &Survey,
+        request: &Request,
+        target_name: &str,
+    ) -> Result<(RecoveryPlan, ProofOfDamage), RecoveryError> {
+        if let Some((_, error)) = survey.unreachable.iter().find(|(node, _)| node.name == target_name) {
+            return Err(RecoveryError::for_node(target_name)(NodeScriptError::Unreachable(error.clone())));
         }
-        let target = target.ok_or(Refusal::PlanOutdated)?;
-        let healthy = HealthyMembers::find(&target, &others)?;
+        let planner = Planner::new(survey, request);
+        let Replacement { target, healthy, discarded } = planner.replacement(target_name)?;
         let mut compared = healthy.nodes.clone();
-        if target.state.report.has_quorum && healthy.is_in_cluster(&target) {
-            compared.push(&target);
+        if target.state.report.has_quorum && healthy.is_in_cluster(target) {
+            compared.push(target);
         }
         let revision = compared.iter().map(|node| node.state.revision()).min().unwrap_or_default();
         let hashes = self.read_hashes(compared.iter().map(|node| &node.identity), revision)?;
-        let proof = healthy.prove_damage(&target, &hashes)?;
-        let member_id = healthy.member_id_of(&target);
-        let unchanged_nodes = healthy.nodes.iter().map(|node| node.identity.clone()).collect();
-        let source = healthy.reference_member.identity.clone();
-        Ok((RecoveryPlan::for_replacement(target.identity, member_id, source, unchanged_nodes), proof))
+        let proof = healthy.prove_damage(target, &hashes).map_err(|reason| planner.refuse(reason))?;
+        let plan = RecoveryPlan::for_replacement(
+            target.identity.clone(),
+            healthy.member_id_of(target),
+            healthy.reference_member.identity.clone(),
+            healthy.nodes.iter().map(|node| node.identity.clone()).collect(),
+            discarded,
+        );
+        Ok((RecoveryPlan { is_source_chosen: planner.has_several_histories(), ..plan }, proof))
     }
 
     /// Returns each member's hash of the same range of revisions.

@@ -3,10 +3,8 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use defib_engine::etcd_copies::RESTORE_REVISION_BUMP;
 use serde::{Deserialize, Serialize};
-
-/// Raises the restored revision above any that a client has seen, so that all watches start again.
-const REVISION_MARGIN: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RecoveryPlan {
@@ -19,6 +17,14 @@ pub(crate) struct RecoveryPlan {
     pub(crate) changed_nodes: Vec<PlannedNode>,
     /// The healthy members, which keep running.
     pub(crate) unchanged_nodes: Vec<PlannedNode>,
+    /// The changed nodes whose data is of another history than the source's.
+    #[serde(default)]
+    pub(crate) discarded: Vec<DiscardedHistory>,
+    /// There were several histories, and the operator has confirmed the source's.
+    #[serde(default)]
+    pub(crate) is_source_chosen: bool,
+    #[serde(default)]
+    pub(crate) is_managed_by_cluster_api: bool,
     pub(crate) steps: Vec<RecoveryStep>,
     pub(crate) completed_steps: usize,
 }
@@ -36,15 +42,23 @@ pub(crate) struct RestoreSource {
     pub(crate) snapshot_file: Option<PathBuf>,
     pub(crate) revision: u64,
     pub(crate) key_count: Option<u64>,
-    /// The highest revision on any reachable node.
+    /// The highest revision on any reachable node, except those of [`RecoveryPlan::discarded`].
     pub(crate) newest_revision: u64,
     pub(crate) powered_off_nodes: Vec<String>,
 }
 
-impl RestoreSource {
-    /// Returns the first revision of the new cluster.
-    pub(crate) fn bumped_revision(&self) -> u64 {
-        self.revision.max(self.newest_revision).saturating_add(REVISION_MARGIN)
+/// Data that the plan backs up and then moves aside.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct DiscardedHistory {
+    pub(crate) nodes: Vec<String>,
+    pub(crate) newest_node: PlannedNode,
+    pub(crate) revision: u64,
+    pub(crate) has_quorum: bool,
+}
+
+impl DiscardedHistory {
+    fn backup_step(&self) -> RecoveryStep {
+        RecoveryStep::SaveDiscardedData { node: self.newest_node.clone(), has_quorum: self.has_quorum }
     }
 }
 
@@ -62,6 +76,7 @@ pub(crate) struct PlannedNode {
 pub(crate) enum RecoveryStep {
     TakeSnapshot,
     SaveBackup,
+    SaveDiscardedData { node: PlannedNode, has_quorum: bool },
     PrepareRestore { revision_bump: u64 },
     StopControlPlane,
     RemoveMember { member_id: u64 },
@@ -75,7 +90,13 @@ pub(crate) enum RecoveryStep {
 impl RecoveryStep {
     /// Whether the step only writes copies. After an interruption in such a step, defib makes a new plan.
     pub(crate) fn is_preparation(&self) -> bool {
-        matches!(self, RecoveryStep::TakeSnapshot | RecoveryStep::SaveBackup | RecoveryStep::PrepareRestore { .. })
+        matches!(
+            self,
+            RecoveryStep::TakeSnapshot
+                | RecoveryStep::SaveBackup
+                | RecoveryStep::SaveDiscardedData { .. }
+                | RecoveryStep::PrepareRestore { .. }
+        )
     }
 
     fn rejoin(node: &PlannedNode) -> [RecoveryStep; 2] {
@@ -84,18 +105,26 @@ impl RecoveryStep {
 }
 
 impl RecoveryPlan {
-    pub(crate) fn for_restore(data: RestoreSource, source: PlannedNode, nodes: Vec<PlannedNode>) -> RecoveryPlan {
+    pub(crate) fn for_restore(
+        data: RestoreSource,
+        source: PlannedNode,
+        nodes: Vec<PlannedNode>,
+        discarded: Vec<DiscardedHistory>,
+    ) -> RecoveryPlan {
+        let highest = discarded.iter().map(|history| history.revision).fold(data.newest_revision, u64::max);
+        let bumped_revision = highest.max(data.revision).saturating_add(RESTORE_REVISION_BUMP);
         // A snapshot file is already a copy outside the cluster.
         let mut steps = Vec::from_iter(data.snapshot_file.is_none().then_some(RecoveryStep::SaveBackup));
+        steps.extend(discarded.iter().map(DiscardedHistory::backup_step));
         steps.extend([
-            RecoveryStep::PrepareRestore { revision_bump: data.bumped_revision() - data.revision },
+            RecoveryStep::PrepareRestore { revision_bump: bumped_revision - data.revision },
             RecoveryStep::StopControlPlane,
             RecoveryStep::MoveDataAside,
-            RecoveryStep::StartRestoredEtcd { revision: data.bumped_revision(), key_count: data.key_count },
+            RecoveryStep::StartRestoredEtcd { revision: bumped_revision, key_count: data.key_count },
             RecoveryStep::StartControlPlane(source.clone()),
         ]);
         steps.extend(nodes.iter().filter(|node| **node != source).flat_map(RecoveryStep::rejoin));
-        RecoveryPlan::new(Procedure::Restore(data), source, nodes, steps)
+        RecoveryPlan { discarded, ..RecoveryPlan::new(Procedure::Restore(data), source, nodes, steps) }
     }
 
     /// `member_id` is `None` if the target is not in the member list.
@@ -104,13 +133,17 @@ impl RecoveryPlan {
         member_id: Option<u64>,
         source: PlannedNode,
         unchanged_nodes: Vec<PlannedNode>,
+        discarded: Option<DiscardedHistory>,
     ) -> RecoveryPlan {
-        let mut steps = vec![RecoveryStep::TakeSnapshot, RecoveryStep::SaveBackup, RecoveryStep::StopControlPlane];
+        let mut steps = vec![RecoveryStep::TakeSnapshot, RecoveryStep::SaveBackup];
+        steps.extend(discarded.as_ref().map(DiscardedHistory::backup_step));
+        steps.push(RecoveryStep::StopControlPlane);
         steps.extend(member_id.map(|member_id| RecoveryStep::RemoveMember { member_id }));
         steps.push(RecoveryStep::MoveDataAside);
         steps.extend(RecoveryStep::rejoin(&target));
         let procedure = Procedure::ReplaceMember { node: target.name.clone() };
-        RecoveryPlan { unchanged_nodes, ..RecoveryPlan::new(procedure, source, vec![target], steps) }
+        let discarded = Vec::from_iter(discarded);
+        RecoveryPlan { unchanged_nodes, discarded, ..RecoveryPlan::new(procedure, source, vec![target], steps) }
     }
 
     fn new(
@@ -120,9 +153,27 @@ impl RecoveryPlan {
         mut steps: Vec<RecoveryStep>,
     ) -> RecoveryPlan {
         steps.push(RecoveryStep::Verify);
-        let created_at = crate::guided_recovery::timestamp_for_file_name();
-        let unchanged_nodes = Vec::new();
-        RecoveryPlan { created_at, procedure, source, changed_nodes, unchanged_nodes, steps, completed_steps: 0 }
+        RecoveryPlan {
+            created_at: crate::guided_recovery::timestamp_for_file_name(),
+            procedure,
+            source,
+            changed_nodes,
+            unchanged_nodes: Vec::new(),
+            discarded: Vec::new(),
+            is_source_chosen: false,
+            is_managed_by_cluster_api: false,
+            steps,
+            completed_steps: 0,
+        }
+    }
+
+    pub(crate) fn discards(&self, node: &str) -> bool {
+        self.discarded.iter().any(|history| history.nodes.iter().any(|name| name == node))
+    }
+
+    /// The steps that change the cluster.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = &RecoveryStep> {
+        self.steps.iter().filter(|step| !step.is_preparation())
     }
 
     pub(crate) fn all_nodes(&self) -> impl Iterator<Item = &PlannedNode> {

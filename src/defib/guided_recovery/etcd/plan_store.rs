@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use defib_system::input_file::read_with_size_limit;
 use defib_system::private_files;
 
-use super::plan::RecoveryPlan;
-use super::preconditions::Refusal;
+use super::plan::{PlannedNode, RecoveryPlan};
+use super::refusal::Refusal;
 use crate::guided_recovery::RecoveryError;
 
 const MAX_PLAN_BYTES: u64 = 1 << 20;
@@ -37,6 +37,10 @@ impl PlanStore {
 
     pub(crate) fn backup_file(&self, plan: &RecoveryPlan) -> PathBuf {
         self.dir.join(format!("{}.db", plan.created_at))
+    }
+
+    pub(crate) fn discarded_data_file(&self, plan: &RecoveryPlan, node: &PlannedNode) -> PathBuf {
+        self.dir.join(format!("{}-{}.db", plan.created_at, node.name))
     }
 
     pub(crate) fn load_unfinished(&self) -> Result<Option<RecoveryPlan>, RecoveryError> {

@@ -1,31 +1,41 @@
 //! The text of an etcd restore or member replacement.
 
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
+use defib_engine::observation::ClusterUid;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 
+use crate::cli::shell_quote;
 use crate::guided_recovery::etcd::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep, RestoreSource};
 use crate::guided_recovery::etcd::plan_store::PlanStore;
-use crate::guided_recovery::etcd::preconditions::{InspectedNode, ProofOfDamage};
+use crate::guided_recovery::etcd::planner::{Repair, Request};
+use crate::guided_recovery::etcd::replacement::ProofOfDamage;
+use crate::guided_recovery::etcd::survey::{InspectedNode, Survey};
 
-/// Returns the arguments of `defib recover` that resume the plan.
-pub(super) fn resume_flags(plan: &RecoveryPlan) -> String {
-    match &plan.procedure {
-        Procedure::Restore(data) => {
-            let mut flags = vec!["--restore-etcd".to_owned()];
-            flags.extend(data.snapshot_file.iter().map(|file| format!("--snapshot {}", file.display())));
-            flags.extend(data.powered_off_nodes.iter().map(|node| format!("--declare-failed {node}")));
-            flags.join(" ")
-        }
-        Procedure::ReplaceMember { node } => format!("--replace-etcd-member {node}"),
-    }
+const UNPAUSE_CLUSTER_API: &str = "Before you unpause the Cluster in Cluster API, check that every Machine has a Ready \
+    Node. After a restore from a snapshot, first restart the kubelet on every node, so that it registers again. \
+    Otherwise, a MachineHealthCheck deletes the Machine.";
+
+/// Returns the arguments of `defib recover` for a request.
+pub(super) fn request_flags(request: &Request) -> String {
+    let mut flags = vec![match &request.repair {
+        Repair::Restore => "--restore-etcd".to_owned(),
+        Repair::ReplaceMember(node) => format!("--replace-etcd-member {node}"),
+    }];
+    flags.extend(request.source_node.iter().map(|node| format!("--from {node}")));
+    flags.extend(request.snapshot_file.iter().map(|file| format!("--snapshot {}", shell_quote(file))));
+    flags.extend(request.declared_failed_nodes.iter().map(|node| format!("--declare-failed {node}")));
+    flags.extend(request.skips_wait.then(|| "--skip-wait".to_owned()));
+    flags.extend(request.is_cluster_api_declared_paused.then(|| "--cluster-api-paused".to_owned()));
+    flags.join(" ")
 }
 
-pub(super) fn node_lines(nodes: &[InspectedNode]) -> Vec<String> {
-    let mut lines =
-        vec!["etcd has lost quorum. If you can start the missing members instead, no data is lost.".to_owned()];
-    for InspectedNode { identity, state } in nodes {
+pub(super) fn node_lines(survey: &Survey) -> Vec<String> {
+    let comparison = survey.compare_copies();
+    let mut lines = Vec::new();
+    for InspectedNode { identity, state } in &survey.nodes {
         let process = match state.damaged_data_error {
+            _ if state.report.has_quorum => "etcd has quorum".to_owned(),
             _ if state.is_running => "etcd is running".to_owned(),
             Some(error) => format!("etcd crashed with \"{error}\""),
             None => "etcd is not running".to_owned(),
@@ -37,11 +47,17 @@ pub(super) fn node_lines(nodes: &[InspectedNode]) -> Vec<String> {
             }
             DatabaseState::Damaged => "failed its integrity check".to_owned(),
             DatabaseState::Missing => "is missing or empty".to_owned(),
-            DatabaseState::InUse => "is in use".to_owned(),
+            DatabaseState::InUse => format!("is at revision {}", state.revision()),
         };
-        lines.push(format!("  {}: {process}; its database {database}", identity.name));
+        let verdict = match comparison.history_of(&identity.name) {
+            Some(history) if history.version.cluster_uid == ClusterUid::Missing => ", but has no namespace kube-system",
+            _ if comparison.is_superseded(&identity.name) => ", but belongs to another or an earlier cluster",
+            _ => "",
+        };
+        lines.push(format!("  {}: {process}; its database {database}{verdict}", identity.name));
     }
-    if nodes.iter().all(|node| node.state.report.members.is_empty()) {
+    lines.extend(survey.absent_nodes().map(|node| format!("  {}: not reachable; its revision is unknown", node.name)));
+    if survey.nodes.iter().all(|node| node.state.report.members.is_empty()) {
         lines.push("No member provides a member list. Make sure that defib.yaml lists every etcd node.".to_owned());
     }
     lines
@@ -68,6 +84,10 @@ pub(super) fn summary_lines(plan: &RecoveryPlan) -> Vec<String> {
             "  Undo: none; a removed member cannot use its old data again".to_owned(),
         ]),
     }
+    lines.extend(plan.discarded.iter().map(|history| {
+        let nodes = join_with_and(&history.nodes);
+        format!("  Discarded: the other data on {nodes} (revision {}), after a backup", history.revision)
+    }));
     let changed = plan.changed_nodes.iter().map(|node| format!("{} ({})", node.name, node.address));
     lines.extend([format!("  Nodes changed: {}", Vec::from_iter(changed).join(", ")), String::new()]);
     lines
@@ -119,6 +139,9 @@ pub(super) fn describe_step(plan: &RecoveryPlan, step: &RecoveryStep, store: &Pl
     match step {
         RecoveryStep::TakeSnapshot => format!("Take a snapshot on {source}"),
         RecoveryStep::SaveBackup => format!("Save a verified copy to {}", store.backup_file(plan).display()),
+        RecoveryStep::SaveDiscardedData { node, .. } => {
+            format!("Save the other data on {} to {}", node.name, store.discarded_data_file(plan, node).display())
+        }
         RecoveryStep::PrepareRestore { .. } => format!("Build the new data directory on {source}"),
         RecoveryStep::StopControlPlane => format!("Repeat the checks, and stop the control plane pods on {changed}"),
         RecoveryStep::RemoveMember { member_id } => format!("Remove the member {member_id:x} and clear etcd's alarms"),
@@ -141,6 +164,9 @@ pub(super) fn result_lines(plan: &RecoveryPlan) -> Vec<String> {
         lines.extend(data.powered_off_nodes.iter().map(|node| {
             format!("To rejoin {node}, power on only that node and recover it with --replace-etcd-member {node}.")
         }));
+    }
+    if plan.is_managed_by_cluster_api {
+        lines.push(UNPAUSE_CLUSTER_API.to_owned());
     }
     lines
 }
