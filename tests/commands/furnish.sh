@@ -32,7 +32,7 @@ cp /etc/kubernetes/pki/apiserver.crt /etc/pve/local/pve-ssl.pem
 cp /etc/kubernetes/pki/apiserver.crt /var/lib/kubelet/pki/kubelet-client-current.pem
 
 # k3s, RKE2 and k0s do not run here. `synopses.rs` lists their paths with the sources.
-mkdir -p /var/lib/rancher/{k3s,rke2}/server/db /var/lib/k0s/etcd
+mkdir -p /var/lib/rancher/{k3s,rke2}/server/db/etcd /var/lib/k0s/etcd
 for file in /var/lib/rancher/{k3s,rke2}/agent/client-kubelet.crt \
   /var/lib/k0s/{pki/ca.crt,kubelet/pki/kubelet-client-current.pem}; do
   install -D /etc/kubernetes/pki/apiserver.crt "$file"

@@ -7,6 +7,7 @@
 mod certificate_reissue;
 mod cluster;
 mod config_revert;
+mod custom_layout;
 mod etcd_credential;
 mod etcd_recovery;
 mod etcd_service;
@@ -98,6 +99,10 @@ pub(crate) fn start_with_every_playbook_allowed() -> defib_lab::Lab {
     ssh_setup::install(&cluster);
     ssh_repairs::allow_every_playbook(&cluster);
     cluster.lab
+}
+
+pub(crate) fn follow_printed_repair(lab: defib_lab::Lab) -> (bool, String) {
+    recover_on_terminal::follow_printed_repair(&KubeadmCluster::attach(lab))
 }
 
 fn run_with_ssh_access(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
@@ -193,6 +198,16 @@ pub(crate) fn restores_etcd() {
         etcd_recovery::restores_from_stopped_member(cluster);
         etcd_recovery::old_member_returns(cluster);
         etcd_recovery::cancels_if_quorum_returns(cluster);
+    });
+}
+
+pub(crate) fn restores_diverged_etcd_and_custom_layout() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        etcd_recovery::install_etcdctl(cluster);
+        etcd_recovery::keeps_the_chosen_history(cluster);
+        custom_layout::move_files(cluster);
+        custom_layout::is_restored(cluster);
+        etcd_recovery::loss_is_noticed_by_next_daemon(cluster, custom_layout::DATA_DIR);
     });
 }
 

@@ -74,6 +74,11 @@ impl FaultCluster {
         command.status().unwrap().success()
     }
 
+    /// Returns whether a guided repair succeeded, and its screens.
+    pub(super) fn follow_printed_repair(&self) -> (bool, String) {
+        kubeadm::follow_printed_repair(self.lab.clone())
+    }
+
     /// Returns what does not work, by the lab's own probes.
     pub(super) fn failed_components(&self) -> Vec<String> {
         let status = status::collect_lab_status(&self.lab).unwrap();

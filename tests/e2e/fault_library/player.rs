@@ -36,6 +36,8 @@ pub(super) enum PlayError {
     NoEffect,
     #[error("the fault ended by itself before it was graded")]
     EndedTooEarly,
+    #[error("the commands that defib printed did not run the expected repair")]
+    GuidedRepairFailed,
     #[error("`verify` still succeeds after `undo`")]
     NotUndone,
     #[error("after `{stage}`, these do not work: {}", failed.join(", "))]
@@ -108,6 +110,13 @@ impl Player<'_> {
             return Err(PlayError::EndedTooEarly);
         }
         let has_ended = self.fault.repaired_by.is_some() && poll(CLUSTER_TIMEOUT, || !self.is_in_effect());
+        if let Some(expected) = &self.fault.guided_repair {
+            let (is_repaired, screens) = self.cluster.follow_printed_repair();
+            self.log(&screens);
+            if !is_repaired || !screens.contains(expected) {
+                return Err(PlayError::GuidedRepairFailed);
+            }
+        }
         self.run_scripts("undo", &self.fault.undo)?;
         let undone_at = Instant::now();
         if !poll(CLUSTER_TIMEOUT, || !self.is_in_effect()) {

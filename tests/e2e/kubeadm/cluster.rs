@@ -48,6 +48,10 @@ impl KubeadmCluster {
         cluster
     }
 
+    pub(super) fn attach(lab: Lab) -> KubeadmCluster {
+        KubeadmCluster { home: home_dir(&lab), lab, started: Instant::now() }
+    }
+
     /// Starts a cluster, runs the test and removes the cluster. Checks that the host stays unchanged.
     pub(super) fn run_on_new_cluster(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
         let host = HostState::read();

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
+use serde_json::Value;
 
 use super::cluster::{KubeadmCluster, TIMEOUT};
 use super::recover_on_terminal::{
@@ -99,7 +100,6 @@ pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
     run_under_load_and_check_writes(cluster, || {
         damage_member(cluster, Cp1, OVERWRITE_DATABASE);
         damage_member(cluster, Cp3, OVERWRITE_DATABASE);
-        assert_refused(cluster, "--restore-etcd", OperatorBehavior::Confirms, "may still return");
         assert_refused(cluster, &format!("{RESTORE} --declare-failed cp1"), OperatorBehavior::Confirms, "cp1 responds");
         await_recover_suggestion(cluster, "--restore-etcd");
         assert_refused(cluster, RESTORE, OperatorBehavior::MistypesConfirmation, "canceled");
@@ -132,7 +132,7 @@ pub(super) fn restores_from_snapshot(cluster: &KubeadmCluster) {
         for node in LabNode::CONTROL_PLANES {
             damage_member(cluster, node, OVERWRITE_DATABASE);
         }
-        assert_refused(cluster, RESTORE, OperatorBehavior::Confirms, "add --snapshot");
+        assert_refused(cluster, RESTORE, OperatorBehavior::Confirms, "recover --restore-etcd --snapshot FILE");
         assert_refused(
             cluster,
             &format!("{RESTORE} --snapshot defib.yaml"),
@@ -161,7 +161,7 @@ pub(super) fn old_member_returns(cluster: &KubeadmCluster) {
     run_under_load_and_check_writes(cluster, || {
         set_link("down");
         damage_member(cluster, Cp2, OVERWRITE_DATABASE);
-        assert_refused(cluster, RESTORE, OperatorBehavior::Confirms, "add --declare-failed cp3");
+        assert_refused(cluster, RESTORE, OperatorBehavior::Confirms, "recover --restore-etcd --declare-failed cp3");
         let screen = assert_recovers(cluster, &format!("{RESTORE} --declare-failed cp3"), "To rejoin cp3");
         set_link("up");
         cluster.retry_on_node(Cp3, "grep -rqi 'cluster ID mismatch' /var/log/pods/kube-system_etcd-*");
@@ -170,11 +170,52 @@ pub(super) fn old_member_returns(cluster: &KubeadmCluster) {
     });
 }
 
+/// cp1 is split off with `--force-new-cluster`, and its revision overtakes that of the stopped members.
+pub(super) fn keeps_the_chosen_history(cluster: &KubeadmCluster) {
+    let ((), writes) = with_write_load(cluster, || ());
+    let manifest = "/etc/kubernetes/manifests/etcd.yaml";
+    for node in [Cp2, Cp3] {
+        cluster.run_on_node(node, "systemctl stop kubelet; pkill -KILL -x etcd");
+    }
+    cluster.run_on_node(
+        Cp1,
+        &format!("cp {manifest} .; sed -i 's|^    - etcd$|&\\n    - --force-new-cluster|' {manifest}"),
+    );
+    cluster.retry_on_node(Cp1, &format!("for n in $(seq 20); do {ETCDCTL} put /split-off $n || exit; done"));
+    cluster.run_on_node(Cp1, &format!("cp etcd.yaml {manifest}"));
+    cluster.retry_on_node(Cp1, &format!("! pgrep -af -- '^etcd .*--force-new' && {ETCDCTL} endpoint health"));
+    for flags in [RESTORE, "--replace-etcd-member cp2"] {
+        assert_refused(cluster, flags, OperatorBehavior::Confirms, "--replace-etcd-member cp2 --from cp1");
+    }
+    let screen = assert_recovers(cluster, &format!("{RESTORE} --from cp2"), "Discarded: the other data on cp1");
+    run_successfully(shell_on_defib_host(cluster, "grep -q /split-off .local/state/defib/*/*/*-cp1.db"));
+    assert_eq!(cluster.run_on_node(Cp1, &format!("{ETCDCTL} get /split-off")), "");
+    assert_writes_kept(cluster, &screen, &writes);
+}
+
+/// Every node loses its data while no daemon runs. Only the journal shows that the new cluster is not the old one.
+pub(super) fn loss_is_noticed_by_next_daemon(cluster: &KubeadmCluster, data_dir: &str) {
+    let mut daemon = cluster.spawn_daemon();
+    cluster.await_recovery();
+    assert!(daemon.terminate().success());
+    cluster.run_on_all_nodes(&format!("systemctl stop kubelet; crictl rmp -fa || true; rm -r {data_dir}/member"));
+    cluster.run_on_node(Cp1, "systemctl start kubelet");
+    cluster.retry_on_node(Cp1, "kubectl --server https://127.0.0.1:6443 --insecure-skip-tls-verify get ns kube-system");
+    let has_loss = |report: &Value| report["findings"].to_string().contains(r#""etcd-data-lost""#);
+    cluster.with_new_daemon_during_fault(|_| {
+        let report = cluster.await_report(cluster.defib_command(&["status"]), "the loss is reported", has_loss);
+        assert!(report["state"] == "outage" && report.to_string().contains("defib ack --etcd-data"), "{report:#}");
+        run_successfully(cluster.defib_command(&["ack", "--etcd-data"]));
+        cluster.await_report(cluster.defib_command(&["status"]), "the loss is accepted", |report| !has_loss(report));
+    });
+}
+
 pub(super) fn cancels_if_quorum_returns(cluster: &KubeadmCluster) {
     run_under_load_and_check_writes(cluster, || {
         for node in [Cp2, Cp3] {
             cluster.run_on_node(node, "systemctl stop kubelet; pkill -KILL -x etcd");
         }
+        assert_refused(cluster, "--restore-etcd", OperatorBehavior::Confirms, "may still return");
         let start_members = || {
             cluster.run_on_all_nodes("systemctl start kubelet");
             cluster.retry_on_node(Cp1, &format!("{ETCDCTL} endpoint health --cluster"));

@@ -12,6 +12,8 @@ use super::setup::run_successfully;
 use super::ssh_setup::shell_on_defib_host;
 use crate::support::{stdout_and_stderr, wait_until};
 
+const MAX_REFUSALS: usize = 4;
+
 /// What the operator does at a prompt or step. By default, the operator types the requested names.
 #[derive(Clone, Copy)]
 pub(super) enum OperatorBehavior<'a> {
@@ -76,4 +78,31 @@ pub(super) fn await_recover_suggestion(cluster: &KubeadmCluster, arguments: &str
         cluster.log(&screen);
         screen.contains(&format!("defib recover {arguments} --cluster kubernetes\n"))
     });
+}
+
+/// Types the repair on the status screen, or else the one that `defib recover --dry-run` offers, and then each command
+/// that a refusal prints. Returns whether a repair succeeded, and all screens.
+pub(super) fn follow_printed_repair(cluster: &KubeadmCluster) -> (bool, String) {
+    let output = |arguments: &[&str]| stdout_and_stderr(&cluster.defib_command(arguments).output().unwrap());
+    let mut screens = String::new();
+    let mut flags =
+        find_etcd_repair(&output(&["status"])).or_else(|| find_etcd_repair(&output(&["recover", "--dry-run"])));
+    for _ in 0..MAX_REFUSALS {
+        let Some(typed) = flags else { break };
+        let (code, screen) = recover(cluster, &typed, OperatorBehavior::Confirms);
+        screens += &format!("defib recover {typed}\n{screen}\n");
+        if code != EXIT_REJECTED {
+            return (code == 0, screens);
+        }
+        flags = find_etcd_repair(&screen);
+    }
+    (false, screens)
+}
+
+/// Returns the flags of the first etcd repair on a screen, without those for the login, which [`recover`] adds.
+fn find_etcd_repair(screen: &str) -> Option<String> {
+    let text = Vec::from_iter(screen.split_whitespace()).join(" ");
+    let is_repair = |rest: &&str| rest.starts_with("--restore-etcd") || rest.starts_with("--replace-etcd-member");
+    let rest = text.split("defib recover ").skip(1).find(is_repair)?;
+    ["`", " --user", " --cluster "].into_iter().try_fold(rest, |flags, end| flags.split(end).next()).map(str::to_owned)
 }

@@ -65,6 +65,9 @@ pub(super) fn restore_with_apiservers_running(cluster: &KubeadmCluster, daemon: 
         &LabNode::CONTROL_PLANES.map(|node| format!("restart-stale-apiserver {node}")),
     );
     assert_eq!(stale_caches(), [false; 3]);
+    await_status_containing(cluster, "defib ack --etcd-data");
+    assert!(run_successfully(cluster.defib_command(&["ack", "--etcd-data"])).starts_with("accepted"));
+    cluster.await_recovery();
     // Resets the restart backoff for the next round.
     cluster.run_on_all_nodes("systemctl restart kubelet");
 }

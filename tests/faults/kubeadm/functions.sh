@@ -68,6 +68,21 @@ member_id() { etcdctl member list | grep -F "//$1:2380," | cut -d , -f 1; }
 become_etcd_leader() {
   etcdctl --endpoints "$(echo https://192.0.2.{1,2,3}:2379 | tr ' ' ,)" move-leader "$(member_id "$ADDRESS")"
 }
+regenerate_etcd_manifest() {
+  local pid
+  pid=$(container_pid etcd)
+  printf '%s\n' 'apiVersion: kubeadm.k8s.io/v1beta4' 'kind: InitConfiguration' \
+    "localAPIEndpoint: { advertiseAddress: $ADDRESS }" --- > fault.config
+  kubectl -n kube-system get configmap kubeadm-config -o jsonpath='{.data.ClusterConfiguration}' >> fault.config
+  kubeadm init phase etcd local --config fault.config
+  retry test ! -e "/proc/$pid"
+  retry etcdctl endpoint health
+}
+list_objects() {
+  kubectl get namespaces,configmaps,serviceaccounts,clusterroles,nodes -A -o custom-columns=:.metadata.uid | sort
+}
+save_objects() { kubectl create configmap "before-$(date +%s)"; list_objects > fault.objects; grep -q . fault.objects; }
+has_saved_objects() { list_objects > fault.objects-now; [ -z "$(comm -23 fault.objects fault.objects-now)" ]; }
 # Drops the old revisions, and returns their space to the disk.
 shrink_etcd() {
   etcdctl compact --physical "$(etcdctl endpoint status -w fields | sed -n 's/^"Revision" : //p')"

@@ -79,6 +79,8 @@ pub struct Fault {
     pub steady_for: Duration,
     /// The playbook with which the daemon must end the fault.
     pub repaired_by: Option<String>,
+    /// If set, the player types the `defib recover` commands that defib prints. The plan must contain this text.
+    pub guided_repair: Option<String>,
     pub(crate) never: Vec<Regex>,
     /// Each is `PLAYBOOK`, or `PLAYBOOK NODE`.
     pub(crate) allowed_actions: Vec<String>,

@@ -12,7 +12,7 @@ use regex_lite::Regex;
 use crate::answer::Quote;
 use crate::{Answer, Fault, Host, LabKind, Script};
 
-const FAULT_KEYS: [&str; 13] = [
+const FAULT_KEYS: [&str; 14] = [
     "summary",
     "prepare",
     "inject",
@@ -26,6 +26,7 @@ const FAULT_KEYS: [&str; 13] = [
     "never",
     "actions",
     "repaired-by",
+    "guided-repair",
 ];
 const ANSWER_KEYS: [&str; 6] = ["state", "root", "node", "findings", "shows", "quotes"];
 const STATES: [&str; 5] = ["well", "unknown", "risk", "degraded", "outage"];
@@ -65,6 +66,10 @@ impl FaultReader<'_> {
             within: duration("within").unwrap_or(DEFAULT_WITHIN),
             steady_for: duration("steady-for").unwrap_or(DEFAULT_STEADY_FOR),
             repaired_by: map.get("repaired-by").and_then(|node| self.read_name(node, "playbook", &[&playbooks])),
+            guided_repair: map
+                .get("guided-repair")
+                .and_then(|node| self.0.read_text(node, "guided-repair"))
+                .map(Into::into),
             never: self.read_patterns(&map, "never").unwrap_or_default(),
             allowed_actions: self.read_names(&map, "actions", &[&playbooks, &SCOPES]).unwrap_or_default(),
         })
