@@ -266,6 +266,7 @@ read_state() {
       echo "kernel=$(uname -r)"
       find_processes etcd
       [ ! -e $MANIFESTS/etcd.yaml ] && [ ! -e $RKE2/pod-manifests/etcd.yaml ] || echo manifest=etcd
+      ! grep -sE "^[ -]*[\"']?--force-new-cluster" $MANIFESTS/etcd.yaml | grep -qv =false || echo force_new_cluster=yes
       check_health kubelet_health $KUBELET_HEALTH
       check_health containerd_health $CONTAINERD_HEALTH
       echo

@@ -590,7 +590,7 @@ groups:
             If etcd on NODE does not restart within a minute, check its logs: `talosctl -n ADDRESS logs etcd`.
             If the logs show no cause and the other members are healthy, reboot NODE: `talosctl -n ADDRESS reboot`.
             On kubeadm:
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-down
@@ -604,9 +604,9 @@ groups:
             Check NODE for disk errors: `talosctl -n ADDRESS dmesg`. If there are none, reboot the node: `talosctl -n ADDRESS reboot`. A reboot preserves the etcd data.
             If etcd hangs again, check disk latency and CPU steal on NODE.
             On kubeadm:
-            Restart etcd on NODE, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.
+            Restart etcd on NODE, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`.
             If etcd hangs again, check the disk on NODE: `df -h /var/lib/etcd` and `dmesg -T | tail`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-hung
 
       - alert: ControlPlaneEtcdMemberWaiting
@@ -619,7 +619,7 @@ groups:
             Check the startup progress on NODE: `talosctl -n ADDRESS logs etcd --tail 50`.
             On kubeadm:
             Wait for etcd to start; a large database can take 15 minutes to load. Do not restart NODE, or etcd will have to start over.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-waiting
 
       - alert: ControlPlaneEtcdMemberStalling
@@ -631,7 +631,7 @@ groups:
             Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
             If the etcd logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
             On kubeadm:
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             If the etcd logs show "apply request took too long", stop or throttle the client that sends those requests. Otherwise, check the disk, CPU and peer network of NODE. A restart does not help.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-stalling
 
@@ -645,7 +645,7 @@ groups:
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
             On kubeadm:
             Check connectivity on port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-cut-off
 
@@ -655,12 +655,12 @@ groups:
           summary: '{{ $labels.cluster }}: the etcd members disagree about the cluster state (possible split brain)'
           description: |-
             On Talos:
-            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
+            Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
             Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`.
             Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
             On kubeadm:
-            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
-            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-members-disagree
 
@@ -670,12 +670,12 @@ groups:
           summary: '{{ $labels.cluster }}: the API servers use separate etcd clusters'
           description: |-
             On Talos:
-            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
+            Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
             Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`.
             Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
             On kubeadm:
-            Change nothing until you know which side to keep. After a restore, keep the restored side. Otherwise, keep the side that has quorum and your latest objects.
-            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-split-brain
 
@@ -702,10 +702,19 @@ groups:
             If no node is joining and etcd has quorum, remove the unstarted member: `talosctl -n ADDRESS etcd remove-member ID`.
             If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
             On kubeadm:
-            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Start etcd on the new member's node. If etcd has quorum, you can remove the member instead: `etcdctl member remove ID`.
             If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the flag. No data is lost because the new member has none.
           runbook_url: http://127.0.0.1:9870/findings#etcd-voter-never-started
+
+      - alert: ControlPlaneEtcdDataLost
+        expr: defib:incident{root="etcd-data-lost"}
+        annotations:
+          summary: '{{ $labels.cluster }}: etcd has lost data'
+          description: |-
+            Do not erase, reset or replace any node yet. To see who has the data and how to restore it, run `defib explain`.
+            Only if you restored or rebuilt etcd on purpose, confirm that: `defib ack --etcd-data`.
+          runbook_url: http://127.0.0.1:9870/findings#etcd-data-lost
 
       - alert: ControlPlaneEtcdCorrupt
         expr: defib:incident{root="etcd-corrupt"}
@@ -762,9 +771,9 @@ groups:
             If the learner does not catch up, find its member ID: `talosctl -n OTHER etcd members`. Then remove the member: `talosctl -n OTHER etcd remove-member ID`.
             If you removed the member and NODE does not rejoin within 5 minutes, reset the node, which erases its data: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
             On kubeadm:
-            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member promote ID`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that the container does not exist.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#etcd-learner-stuck
 
       - alert: ControlPlaneEtcdNoSpace
@@ -776,7 +785,7 @@ groups:
             Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions without deleting any objects. The command always asks for confirmation.
             Check the object count per resource: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom resources.
             On kubeadm:
-            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '"revision":[0-9]*' | cut -d: -f2)`.
             Defragment etcd on each control plane node: `etcdctl defrag --command-timeout 120s`. Then clear the alarm from any one node: `etcdctl alarm disarm`. If the alarm returns, raise `quota-backend-bytes` and delete unneeded objects.
           runbook_url: http://127.0.0.1:9870/findings#etcd-no-space
@@ -791,7 +800,7 @@ groups:
             If IN USE is much smaller than DB SIZE, defragment etcd on NODE: `talosctl -n ADDRESS etcd defrag`.
             If DB SIZE and IN USE are similar, delete unneeded objects or raise `quota-backend-bytes` (under `cluster.etcd.extraArgs` in Talos).
             On kubeadm:
-            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Defragment etcd on NODE: `etcdctl defrag --command-timeout 120s`.
             If defragmentation does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-near-quota
@@ -807,7 +816,7 @@ groups:
             Do not restore from a snapshot; no data was lost.
             On kubeadm:
             If the etcd CA has expired, do not restart anything. Replace the CA first (`/etc/kubernetes/pki/etcd/ca.crt`).
-            If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: `crictl stop $(crictl ps -q --name '^etcd$')`.
+            If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart the static pods on every node: `crictl stop $(crictl ps -q --name '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label io.kubernetes.pod.namespace=kube-system)`.
             Do not restore from a snapshot; no data was lost.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-expired
 
@@ -822,7 +831,7 @@ groups:
             On kubeadm:
             If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a healthy node to NODE.
             If the CA has expired, replace it first. Renew the certificates on NODE, as root: `kubeadm certs renew all`.
-            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
+            After renewing certificates on a node, restart its control plane static pods and any kube-vip: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label io.kubernetes.pod.namespace=kube-system)`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-refused
 
       - alert: ControlPlaneApiserversFollowedNode
@@ -893,7 +902,7 @@ groups:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
             On NODE, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its `--etcd-servers` flag and the firewall rules for the etcd client port.
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-use-etcd
 
       - alert: ControlPlaneApiserverCrashLooping
@@ -906,7 +915,7 @@ groups:
             If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `talosctl -n ADDRESS service kubelet restart`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-crash-looping
 
@@ -918,7 +927,7 @@ groups:
             On Talos:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             If there is no container or the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-down
@@ -932,8 +941,8 @@ groups:
             Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then restart the container: `talosctl -n ADDRESS restart -k ID`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that the container does not exist.
-            Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
+            Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-hung
 
       - alert: ControlPlaneApiserverNotReady
@@ -978,7 +987,7 @@ groups:
             On kubeadm:
             On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.
             If the CAs are still valid, run `kubeadm certs renew all` on every control plane node.
-            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
+            After renewing certificates on a node, restart its control plane static pods and any kube-vip: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label io.kubernetes.pod.namespace=kube-system)`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#certificate-expired
 
       - alert: ControlPlaneApiserverCertificateExpired
@@ -990,7 +999,7 @@ groups:
             Reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             On kubeadm:
             If the CA has expired, replace it first. Renew the certificates on NODE, as root: `kubeadm certs renew all`.
-            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
+            After renewing certificates on a node, restart its control plane static pods and any kube-vip: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label io.kubernetes.pod.namespace=kube-system)`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-expired
 
       - alert: ControlPlaneApiserverCertificateNotYetValid
@@ -1004,7 +1013,7 @@ groups:
             On kubeadm:
             Correct the system clock and the hardware clock on NODE.
             If the CA has expired, replace it first. Renew the certificates on NODE, as root: `kubeadm certs renew all`.
-            After renewing certificates on a node, restart its control plane static pods: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`. Do this on only one node at a time.
+            After renewing certificates on a node, restart its control plane static pods and any kube-vip: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label io.kubernetes.pod.namespace=kube-system)`. Do this on only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-not-yet-valid
 
       - alert: ControlPlaneControllerManagerCrashLooping
@@ -1015,7 +1024,7 @@ groups:
             On Talos:
             Check the kube-controller-manager logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-controller-manager-NODE:kube-controller-manager`.
             On kubeadm:
-            Check the kube-controller-manager logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
+            Check the kube-controller-manager logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system)`.
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-crash-looping
 
@@ -1027,7 +1036,7 @@ groups:
             On Talos:
             Find the kube-controller-manager container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
-            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
+            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system)`.
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-down
@@ -1040,7 +1049,7 @@ groups:
             On Talos:
             Check the kube-scheduler logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-scheduler-NODE:kube-scheduler`.
             On kubeadm:
-            Check the kube-scheduler logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
+            Check the kube-scheduler logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system)`.
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-crash-looping
 
@@ -1052,7 +1061,7 @@ groups:
             On Talos:
             Find the kube-scheduler container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
-            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
+            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system)`.
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-down
@@ -1093,7 +1102,7 @@ groups:
             On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Look for the VIP on each control plane node: `ip address | grep -F ' VIP/'`. If no node holds the VIP, restart the VIP manager or check the external load balancer. Otherwise, check the router's ARP entry.
-            Check the logs of the VIP manager. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.
+            Check the logs of the VIP manager. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
           runbook_url: http://127.0.0.1:9870/findings#vip-lost
 
       - alert: ControlPlaneVipRefuses
@@ -1117,5 +1126,5 @@ groups:
             On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Look for the VIP on each control plane node: `ip address | grep -F ' VIP/'`.
-            On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')`.
+            On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
           runbook_url: http://127.0.0.1:9870/findings#vip-on-sick-node

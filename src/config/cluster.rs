@@ -79,15 +79,14 @@ pub(super) fn parse_cluster(
         Some(node) => thresholds::parse_thresholds(reader, node, default_thresholds),
         None => default_thresholds.clone(),
     };
-    let has_kubernetes = map.get("kubernetes").is_some();
+    let has = |key| map.get(key).is_some();
     let api_fallback =
-        map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has_kubernetes));
+        map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has("kubernetes")));
     let (api_fallback, api_fallback_key_positions) = api_fallback.unwrap_or_default();
     let allowed_playbook_positions = allowed.iter().chain(&simulation_only).map(|(_, position)| *position).collect();
     let playbook_names = |allowed: PlaybookList| allowed.into_iter().map(|(name, _)| name).collect();
-    let snapshot_schedule = map
-        .get("snapshots")
-        .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, map.get("etcd").is_some()));
+    let snapshot_schedule =
+        map.get("snapshots").and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, has("etcd")));
     let ports = parse_ports(reader, &map);
     let etcd_credential = parse_pem_credential(reader, &map, "etcd", base_dir);
     let parsed = ParsedCluster {

@@ -17,6 +17,7 @@
 
 mod assembly;
 mod engine_io;
+mod etcd_data_saver;
 mod hub_settings;
 mod in_process_monitor;
 mod log_receiver;
@@ -275,6 +276,7 @@ async fn finish_pending_steps(
     let announce =
         |text: String| driver.io.write_daemon_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
     let final_outcomes = drain_pending_talos_calls(&in_flight, incoming, signals, announce).await;
+    driver.save_etcd_data_versions();
     driver.io.write_shutdown_records(reason, final_outcomes, clock);
 }
 
@@ -401,6 +403,7 @@ fn run_loop_iteration<B: ClusterBackend>(
     driver.io.write_changed_cluster_states(now);
     driver.io.write_changed_stack_layer_health(now);
     driver.io.flush_cluster_uptime_if_due(now);
+    driver.save_etcd_data_versions_if_due(now);
     if let Some(sampler) = &mut driver.io.metric_sampler {
         sampler.sample_if_due(&driver.io.status_hub, now.wall);
     }

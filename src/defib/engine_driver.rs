@@ -5,7 +5,7 @@
 //!
 //! The engine diagnoses and decides on repairs, without any I/O. The *fleet* is the set of all monitored clusters.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::command::CommandReply;
@@ -13,7 +13,7 @@ use defib_engine::interface::event::{EngineEvent, PollOutput, StepExecutionPermi
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::observation::{ClusterId, EtcdDataVersion, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 
@@ -53,6 +53,11 @@ impl<Io: EngineIo> EngineDriver<Io> {
     /// Starts from the settings and from the state that an earlier process left.
     pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, io: Io) -> EngineDriver<Io> {
         EngineDriver { fleet: FleetEngine::restore(settings, saved, now), io }
+    }
+
+    /// Returns what [`SavedState::etcd_data_versions`] must be for the next process.
+    pub fn etcd_data_versions(&self) -> BTreeMap<ClusterId, EtcdDataVersion> {
+        self.fleet.etcd_data_versions()
     }
 
     /// Applies new settings. `clusters_with_changed_nodes` have new machines or addresses, and lose their observations.

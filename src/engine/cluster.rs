@@ -73,7 +73,7 @@ use crate::interface::record::{
 use crate::interface::saved_state::OpenIncident;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::interface::status::ClusterStatus;
-use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
+use crate::observation::{ClusterId, EtcdDataVersion, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
 use crate::safety::action_ledger::{ActionLedger, TimestampedJournalRow};
 use crate::safety::blocker::UnblockCondition;
@@ -81,6 +81,7 @@ use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::safety_check::EnabledSafetyChecks;
 use crate::state::apiserver_route::ApiRoute;
+use crate::state::etcd_data_history::EtcdDataHistory;
 use crate::state::store::ObservationStore;
 use crate::state::view::{ClusterView, CrossClusterContext};
 use crate::time::debounce::DebounceTiming;
@@ -129,6 +130,14 @@ struct ObservationState {
     probe_bursts: BurstScheduler,
     /// For each probe expedited for a playbook, the time of the observation that it is meant to replace.
     expedited_probes: BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime>,
+}
+
+impl ObservationState {
+    fn starting_at(etcd_data_version: Option<EtcdDataVersion>, now: MonotonicTime) -> ObservationState {
+        let mut state = ObservationState::default();
+        state.store.etcd_data_history = EtcdDataHistory::starting_at(etcd_data_version, now);
+        state
+    }
 }
 
 /// The current run, and the runs that are blocked, proposed or approved.
@@ -194,6 +203,7 @@ pub(crate) struct RestoredClusterState {
     pub(crate) unacknowledged_regression: Option<PostRepairRegression>,
     pub(crate) last_run_number: u64,
     pub(crate) pause: Option<TimestampedJournalRow<ClusterPause>>,
+    pub(crate) etcd_data_version: Option<EtcdDataVersion>,
     pub(crate) api_route: ApiRoute,
     pub(crate) now: ClockReading,
 }
@@ -215,7 +225,7 @@ impl ClusterEngine {
                 safety_checks: restored.safety_checks,
                 playbooks,
             },
-            observation_state: ObservationState::default(),
+            observation_state: ObservationState::starting_at(restored.etcd_data_version, restored.now.monotonic),
             incidents: IncidentTracker::restore(restored.last_incident_number, restored.open_incidents),
             run_state: RunState { last_run_number: restored.last_run_number, ..RunState::default() },
             past_runs: PastRunState {
@@ -239,6 +249,10 @@ impl ClusterEngine {
 
     pub(crate) fn status(&self) -> &ClusterStatus {
         &self.status
+    }
+
+    pub(crate) fn etcd_data_version_to_save(&self) -> Option<EtcdDataVersion> {
+        self.observation_state.store.etcd_data_history.version_to_save()
     }
 
     pub(crate) fn next_poll_at(&self) -> MonotonicTime {

@@ -14,17 +14,19 @@ use self::fault_scope::FaultScope;
 use crate::interface::component_evidence::ComponentEvidence;
 use crate::interface::status::ClusterStatus;
 use crate::observation::{
-    ClusterChange, ComponentReport, ConfigSummary, LogSummary, NodeName, NodeProgram, NodeServices, ProbeKind,
-    ServiceState,
+    ClusterChange, ComponentReport, ConfigSummary, ErrorClass, EtcdStatus, LogMessage, LogSummary, NodeName,
+    NodeProgram, NodeServices, ProbeKind, ServiceState,
 };
 use crate::state::store::ObservationStore;
-use crate::time::{MonotonicTime, UnixMs};
+use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 /// After a fault changes, the interval between two reports grows from the minimum to the maximum.
 const MIN_INTERVAL_DURING_FAULT: Duration = Duration::from_secs(10);
 const MAX_INTERVAL_DURING_FAULT: Duration = Duration::from_secs(300);
 /// Some rules wait minutes after a reboot or an outage, so their errors begin with the preceding fault.
 const MAX_GAP_IN_SERIES: Duration = Duration::from_secs(300);
+/// Exceeds the longest restart backoff plus the longest interval between two reports.
+const MAX_AGE_OF_MISSING_DATA_ERROR: Duration = Duration::from_secs(900);
 /// The probes that confirm a new fault go first.
 const DELAY_AFTER_NEW_FAULT: Duration = Duration::from_secs(2);
 
@@ -111,6 +113,21 @@ impl EvidenceTracker {
             self.evidence = Arc::new(self.fault.as_ref().map(collect).unwrap_or_default());
         }
         Arc::clone(&self.evidence)
+    }
+
+    /// Returns the nodes whose logs say that etcd has no data, unless it has responded since.
+    pub(crate) fn nodes_without_etcd_data(&self, store: &ObservationStore, now: ClockReading) -> Vec<&NodeName> {
+        let has_no_data = |(node, reports): &(&NodeName, &NodeLogsAndConfigs)| {
+            let last_response = store.etcd_membership.last_member_status(node).map(|status| status.reported_at);
+            let down_for = last_response.map_or(Duration::MAX, |at| now.monotonic.duration_since(at));
+            let since = now.wall.earlier_by(down_for.min(MAX_AGE_OF_MISSING_DATA_ERROR));
+            let is_proof = |read_at: &UnixMs, message: &LogMessage| {
+                message.class == ErrorClass::EtcdDataMissing && read_at.earlier_by(message.last_occurrence_age) > since
+            };
+            store.latest_node_data::<EtcdStatus>(node).is_none()
+                && reports.logs.values().any(|(read_at, log)| log.messages.iter().any(|line| is_proof(read_at, line)))
+        };
+        self.nodes.iter().filter(has_no_data).map(|(node, _)| node).collect()
     }
 
     /// Returns whether to request a report from this node now, and records the request.

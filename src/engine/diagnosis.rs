@@ -121,6 +121,8 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &etcd::split_brain::RULE,
     &etcd::peer_urls_outdated::RULE,
     &etcd::voter_never_started::RULE,
+    &etcd::force_new_cluster::RULE,
+    &etcd::data_lost::RULE,
     &etcd::corrupt::RULE,
     &etcd::no_leader::RULE,
     &etcd::quorum_lost::RULE,
@@ -178,6 +180,9 @@ pub const ALERTING_OR_FALLBACK_BROKEN_FINDING: &str = defib_self::alerting_or_fa
 
 /// While this finding is open, no etcd member serves reads, and defib works out which snapshot a restore would use.
 pub const ETCD_QUORUM_LOST_FINDING: &str = etcd::quorum_lost::RULE.name;
+
+/// While this finding is open, defib also works out which member has the best data.
+pub const ETCD_DATA_LOST_FINDING: &str = etcd::data_lost::RULE.name;
 
 pub const ETCD_NO_LEADER_FINDING: &str = etcd::no_leader::RULE.name;
 

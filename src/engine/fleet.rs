@@ -25,7 +25,7 @@ use crate::interface::event::{DefibProcessHealth, EngineEvent, PollOutput};
 use crate::interface::saved_state::SavedState;
 use crate::interface::settings::ClusterSettings;
 use crate::interface::status::ClusterStatus;
-use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
+use crate::observation::{ClusterId, EtcdDataVersion, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
 use crate::safety::rate_limit::DisruptiveRepairLimits;
@@ -333,6 +333,12 @@ impl FleetEngine {
     pub fn cluster_ids(&self) -> impl Iterator<Item = &ClusterId> {
         self.engines.names.iter()
     }
+
+    /// Returns the value of [`SavedState::etcd_data_versions`] for the next process.
+    pub fn etcd_data_versions(&self) -> BTreeMap<ClusterId, EtcdDataVersion> {
+        let clusters = self.engines.clusters.iter();
+        clusters.filter_map(|cluster| Some((cluster.id().clone(), cluster.etcd_data_version_to_save()?))).collect()
+    }
 }
 
 /// The playbooks, shared by all clusters.
@@ -364,6 +370,7 @@ fn restore_cluster_state(
         unacknowledged_regression: saved.unacknowledged_regressions.get(id).cloned(),
         last_run_number: saved.last_run_number.get(id).copied().unwrap_or(0),
         pause: saved.per_cluster_pauses.get(id).cloned(),
+        etcd_data_version: saved.etcd_data_versions.get(id).copied(),
         api_route: saved.api_routes.get(id).cloned().unwrap_or_default(),
         now,
     }

@@ -22,6 +22,7 @@ pub mod action;
 mod cluster;
 mod component_evidence;
 pub mod diagnosis;
+pub mod etcd_copies;
 pub mod finding;
 pub mod fleet;
 pub mod incident;

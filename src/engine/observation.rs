@@ -15,6 +15,7 @@ mod cluster_change;
 mod component_report;
 mod container_exit;
 mod control_plane_objects;
+mod etcd_data_version;
 mod hypervisor;
 mod leader_election_leases;
 mod log_faults;
@@ -34,6 +35,7 @@ pub use cluster_change::{ClusterChange, ClusterChangeKind, NewWorkloads, Started
 pub use component_report::{ComponentReport, ConfigSummary, ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram};
 pub use container_exit::{ContainerExit, ExitCause};
 pub use control_plane_objects::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit};
+pub use etcd_data_version::{ClusterUid, EtcdDataVersion};
 pub use hypervisor::{
     DefibLocation, GuestUsage, HA_STATE_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions,
     VmState, VmStopInitiator,

@@ -287,6 +287,9 @@ fn command_body(
             ..base
         },
         RecordedCommand::Resume => OperatorCommandRecordBody { command_kind: OperatorCommandKind::Resume, ..base },
+        RecordedCommand::AcceptEtcdData => {
+            OperatorCommandRecordBody { command_kind: OperatorCommandKind::AcceptEtcdData, ..base }
+        }
         RecordedCommand::Ack { playbook, node } => OperatorCommandRecordBody {
             command_kind: OperatorCommandKind::Ack,
             playbook: Some(playbook.clone()),

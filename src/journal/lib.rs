@@ -22,6 +22,7 @@ pub mod cluster_transfer;
 mod daily_cluster_uptime;
 pub mod engine_output_to_rows;
 mod error;
+mod etcd_data_versions;
 mod headline_parts;
 pub mod heartbeat;
 mod high_water_mark;

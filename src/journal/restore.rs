@@ -74,6 +74,8 @@ pub(super) fn saved_state_from_rows(
     for record in &startup_state.records_to_replay {
         apply_record(&mut saved, record, current_uptime);
     }
+    // The table already reflects the commands and renames.
+    saved.etcd_data_versions.clone_from(&startup_state.etcd_data_versions);
     saved
 }
 
@@ -307,6 +309,9 @@ fn apply_command(
                     restart.was_cluster_paused_since = true;
                 }
             }
+        }
+        (OperatorCommandKind::AcceptEtcdData, ..) => {
+            saved.etcd_data_versions.remove(cluster);
         }
         (OperatorCommandKind::Resume, ..) => {
             saved.per_cluster_pauses.remove(cluster);

@@ -4,6 +4,9 @@
 //! rate limits, and is *open* until it gets an outcome. A *record* is an entry of the event history. A *regression*
 //! means that the cluster got worse after a step.
 
+use std::collections::BTreeMap;
+
+use defib_engine::observation::{ClusterId, EtcdDataVersion};
 use std::time::Duration;
 
 use defib_system::clock::BootRelativeTime;
@@ -161,6 +164,8 @@ pub struct WriteBatch {
     pub known_nodes_update: Option<(i64, Vec<KnownNode>)>,
     /// Monitored and outage minutes to add to each day's totals.
     pub uptime_increments: Vec<DailyUptime>,
+    /// Replaces the saved identity and revision of every cluster.
+    pub etcd_data_versions: Option<BTreeMap<ClusterId, EtcdDataVersion>>,
 }
 
 impl WriteBatch {

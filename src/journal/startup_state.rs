@@ -17,6 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use defib_engine::observation::EtcdDataVersion;
 use rusqlite::{Connection, Row};
 
 use super::reader::UnreadableRows;
@@ -54,6 +55,8 @@ pub struct JournalStartupState {
     pub last_incident_numbers: BTreeMap<String, u64>,
     /// The newest route of each cluster.
     pub latest_api_routes: BTreeMap<String, ApiRouteRecordBody>,
+    /// The identity and the highest etcd revision of each cluster.
+    pub etcd_data_versions: BTreeMap<String, EtcdDataVersion>,
     /// The nodes that are or were monitored.
     pub known_nodes: Vec<KnownNode>,
     /// Every regression, command and rename record, and the newest 10,000 other rows that show which incidents are open
@@ -92,6 +95,7 @@ impl JournalStartupState {
             finished_runs,
             last_incident_numbers: highest_id_numbers(connection, INCIDENT_IDS_QUERY)?,
             latest_api_routes: load_routes(connection)?,
+            etcd_data_versions: super::etcd_data_versions::load(connection)?,
             known_nodes: state_transfer_on_rename::machine_table::load_known_nodes(connection)?,
             records_to_replay: load_records_to_replay(connection)?,
             damaged_step_intents,

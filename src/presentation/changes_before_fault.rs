@@ -49,7 +49,10 @@ impl FaultOnset<'_> {
         let workload_independent = UNAFFECTED_BY_WORKLOADS.contains(&rule.component);
         match change.kind {
             ClusterChangeKind::NewWorkloads => !workload_independent,
-            ClusterChangeKind::EtcdMembership => rule.layer() >= StackLayer::Etcd,
+            // The shorter member list of a new cluster is an effect.
+            ClusterChangeKind::EtcdMembership => {
+                rule.layer() >= StackLayer::Etcd && rule.name != diagnosis::ETCD_DATA_LOST_FINDING
+            }
             ClusterChangeKind::MachineConfig | ClusterChangeKind::SoftwareVersion => {
                 same_node && rule.layer() != StackLayer::Host
             }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use defib_engine::action::RestartableContainer;
 use defib_engine::observation::{
-    APISERVER_POD_NAME, ApiserverStatus, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog, LifecycleStage,
-    MachineIdentity, NodeName, NodeService, NodeServices, PodContainer, PodStartFailure, PodStartFailureKind,
-    ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ServiceRole, TimeoutStage,
-    TlsFault, UnknownStateCause, VipStatus,
+    APISERVER_POD_NAME, ApiserverStatus, ClusterUid, ContainerExit, CrashLoopBackOff, EtcdDataVersion, EtcdStatus,
+    KubeletLog, LifecycleStage, MachineIdentity, NodeName, NodeService, NodeServices, PodContainer, PodStartFailure,
+    PodStartFailureKind, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget,
+    ServiceRole, TimeoutStage, TlsFault, UnknownStateCause, VipStatus,
 };
 use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -158,13 +158,16 @@ impl ClusterModel {
             return (Duration::ZERO, ProbeOutcome::Failed(expired_certificate()));
         }
         let latency = if node.faults.slow_disk { SLOW_DISK_DELAY } else { Duration::from_millis(1) };
+        let version = Some(EtcdDataVersion { cluster_uid: ClusterUid::Known(1), revision: self.etcd.commit_index });
         match kind {
             ProbeKind::EtcdReadLinearizable if !self.etcd.serves_linearizable_reads(name) => {
                 (kind.timeout(), ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)))
             }
-            ProbeKind::EtcdReadLinearizable => (latency, ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency })),
+            ProbeKind::EtcdReadLinearizable => {
+                (latency, ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency, version }))
+            }
             ProbeKind::EtcdReadSerializable => {
-                (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::ZERO }))
+                (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::ZERO, version }))
             }
             _ => (Duration::ZERO, ProbeOutcome::Succeeded(ProbeData::EtcdStatus(self.etcd_status(name, node)))),
         }
@@ -350,7 +353,7 @@ fn services(node: &SimulatedNode) -> NodeServices {
         services.retain(|service| service.role != ServiceRole::Etcd);
         services[0] = NodeService { id: "k3s".to_owned(), role: ServiceRole::K3sServer, ..services[0].clone() };
     }
-    NodeServices { os_version: "v1.13.2".to_owned(), services }
+    NodeServices { os_version: "v1.13.2".to_owned(), services, forces_new_etcd_cluster: false }
 }
 
 /// The containers of the static pods. A VIP agent that hangs still has a running container. Talos's own agent has none.

@@ -160,6 +160,7 @@ fn probe_outcome(node: &str, kind: ProbeKind, is_fault_active: bool) -> ProbeOut
     ProbeOutcome::Succeeded(match kind {
         ProbeKind::NodeServices => ProbeData::NodeServices(NodeServices {
             os_version: "v1.13.0".to_owned(),
+            forces_new_etcd_cluster: false,
             services: ["kubelet", "etcd"]
                 .map(|id| {
                     talos::with_derived_role_and_state(NodeService {

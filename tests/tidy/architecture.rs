@@ -81,7 +81,7 @@ pub(crate) fn engine_depends_on_nothing(manifest: &str) -> Vec<String> {
 /// The engine's modules, lowest layer first. Each may use only those listed before it. A module that is not listed
 /// counts as its parent.
 const ENGINE_LAYERS: &[&str] = &[
-    "time time::probe_schedule observation time::debounce time::flapping reason",
+    "time time::probe_schedule observation time::debounce time::flapping reason etcd_copies",
     // Domain types: actions, findings, blockers, records, events.
     "action platform::systemd platform::talos platform",
     "safety::rate_limit safety::playbook_test_evidence finding::threshold finding",
@@ -92,7 +92,7 @@ const ENGINE_LAYERS: &[&str] = &[
     // Observed state.
     "state::node_map state::endpoint_history",
     "state::quantile state::probe_history state::apiserver_etcd_access_failures",
-    "state::apiserver_exits state::etcd_read_stalls",
+    "state::apiserver_exits state::etcd_read_stalls state::etcd_data_history",
     "state::etcd_member_liveness state::apiserver_failures state::etcd_membership state::pod_start_failures",
     "state::store state::probe_lookup state::view",
     "diagnosis incident incident::etcd_restore_plan interface::component_evidence interface::status",

@@ -14,27 +14,31 @@ mod node_object_reads;
 mod storage_encoding;
 
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage};
+use defib_engine::observation::{
+    ClusterUid, EtcdDataVersion, EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage,
+};
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
-use etcd_client::{Channel, Client, Error, GetOptions};
-use http_body_util::Limited;
-use tonic::Status;
+use etcd_client::{Channel, Client, Error, GetOptions, GetResponse};
+use http_body_util::{LengthLimitError, Limited};
 use tonic::body::Body;
 use tonic::codegen::http;
+use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 use tower::{Service, service_fn};
 
 use super::disconnect_detection::DisconnectCallback;
 use super::grpc_connection::{CachedGrpcConnection, GrpcChannel, classify_grpc_status};
 
-/// The key that probes read. It need not exist, because any response proves that reads work.
+/// The key that probes read, whose UID identifies the cluster. With another key prefix, it does not exist.
+const CLUSTER_IDENTITY_KEY: &str = "/registry/namespaces/kube-system";
+/// Takes its place if it cannot be read. It need not exist, because any response proves that reads work.
 const READ_PROBE_KEY: &str = "defib/probe";
 /// The maximum size of a response. A Node object that lists fifty images takes a quarter of it.
 const MAX_RESPONSE_BYTES: usize = 256 * 1024;
@@ -63,6 +67,8 @@ pub struct EtcdMemberClient {
     leader_lease_tracker: Mutex<leader_election_leases::LeaderLeaseTracker>,
     /// Whether Kubernetes keys were found under the default prefix.
     has_registry_keys: AtomicBool,
+    /// etcd's own authorization forbids reading [`CLUSTER_IDENTITY_KEY`], or its value is too large.
+    is_identity_unreadable: AtomicBool,
 }
 
 impl EtcdMemberClient {
@@ -75,6 +81,7 @@ impl EtcdMemberClient {
             node_lease_tracker: Mutex::default(),
             leader_lease_tracker: Mutex::default(),
             has_registry_keys: AtomicBool::new(false),
+            is_identity_unreadable: AtomicBool::new(false),
         }
     }
 
@@ -146,21 +153,40 @@ impl EtcdMemberClient {
         self.connection.host()
     }
 
-    /// Reads one key.
+    /// Reads one key, and returns the version of the member's data.
     ///
     /// # Errors
     /// [`ProbeError`]. A lost quorum shows as a timeout or, if `timeout` is longer than etcd's own 7 s, as etcd's
     /// error.
-    pub async fn read_probe_key(&self, consistency: ReadConsistency, timeout: Duration) -> Result<(), ProbeError> {
-        let options = match consistency {
-            ReadConsistency::Serializable => GetOptions::new().with_serializable(),
-            ReadConsistency::Linearizable => GetOptions::new(),
-        };
-        // No value is needed: the response itself is the proof.
-        let options = options.with_count_only();
-        self.send_request(timeout, |client| {
-            let options = Some(options.clone());
-            async move { client.kv_client().get(READ_PROBE_KEY, options).await.map(drop).map_err(to_grpc_status) }
+    pub async fn read_data_version(
+        &self,
+        consistency: ReadConsistency,
+        timeout: Duration,
+    ) -> Result<EtcdDataVersion, ProbeError> {
+        self.send_request(timeout, |client| async move {
+            let get = async |key: &'static str| {
+                let options =
+                    (consistency == ReadConsistency::Serializable).then(|| GetOptions::new().with_serializable());
+                client.kv_client().get(key, options).await.map_err(to_grpc_status)
+            };
+            let version = |response: &GetResponse, cluster_uid| {
+                let revision = response.header().and_then(|header| u64::try_from(header.revision()).ok());
+                EtcdDataVersion { cluster_uid, revision: revision.unwrap_or(0) }
+            };
+            if !self.is_identity_unreadable.load(Ordering::Relaxed) {
+                match get(CLUSTER_IDENTITY_KEY).await {
+                    Ok(response) => {
+                        let uid =
+                            response.kvs().first().map(|stored| ClusterUid::from_stored_namespace(stored.value()));
+                        return Ok(version(&response, uid.unwrap_or(ClusterUid::Missing)));
+                    }
+                    Err(status) if status.code() == Code::PermissionDenied || is_response_too_large(&status) => {
+                        self.is_identity_unreadable.store(true, Ordering::Relaxed);
+                    }
+                    Err(status) => return Err(status),
+                }
+            }
+            Ok(version(&get(READ_PROBE_KEY).await?, ClusterUid::Unknown))
         })
         .await
     }
@@ -263,6 +289,11 @@ fn limit_responses(channel: GrpcChannel) -> Channel {
             })
         }
     })))
+}
+
+fn is_response_too_large(status: &Status) -> bool {
+    std::iter::successors(std::error::Error::source(status), |error| error.source())
+        .any(|error| error.is::<LengthLimitError>())
 }
 
 fn to_grpc_status(error: Error) -> Status {

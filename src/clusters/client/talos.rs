@@ -203,6 +203,7 @@ impl TalosClient {
         Ok(NodeServices {
             os_version,
             services: list.services.into_iter().take(MAX_SERVICES_OR_CONTAINERS).map(parse_service).collect(),
+            forces_new_etcd_cluster: false,
         })
     }
 

@@ -87,22 +87,28 @@ pub(super) struct ReloadArgs {
                   # Re-enable repairs after a playbook failed on cp2\n  \
                   defib ack --playbook restart-kubelet --node cp2\n\n  \
                   # Re-enable repairs after the journal was lost (no daemon required)\n  \
-                  defib ack --journal\n\nExit codes:\n  \
+                  defib ack --journal\n\n  \
+                  # Confirm that you restored or rebuilt etcd on purpose\n  \
+                  defib ack --etcd-data\n\nExit codes:\n  \
                   0  acknowledged, or nothing to acknowledge\n  \
                   2  usage error\n  \
                   3  the daemon rejected the request\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct AckArgs {
     /// Playbook that caused defib to disable repairs (`defib explain` prints the command to run)
-    #[arg(long, value_name = "NAME", required_unless_present = "journal")]
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["journal", "etcd_data"])]
     playbook: Option<String>,
     /// Node that the playbook ran on
-    #[arg(long, value_name = "NODE", required_unless_present = "journal")]
+    #[arg(long, value_name = "NODE", required_unless_present_any = ["journal", "etcd_data"])]
     node: Option<String>,
     /// Re-enable repairs after defib's journal was lost or restored from an older copy. Pauses, repair failures and
     /// rate limit counters from the lost entries no longer apply
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
+    /// Accept the older or other data that etcd serves after a deliberate restore or rebuild. This ends the outage
+    /// `etcd-data-lost`, and changes nothing in the cluster
+    #[arg(long, conflicts_with_all = ["playbook", "node", "journal"])]
+    etcd_data: bool,
     /// Cluster name (required if multiple clusters are configured)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -196,13 +202,13 @@ pub(super) fn run_resume(args: ResumeArgs, config: &Config) -> CliExit {
 }
 
 pub(super) fn run_ack(args: AckArgs, config: &Config) -> CliExit {
-    let AckArgs { playbook, node, journal, cluster, output } = args;
+    let AckArgs { playbook, node, journal, etcd_data: accepts_etcd_data, cluster, output } = args;
     if journal {
         return acknowledge_journal_loss(output, config);
     }
     send_command(
         "ack",
-        &OperatorCommandRequest { cluster, playbook, node, ..OperatorCommandRequest::default() },
+        &OperatorCommandRequest { cluster, playbook, node, accepts_etcd_data, ..OperatorCommandRequest::default() },
         output,
         config,
     )

@@ -29,6 +29,7 @@ use defib_presentation::{api, metrics};
 use defib_system::clock::Clock;
 use tokio::sync::{Notify, mpsc};
 
+use super::etcd_data_saver::EtcdDataSaver;
 use super::metric_sampler::MetricSampler;
 use super::pause_and_limit_store::PauseAndLimitStore;
 use super::shutdown::ShutdownStepOutcomes;
@@ -64,6 +65,7 @@ pub(super) struct DaemonEngineIo<Backend> {
     changed_layer_health: BTreeMap<ClusterId, RecordBody>,
     layers_written_at: Option<MonotonicTime>,
     uptime: UptimeCounter,
+    pub(super) etcd_data_saver: EtcdDataSaver,
     cluster_state_recorder: ClusterStateRecorder,
     /// `None` without a journal, because recordings are stored next to it.
     pub(super) flight_recorder: Option<FlightRecorder>,
@@ -105,6 +107,7 @@ impl<Backend> DaemonEngineIo<Backend> {
             changed_layer_health: BTreeMap::new(),
             layers_written_at: None,
             uptime: UptimeCounter::default(),
+            etcd_data_saver: EtcdDataSaver::default(),
             cluster_state_recorder: ClusterStateRecorder::default(),
             flight_recorder,
             pauses_and_limits,

@@ -7,14 +7,14 @@
 mod host_names;
 mod machine_uuids;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use defib_config::{ClusterConfig, Config, NodeConfig};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
-use defib_engine::observation::ClusterId;
+use defib_engine::observation::{ClusterId, EtcdDataVersion};
 use defib_engine::time::ClockReading;
 use defib_journal::state_transfer_on_rename::{ClusterRenameMapping, KnownNode, RenamesRecordBody};
 use defib_journal::{RecordBody, WriteBatch, engine_output_to_rows, restore, state_transfer_on_rename};
@@ -60,6 +60,10 @@ impl PauseAndLimitStore {
         );
         self.ages_computed_at = now;
         &self.saved
+    }
+
+    pub(super) fn etcd_data_versions(&mut self) -> &mut BTreeMap<ClusterId, EtcdDataVersion> {
+        &mut self.saved.etcd_data_versions
     }
 
     /// Applies a batch of the current engine iteration. As in the engine, it takes effect even if the journal rejects

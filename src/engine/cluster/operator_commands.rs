@@ -12,6 +12,7 @@ use super::circuit_breaker::CircuitBreaker;
 use super::escalation::EscalationTracker;
 use super::{ClusterEngine, PollContext, RestoredClusterState};
 use crate::action::ActionRiskLevel;
+use crate::diagnosis::etcd::data_lost;
 use crate::interface::command::{
     ChecksRelaxedForOperator, CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunOptions, OperatorCommand,
     OperatorCommandPayload, RecoveryPlan, RecoveryPreview, RecoveryRequest,
@@ -24,6 +25,7 @@ use crate::safety::action_ledger::TimestampedJournalRow;
 use crate::safety::blocker::UnblockCondition;
 use crate::safety::maintenance_window::ActiveMaintenanceWindows;
 use crate::safety::pause::{ClusterPause, MAX_PAUSE_DURATION, PauseKind};
+use crate::state::etcd_data_history::EtcdDataHistory;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// The maximum number of commands queued for one poll. Further commands are rejected.
@@ -175,6 +177,8 @@ impl ClusterEngine {
     pub(crate) fn inherit_safety_state(&mut self, inherited: RestoredClusterState) {
         self.operator_commands.command_pause =
             CommandQueue::from_saved_pause(inherited.pause.as_ref(), inherited.now).command_pause;
+        self.observation_state.store.etcd_data_history =
+            EtcdDataHistory::starting_at(inherited.etcd_data_version, inherited.now.monotonic);
         self.past_runs.action_ledger = inherited.action_ledger;
         if self.operator_commands.file_pause.is_some() {
             self.past_runs.action_ledger.note_operator_may_be_working();
@@ -208,6 +212,7 @@ impl ClusterEngine {
                 }
                 OperatorCommandPayload::Resume { .. } => self.resume(),
                 OperatorCommandPayload::AckPlaybookFailures { playbook, node, .. } => self.ack(playbook, node, now),
+                OperatorCommandPayload::AcceptEtcdData { .. } => self.accept_etcd_data(poll),
                 action @ (OperatorCommandPayload::Preview(_)
                 | OperatorCommandPayload::Recover(_)
                 | OperatorCommandPayload::Approve { .. }
@@ -327,6 +332,23 @@ impl ClusterEngine {
         Ok((RecordedCommand::Ack { playbook, node }, text))
     }
 
+    fn accept_etcd_data(&mut self, poll: &PollContext) -> Result<(RecordedCommand, String), CommandReply> {
+        let view = self.cluster_view(poll);
+        let affected = data_lost::nodes_serving_lost_data(&view);
+        let versions = affected.iter().filter_map(|node| view.observations.etcd_data_history.last_version(node));
+        let Some(version) = versions.max_by_key(|version| version.revision) else {
+            return Err(CommandReply::NothingToDo(format!("no etcd member of {} serves older or other data", self.id)));
+        };
+        if let Some(node) = view.serving_etcd_nodes().find(|node| !affected.contains(node)) {
+            return Err(CommandReply::Refused(format!(
+                "etcd on {node} has quorum and the earlier data. To choose one side, run `defib explain`"
+            )));
+        }
+        self.observation_state.store.etcd_data_history.accept(version, poll.now.monotonic);
+        let text = format!("accepted the data of etcd in {} at revision {}", self.id, version.revision);
+        Ok((RecordedCommand::AcceptEtcdData, text))
+    }
+
     /// Handles the preview, recover and approve commands.
     pub(super) fn handle_recovery_commands(&mut self, commands: Vec<OperatorCommand>, poll: &mut PollContext) {
         for OperatorCommand { request_id, requested_by, action } in commands {
@@ -345,6 +367,7 @@ impl ClusterEngine {
                 }
                 OperatorCommandPayload::Pause { .. }
                 | OperatorCommandPayload::Resume { .. }
+                | OperatorCommandPayload::AcceptEtcdData { .. }
                 | OperatorCommandPayload::AckPlaybookFailures { .. } => continue,
             };
             let RecoveryRequest { skip_trigger_wait, ignore_limits, .. } = request;

@@ -117,7 +117,9 @@ impl ClusterEngine {
         if have_nodes_changed {
             previous.clear();
             self.run_state.active_run = None;
-            self.observation_state = ObservationState { ignore_probes_sent_before: now, ..ObservationState::default() };
+            // New machines may continue the same cluster.
+            let empty = ObservationState::starting_at(self.etcd_data_version_to_save(), now);
+            self.observation_state = ObservationState { ignore_probes_sent_before: now, ..empty };
             self.route_selector = RouteSelector::from_saved_route(self.route_selector.current_route(), &settings.nodes);
             self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(
                 self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),

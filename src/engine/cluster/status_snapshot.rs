@@ -30,11 +30,6 @@ impl ClusterEngine {
         let findings = self.findings_for_status(open_findings, now);
         let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open_findings.contains_key(key));
         let flapping_absent = open_findings.currently_clear_flapping_findings.iter().chain(absent).cloned().collect();
-        // A flapping quorum does not count as lost.
-        let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
-            key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer().open_since().is_some()
-        };
-        let quorum_lost = self.tracked_findings.active_or_recent().any(is_quorum_lost);
         let mut status = ClusterStatus {
             evaluated_at: now,
             topology: ControlPlaneTopology {
@@ -64,11 +59,7 @@ impl ClusterEngine {
             proposed_run: self.proposal_status(poll),
             approved_follow_ups: self.approved_follow_ups(),
             etcd_voter_count: self.cluster_view(poll).voter_count(),
-            etcd_restore_plan: if quorum_lost {
-                etcd_restore_plan::build_restore_plan(&self.cluster_view(poll))
-            } else {
-                None
-            },
+            etcd_restore_plan: self.etcd_restore_plan(poll),
             unacknowledged_repair_regression: self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
             active_pauses: self.operator_commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
             vip_holder: self.cluster_view(poll).vip_holder().cloned(),
@@ -88,6 +79,18 @@ impl ClusterEngine {
         status.fault_on_node_majority =
             status.root_cause().and_then(|root| self.find_fault_on_node_majority(root, open_findings));
         status
+    }
+
+    fn etcd_restore_plan(&self, poll: &PollContext) -> Option<etcd_restore_plan::EtcdRestorePlan> {
+        // A flapping quorum does not count as lost.
+        let may_need_restore = |(key, tracked): &(&FindingKey, &TrackedFinding)| {
+            [diagnosis::ETCD_QUORUM_LOST_FINDING, diagnosis::ETCD_DATA_LOST_FINDING].contains(&key.rule_name)
+                && tracked.debouncer().open_since().is_some()
+        };
+        self.tracked_findings.active_or_recent().find(may_need_restore)?;
+        let view = self.cluster_view(poll);
+        let evidence = &self.observation_state.component_evidence;
+        etcd_restore_plan::build_restore_plan(&view, &evidence.nodes_without_etcd_data(view.observations, poll.now))
     }
 
     fn active_run_status(&self) -> Option<status::RunStatus> {

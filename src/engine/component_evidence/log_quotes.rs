@@ -155,8 +155,8 @@ fn needs_troubleshooting_step(
     // The advice for an unclassified etcd error includes replacing the member, which only an exit justifies.
     let is_notable = is_fatal && is_on_failing_node || is_from_other_program && log.program != NodeProgram::Etcd;
     // The advice for these classes is to replace a member, so it must not name a peer that only reports them.
-    let could_blame_healthy_member =
-        !is_on_failing_node && matches!(message.class, ErrorClass::DamagedData | ErrorClass::EtcdMembership);
+    let could_blame_healthy_member = !is_on_failing_node
+        && matches!(message.class, ErrorClass::DamagedData | ErrorClass::EtcdMembership | ErrorClass::EtcdDataMissing);
     // If another component has failed, that explains a lost lease.
     let is_consequence = message.class == ErrorClass::LeaseLost && relevance != LogRelevance::RootCause;
     is_lasting && !could_blame_healthy_member && !is_consequence && (message.class != ErrorClass::Other || is_notable)

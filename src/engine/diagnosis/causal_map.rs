@@ -213,6 +213,19 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         rationale: "etcd still elects a leader and serves reads after it exceeds its space quota.",
     },
     LinkOverride {
+        causes: &[&etcd::data_lost::RULE],
+        effects: &[
+            &etcd::member_removed::RULE,
+            &etcd::member_down::RULE,
+            &etcd::member_unresponsive_since_start::RULE,
+            &etcd::member_partitioned::RULE,
+            &etcd::membership_views_conflict::RULE,
+            &etcd::split_brain::RULE,
+        ],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "A member that has started a new cluster rejects the others, which may have the only good data.",
+    },
+    LinkOverride {
         causes: &[&etcd::learner_stuck::RULE],
         effects: &[&etcd::member_down::RULE],
         replacement_link: Some(CausalLink::RegardlessOfOrder),

@@ -85,6 +85,8 @@ pub enum RuleTag {
 /// What users cannot do during an outage, with the most noticeable first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OutageImpact {
+    /// Objects are missing or outdated.
+    DataLost,
     /// No client accepts the API servers.
     ClientsRejectApiServers,
     /// Nothing responds at the VIP.

@@ -1,33 +1,43 @@
-//! Recommends which node's copy of the etcd data an operator should restore while quorum is lost. The engine never
-//! restores it.
+//! Recommends which node's copy of the etcd data an operator should restore after quorum or data was lost. The engine
+//! never restores it.
 //!
-//! If quorum returns by itself, no data is lost, whereas a restore may lose data. The plan therefore first states what
-//! would bring quorum back. Copies are ranked by raft index, as in etcd's own recovery. The plan recommends no copy if
-//! one that cannot be compared or read may be newer, or if a member sent an unusable response, because that member may
-//! have accepted more writes.
+//! If quorum returns by itself, no data is lost, whereas a restore may lose data. The plan therefore first states
+//! whether it can. `etcd_copies` ranks the copies. The plan recommends none if one that cannot be compared or read may
+//! be newer, or if a member sent an unusable response, because that member may have accepted more writes.
 //!
 //! This module sends no probes and changes nothing. The commands need addresses and are built in `api`.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-
-use crate::diagnosis::etcd::voter_state;
+use crate::diagnosis::etcd::{data_copies, data_lost, voter_state};
+use crate::etcd_copies::{CopyComparison, History};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
-use crate::state::etcd_membership::EtcdMemberReport;
 use crate::state::view::ClusterView;
 use crate::time::{HumanDuration, UnixMs};
 
 /// Which copy of etcd's data an operator should restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdRestorePlan {
+    pub outlook: QuorumOutlook,
     /// How many more voters must respond for quorum to return.
     pub voters_short_of_quorum: usize,
-    /// The nodes whose voters do not respond, without removed members.
+    /// The nodes whose voters do not respond, without removed members and those without data.
     pub unresponsive_nodes: Vec<NodeName>,
-    /// Every node's copy, highest raft index first.
+    /// Every node's copy, the best first.
     pub data_copies: Vec<EtcdDataCopy>,
     /// The node with the copy to restore, or why there is none.
     pub source_node: Result<NodeName, String>,
+}
+
+/// Whether the cluster's data can be served again without a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QuorumOutlook {
+    CanReturn,
+    /// Only these nodes have the data, and they are too few.
+    CannotReturn(Vec<NodeName>),
+    /// These nodes have the data and quorum. Another member serves other data.
+    HasQuorum(Vec<NodeName>),
+    /// Each of these nodes has the newest copy of one history.
+    Diverged(Vec<NodeName>),
+    NoMemberHasData,
 }
 
 /// A node's copy of etcd's data.
@@ -36,7 +46,31 @@ pub struct EtcdDataCopy {
     pub node: NodeName,
     /// The raft index that the member last reported, and when; `None` if it never reported one.
     pub last_raft_index: Option<(u64, UnixMs)>,
+    /// The revision that the member last reported.
+    pub revision: Option<u64>,
+    pub kind: EtcdCopyKind,
     pub retrieval_method: EtcdCopyRetrievalMethod,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EtcdCopyKind {
+    /// Nothing shows that this is not the cluster's data.
+    Candidate,
+    /// The data of a new, an empty or an earlier cluster.
+    OtherCluster,
+    /// The node's logs say that it has no data.
+    Missing,
+}
+
+impl EtcdCopyKind {
+    /// The name in JSON output.
+    pub fn name(self) -> &'static str {
+        match self {
+            EtcdCopyKind::Candidate => "candidate",
+            EtcdCopyKind::OtherCluster => "other-cluster",
+            EtcdCopyKind::Missing => "missing",
+        }
+    }
 }
 
 /// Where a copy of the etcd data can currently be read.
@@ -61,43 +95,70 @@ impl EtcdCopyRetrievalMethod {
     }
 }
 
-/// Builds the restore plan. Returns `None` if enough voters respond for a quorum: they only have to elect a leader, and
-/// no data is lost.
-pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePlan> {
-    let last_member_status = |node: &NodeName| view.observations.etcd_membership.last_member_status(node);
-    let is_voter = |node: &&NodeName| !last_member_status(node).is_some_and(|report| report.is_learner);
-    let voters: Vec<&NodeName> = view.etcd_nodes().filter(is_voter).collect();
-    let mut unresponsive_nodes: Vec<NodeName> = voters
-        .iter()
-        .filter(|node| {
-            view.node_probe_data::<EtcdStatus>(node).is_err()
-                && !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential()
-                && !voter_state::is_etcd_starting_on_live_node(view, node)
-        })
-        .map(|&node| node.clone())
-        .collect();
-    let voters_short_of_quorum = view.quorum_size().saturating_sub(voters.len() - unresponsive_nodes.len());
-    if voters_short_of_quorum == 0 {
+/// Builds the restore plan. Returns `None` if no data is lost and enough voters respond for a quorum: they only have to
+/// elect a leader.
+pub(crate) fn build_restore_plan(view: &ClusterView<'_>, nodes_without_data: &[&NodeName]) -> Option<EtcdRestorePlan> {
+    let comparison = data_copies::compare_last_known_copies(view, nodes_without_data);
+    let copy_on = |node: &NodeName| describe_copy(view, &comparison, node, nodes_without_data.contains(&node));
+    let mut data_copies = Vec::from_iter(data_copies::last_known_voters(view).into_iter().map(copy_on));
+    let ranked = Vec::from_iter(comparison.histories().flat_map(|history| &history.nodes));
+    let voters = data_copies.iter().filter(|copy| copy.kind == EtcdCopyKind::Candidate);
+    let voters = Vec::from_iter(voters.map(|copy| copy.node.clone()));
+    data_copies.sort_by_key(|copy| ranked.iter().position(|node| **node == copy.node).unwrap_or(usize::MAX));
+    let is_unresponsive = |node: &&NodeName| {
+        view.node_probe_data::<EtcdStatus>(node).is_err()
+            && !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential()
+            && !voter_state::is_etcd_starting_on_live_node(view, node)
+    };
+    let mut unresponsive_nodes = Vec::from_iter(voters.iter().filter(is_unresponsive).cloned());
+    let quorum_size = data_copies::original_voter_count(view) / 2 + 1;
+    let voters_short_of_quorum = quorum_size.saturating_sub(voters.len() - unresponsive_nodes.len());
+    let with_lost_data = data_lost::nodes_serving_lost_data(view);
+    if voters_short_of_quorum == 0 && with_lost_data.is_empty() {
         return None;
     }
-    // Starting a removed member does not restore quorum.
-    unresponsive_nodes.retain(|node| !view.observations.etcd_membership.was_removed(node));
-    let copy_on = |&node: &&NodeName| EtcdDataCopy {
-        node: node.clone(),
-        last_raft_index: last_member_status(node).map(|report| {
-            (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.reported_at)))
-        }),
-        retrieval_method: copy_source(view, node),
+    // Starting a removed member does not restore quorum. A new cluster has removed nobody.
+    unresponsive_nodes
+        .retain(|node| !with_lost_data.is_empty() || !view.observations.etcd_membership.was_removed(node));
+    let outlook = match comparison.candidates.as_slice() {
+        [best] if with_lost_data.iter().any(|node| best.contains(node)) => QuorumOutlook::NoMemberHasData,
+        [best] if best.has_quorum && !with_lost_data.is_empty() => QuorumOutlook::HasQuorum(best.nodes.clone()),
+        [] | [_] if comparison.can_quorum_return => QuorumOutlook::CanReturn,
+        [] => QuorumOutlook::NoMemberHasData,
+        [best] => QuorumOutlook::CannotReturn(best.nodes.clone()),
+        several => QuorumOutlook::Diverged(several.iter().map(|history| history.newest_node.clone()).collect()),
     };
-    let mut data_copies: Vec<EtcdDataCopy> = voters.iter().map(copy_on).collect();
-    data_copies.sort_by_key(|copy| (Reverse(copy.last_raft_index.map(|(index, _)| index)), copy.retrieval_method));
-    let source_node = match incomparable_reason(view, &voters, last_member_status) {
-        Some(reason) => Err(reason),
-        None => {
-            newest_readable_copy(view, &data_copies).and_then(|best| check_partitioned_members(view, &voters, best))
+    let source_node = match &outlook {
+        QuorumOutlook::HasQuorum(_) => Err("the members with the cluster's data have quorum".to_owned()),
+        QuorumOutlook::Diverged(_) => Err("you must first choose which data to keep".to_owned()),
+        QuorumOutlook::NoMemberHasData => Err("you need a snapshot".to_owned()),
+        QuorumOutlook::CanReturn | QuorumOutlook::CannotReturn(_) => {
+            let voters = Vec::from_iter(&voters);
+            incomparable_reason(view, &voters).map_or(Ok(()), Err).and_then(|()| {
+                let best = newest_readable_copy(view, comparison.candidates.first(), &data_copies)?;
+                check_partitioned_members(view, &voters, best)
+            })
         }
     };
-    Some(EtcdRestorePlan { voters_short_of_quorum, unresponsive_nodes, data_copies, source_node })
+    Some(EtcdRestorePlan { outlook, voters_short_of_quorum, unresponsive_nodes, data_copies, source_node })
+}
+
+fn describe_copy(view: &ClusterView<'_>, comparison: &CopyComparison, node: &NodeName, is_lost: bool) -> EtcdDataCopy {
+    let report = view.observations.etcd_membership.last_member_status(node).filter(|_| !is_lost);
+    let version = view.observations.etcd_data_history.last_version(node).filter(|_| !is_lost);
+    EtcdDataCopy {
+        node: node.clone(),
+        last_raft_index: report.map(|report| {
+            (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.reported_at)))
+        }),
+        revision: version.map(|version| version.revision),
+        kind: match comparison.is_superseded(node) {
+            _ if is_lost => EtcdCopyKind::Missing,
+            true => EtcdCopyKind::OtherCluster,
+            false => EtcdCopyKind::Candidate,
+        },
+        retrieval_method: copy_source(view, node),
+    }
 }
 
 fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopyRetrievalMethod {
@@ -115,11 +176,8 @@ fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopyRetrievalMeth
 }
 
 /// Returns the reason why the copies cannot be compared, if there is one.
-fn incomparable_reason(
-    view: &ClusterView<'_>,
-    voters: &[&NodeName],
-    last_member_status: impl Fn(&NodeName) -> Option<EtcdMemberReport>,
-) -> Option<String> {
+fn incomparable_reason(view: &ClusterView<'_>, voters: &[&NodeName]) -> Option<String> {
+    let last_member_status = |node: &NodeName| view.observations.etcd_membership.last_member_status(node);
     if let Some(corrupt) = voters.iter().find(|node| last_member_status(node).is_some_and(|report| report.is_corrupt)) {
         return Some(format!("etcd on {corrupt} reported data corruption. Compare the data of all members manually"));
     }
@@ -138,12 +196,6 @@ fn incomparable_reason(
     }
     if let Some(unresponsive) = voters.iter().find(|node| last_member_status(node).is_none()) {
         return Some(format!("etcd on {unresponsive} has never responded to defib and may have newer data"));
-    }
-    let cluster_ids: BTreeSet<u64> =
-        voters.iter().filter_map(|node| last_member_status(node)).map(|report| report.cluster_id).collect();
-    let cluster_ids: Vec<String> = cluster_ids.iter().filter(|id| **id != 0).map(|id| format!("{id:x}")).collect();
-    if cluster_ids.len() > 1 {
-        return Some(format!("the etcd members belong to different clusters ({})", cluster_ids.join(", ")));
     }
     None
 }
@@ -164,7 +216,12 @@ fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best:
 }
 
 /// Returns the node with the newest readable copy, or an error if an unreadable copy is newer.
-fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Result<NodeName, String> {
+fn newest_readable_copy(
+    view: &ClusterView<'_>,
+    history: Option<&History>,
+    copies: &[EtcdDataCopy],
+) -> Result<NodeName, String> {
+    let copies = Vec::from_iter(copies.iter().filter(|copy| history.is_some_and(|best| best.contains(&copy.node))));
     let index = |copy: &EtcdDataCopy| copy.last_raft_index.map(|(index, _)| index);
     let readable = copies.iter().find(|copy| copy.retrieval_method != EtcdCopyRetrievalMethod::Unavailable);
     let Some(best) = readable else {

@@ -47,6 +47,8 @@ pub enum OperatorCommandPayload {
     },
     /// Acknowledges the failures that disabled a playbook on a node, so that it may run again.
     AckPlaybookFailures { cluster: ClusterId, playbook: String, node: NodeName },
+    /// Accepts that etcd serves older or other data than before, after a deliberate restore or rebuild.
+    AcceptEtcdData { cluster: ClusterId },
     /// Shows what a recovery would do, or why it is blocked. Changes nothing and is not written to the journal.
     Preview(RecoveryRequest),
     /// Runs the recovery.
@@ -65,6 +67,7 @@ impl OperatorCommandPayload {
                 cluster.as_ref()
             }
             OperatorCommandPayload::AckPlaybookFailures { cluster, .. }
+            | OperatorCommandPayload::AcceptEtcdData { cluster }
             | OperatorCommandPayload::Approve { cluster, .. }
             | OperatorCommandPayload::ApproveWithFollowUps { cluster, .. } => Some(cluster),
             OperatorCommandPayload::Preview(request) | OperatorCommandPayload::Recover(request) => {

@@ -159,6 +159,8 @@ pub enum RecordedCommand {
     Resume,
     /// A playbook that has used up its runs on a node may run there again.
     Ack { playbook: String, node: NodeName },
+    /// The data that etcd serves is right, although it is older or of another cluster.
+    AcceptEtcdData,
     /// An operator started a run.
     Recover {
         run_id: String,

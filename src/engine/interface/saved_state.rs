@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::FindingKey;
 use crate::interface::record::FindingsLeftOpenByPlaybook;
-use crate::observation::ClusterId;
+use crate::observation::{ClusterId, EtcdDataVersion};
 use crate::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedJournalRow};
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
@@ -36,6 +36,8 @@ pub struct SavedState {
     pub findings_unresolved_by_runs: BTreeMap<ClusterId, Vec<FindingsLeftOpenByPlaybook>>,
     /// Unacknowledged regressions after a step, by cluster.
     pub unacknowledged_regressions: BTreeMap<ClusterId, PostRepairRegression>,
+    /// The identity and the highest etcd revision, by cluster.
+    pub etcd_data_versions: BTreeMap<ClusterId, EtcdDataVersion>,
 }
 
 /// An incident that an earlier process left open.

@@ -110,6 +110,8 @@ pub enum ErrorClass {
     InvalidSetting,
     IncompatibleVersion,
     EtcdMembership,
+    /// The member has no data, and cannot join a cluster.
+    EtcdDataMissing,
     DamagedData,
     BrokenBinary,
     Authorization,

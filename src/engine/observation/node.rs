@@ -10,6 +10,8 @@ pub struct NodeServices {
     /// The Talos version, such as `v1.13.2`, or the kernel release on other systems.
     pub os_version: String,
     pub services: Vec<NodeService>,
+    /// etcd's static pod manifest has `--force-new-cluster`.
+    pub forces_new_etcd_cluster: bool,
 }
 
 impl NodeServices {

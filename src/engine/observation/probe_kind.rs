@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::{
     ApiserverStatus, CertificateFile, ClusterApiState, ClusterId, ComponentReport, ControlPlaneObjects, CredentialInfo,
-    DefibSubsystemHealth, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog,
+    DefibSubsystemHealth, EtcdDataVersion, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog,
     LeaderElectionLeases, LifecycleStage, MachineIdentity, MachineMetrics, NewWorkloads, NodeLeases, NodeName,
     NodeServices, PodContainer, ProbeAccessRoute, ProbeTarget, ReceivedLogsSummary, ServerCertificate, SnapshotStatus,
     TargetInCluster, VipStatus, VirtualMachine, WorkerPool,
@@ -174,14 +174,16 @@ probes! {
         subject_text: "local etcd reads",
         name: "etcd.read-serializable", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
         config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
-        interval: ms(2_000), timeout: ms(1_500), empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO },
+        interval: ms(2_000), timeout: ms(1_500),
+        empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO, version: None },
     }
     /// A quorum read through this member (etcd linearizable `Range`). The timeout is shorter than etcd's own 7 s.
     EtcdReadLinearizable {
         subject_text: "etcd health",
         name: "etcd.read-linearizable", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
         config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
-        interval: ms(2_000), timeout: ms(2_500), empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO },
+        interval: ms(2_000), timeout: ms(2_500),
+        empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO, version: None },
     }
     /// The etcd member list as reported by this member (`MemberList`).
     EtcdMembers {
@@ -367,6 +369,8 @@ pub enum ProbeData {
     EtcdRead {
         /// How long it took.
         latency: Duration,
+        /// `None` through Talos, and in older recordings.
+        version: Option<EtcdDataVersion>,
     },
     /// The members of etcd, as one member lists them.
     EtcdMembers(EtcdMembers),

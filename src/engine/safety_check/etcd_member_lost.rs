@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::diagnosis::etcd::data_lost;
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ClusterView;
@@ -43,6 +44,9 @@ pub(super) fn confirm_etcd_member_lost(
     view: &ClusterView<'_>,
     target_node: &NodeName,
 ) -> Result<ReasonMessage, ReasonMessage> {
+    if !data_lost::nodes_serving_lost_data(view).is_empty() {
+        return Err(reason!("etcd has lost data, and this node may have the only good copy"));
+    }
     let peers: Vec<&NodeName> = view.nodes().iter().filter(|node| *node != target_node).collect();
     let mut reports: Vec<(&EtcdStatus, &EtcdMembers)> = Vec::new();
     for peer in &peers {

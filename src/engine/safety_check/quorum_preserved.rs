@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 
 use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::action::ActionRiskLevel;
-use crate::diagnosis::etcd::{no_failure_tolerance, quorum_lost, voter_state};
+use crate::action::{Action, ActionRiskLevel, RestartableService};
+use crate::diagnosis::etcd::{force_new_cluster, no_failure_tolerance, quorum_lost, voter_state};
 use crate::observation::{CertificateFile, EtcdMembers, NodeServices, ProbeKind, RequiredProbes, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 
@@ -73,6 +73,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("this repair only gives the VM more CPU time and does not stop etcd"));
     }
     check_single_cluster(ctx)?;
+    check_no_forced_new_cluster(ctx)?;
     if renews_expired_certificate_file(ctx, CertificateFile::is_needed_by_apiserver_or_etcd)
         && !ctx.playbook_disruption().stops_etcd
     {
@@ -115,6 +116,24 @@ fn check_single_cluster(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
                 clusters = clusters.len()
             ),
             UnblockCondition::OperatorIntervention,
+        );
+    }
+    Ok(())
+}
+
+/// Checks that the repair cannot start an etcd that would remove all other members.
+fn check_no_forced_new_cluster(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let starts_static_pods = match ctx.playbook.mutating_step() {
+        Some(Action::RestartService { service, .. } | Action::StartService { service, .. }) => {
+            !matches!(service, RestartableService::Haproxy | RestartableService::Keepalived)
+        }
+        Some(Action::OperateVm { .. }) => true,
+        _ => ctx.playbook_disruption().stops_etcd,
+    };
+    if starts_static_pods && force_new_cluster::has_flag(&ctx.view, ctx.target_node) {
+        return CHECK.fail_with_blocker(
+            reason!("etcd on {node} would start with --force-new-cluster", node = ctx.target_node),
+            UnblockCondition::WhenFindingResolves(force_new_cluster::RULE.name),
         );
     }
     Ok(())

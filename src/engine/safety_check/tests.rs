@@ -329,7 +329,7 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
         let mut store = ObservationStore::default();
         let timeout = || ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect));
         unreachable.iter().for_each(|node| store.observe(observation(node, ProbeKind::Apiserver, timeout())));
-        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2), version: None });
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { timeout() }));
         let fleet = CrossClusterContext { has_response_outside_cluster: true, ..CrossClusterContext::default() };
         with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
@@ -395,7 +395,7 @@ fn cluster_wide_and_client_side_failures_do_not_confirm_a_fault() {
         let services = NodeServices { services: vec![service], ..NodeServices::default() };
         store.observe(cp2_response(ProbeKind::NodeServices, ProbeData::NodeServices(services)));
         store.observe(cp2_observation(kind, 0, ProbeOutcome::Failed(failure)));
-        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2), version: None });
         let timeout = ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response));
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if another_serves { read } else { timeout }));
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
@@ -448,7 +448,7 @@ fn member_observations(node: &str, applied_index: u64) -> [Observation; 2] {
         raft_applied_index: applied_index,
         ..EtcdStatus::default()
     };
-    let read = ProbeData::EtcdRead { latency: Duration::from_millis(2) };
+    let read = ProbeData::EtcdRead { latency: Duration::from_millis(2), version: None };
     let data = [(ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status)), (ProbeKind::EtcdReadLinearizable, read)];
     data.map(|(kind, data)| observation(node, kind, ProbeOutcome::Succeeded(data)))
 }
@@ -731,7 +731,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
         store.observe(cp2_response(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))));
         let host = HypervisorHost { cpu_percent: Some(30.0), ..HypervisorHost::default() };
         store.observe(cp2_response(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host))));
-        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let read = ProbeOutcome::Succeeded(ProbeData::EtcdRead { latency: Duration::from_millis(2), version: None });
         store.observe(observation("cp1", ProbeKind::EtcdReadLinearizable, read));
         for (ago_s, peer_sent_failures) in [10, 0].into_iter().zip(send_failures.unwrap_or_default()) {
             let metrics = EtcdMetrics { peer_sent_failures, ..EtcdMetrics::default() };

@@ -22,6 +22,7 @@ use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
 use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
+use crate::state::etcd_data_history::EtcdDataHistory;
 use crate::state::etcd_member_liveness::MemberLivenessTracker;
 use crate::state::etcd_membership::EtcdMembership;
 use crate::state::node_map::NodeMap;
@@ -59,6 +60,9 @@ pub struct ObservationStore {
     pub(crate) memory_histories: memory_history::MemoryHistories,
     /// Evidence that etcd members are alive.
     pub(crate) etcd_member_liveness: MemberLivenessTracker,
+    pub(crate) etcd_data_history: EtcdDataHistory,
+    /// The nodes whose etcd manifest had `--force-new-cluster` when they last responded.
+    pub(crate) nodes_forcing_new_etcd_cluster: BTreeSet<NodeName>,
     pub(crate) apiserver_failures: ApiserverFailures,
     /// When each machine was last seen shutting down on purpose: according to its stage, or because an operator stopped
     /// its VM.
@@ -142,6 +146,7 @@ impl ObservationStore {
             &self.vm_ids,
         );
         self.etcd_member_liveness.record(&observation);
+        self.etcd_data_history.record(&observation);
         self.apiserver_failures.record(&observation);
         self.host_history.observe(&observation);
         self.memory_histories.observe(&observation);
@@ -210,6 +215,7 @@ impl ObservationStore {
             ProbeKind::KernelLog => self.last_readable_kernel_logs.clear(),
             ProbeKind::KubeletLog => self.pod_start_failures = PodStartFailures::default(),
             ProbeKind::LifecycleStage => self.last_lifecycle_stages.clear(),
+            ProbeKind::NodeServices => self.nodes_forcing_new_etcd_cluster.clear(),
             ProbeKind::NodeContainers => self.apiserver_pods.clear(),
             _ => {}
         }
@@ -237,11 +243,16 @@ impl ObservationStore {
                     self.intentional_shutdowns.insert(node.clone(), at);
                 }
             }
-            // Talos stops etcd first when it takes the machine down.
-            ProbeData::NodeServices(services)
-                if services.etcd().is_some_and(|etcd| etcd.state == ServiceState::Stopping) =>
-            {
-                self.intentional_shutdowns.insert(node.clone(), at);
+            ProbeData::NodeServices(services) => {
+                // Talos stops etcd first when it takes the machine down.
+                if services.etcd().is_some_and(|etcd| etcd.state == ServiceState::Stopping) {
+                    self.intentional_shutdowns.insert(node.clone(), at);
+                }
+                if services.forces_new_etcd_cluster {
+                    self.nodes_forcing_new_etcd_cluster.insert(node.clone());
+                } else {
+                    self.nodes_forcing_new_etcd_cluster.remove(node);
+                }
             }
             ProbeData::HypervisorVm(vm) => {
                 if self.vm_ids.get(node) != Some(&vm.id) {

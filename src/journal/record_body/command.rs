@@ -64,6 +64,8 @@ pub enum OperatorCommandKind {
     Resume,
     /// An operator acknowledged what a playbook left unresolved on a node.
     Ack,
+    /// An operator accepted that etcd serves older or other data.
+    AcceptEtcdData,
     /// A run was started.
     Recover,
     /// A value that this version does not recognize.

@@ -157,7 +157,8 @@ macro_rules! fields {
 /// `or` is the default for a key that older versions did not write.
 macro_rules! variants {
     ($($type:ident $(or $absent:ident)? {$(
-        $variant:ident $(($($item:ident: $item_key:literal),*))? $({$($field:ident: $key:literal),*})?: $tag:literal
+        $variant:ident $(($($item:ident: $item_key:literal),*))?
+        $({$($field:ident: $key:literal $(or $field_default:expr)?),*})?: $tag:literal
     ),* $(,)?})*) => {$(
         impl RecordingCodec for $type {
             fn encode(&self) -> Value {
@@ -183,7 +184,7 @@ macro_rules! variants {
                 match name {
                     $($tag => Ok($type::$variant
                         $(($(decode_field(body, $item_key)?),*))?
-                        $({$($field: decode_field(body, $key)?),*})?),)*
+                        $({$($field: $crate::recording::codec::fields!(@decode body $key $($field_default)?)),*})?),)*
                     other => Err(DecodeError::new(format!("unknown variant {other:?} of {}", stringify!($type)))),
                 }
             }

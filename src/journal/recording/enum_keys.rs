@@ -9,9 +9,9 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{
-    DefibLocation, ErrorClass, ExitCause, KernelLogFaultKind, LogLevel, MachineReplacement, NodeAccessLevel,
-    NodeProgram, OomScope, PodStartFailureKind, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
-    ProbeTarget, TimeoutStage, TlsFault, TlsServer, UnknownStateCause, VmPermissions, VmState,
+    ClusterUid, DefibLocation, ErrorClass, ExitCause, KernelLogFaultKind, LogLevel, MachineReplacement,
+    NodeAccessLevel, NodeProgram, OomScope, PodStartFailureKind, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind,
+    ProbeOutcome, ProbeTarget, TimeoutStage, TlsFault, TlsServer, UnknownStateCause, VmPermissions, VmState,
 };
 use defib_engine::platform::Platform;
 use defib_engine::safety::pause::PauseKind;
@@ -105,13 +105,14 @@ variants! {
         HandshakeAlert(code: "code"): "Alert",
         Other: "Other",
     }
+    ClusterUid { Unknown: "Unknown", Missing: "Missing", Known(uid: "uid"): "Known" }
     ProbeData {
         NodeServices(data: "facts"): "TalosServices",
         NodeContainers(data: "facts"): "TalosContainers",
         KubeletLog(data: "facts"): "TalosKubeletLog",
         KernelLog(data: "facts"): "TalosDmesg",
         EtcdStatus(data: "facts"): "EtcdStatus",
-        EtcdRead { latency: "took" }: "EtcdRead",
+        EtcdRead { latency: "took", version: "version" or None }: "EtcdRead",
         EtcdMembers(data: "facts"): "EtcdMembers",
         EtcdMetrics(data: "facts"): "EtcdMetrics",
         MachineMetrics(data: "facts"): "TalosMachine",
@@ -214,6 +215,7 @@ variants! {
         InvalidSetting: "InvalidSetting",
         IncompatibleVersion: "IncompatibleVersion",
         EtcdMembership: "EtcdMembership",
+        EtcdDataMissing: "EtcdDataMissing",
         DamagedData: "DamagedData",
         BrokenBinary: "BrokenBinary",
         Authorization: "Authorization",
@@ -286,6 +288,7 @@ variants! {
     OperatorCommandPayload {
         Pause { cluster: "cluster", reason: "reason", duration: "for_" }: "Pause",
         Resume { cluster: "cluster" }: "Resume",
+        AcceptEtcdData { cluster: "cluster" }: "AcceptEtcdData",
         AckPlaybookFailures { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
         Preview(request: "recover"): "Preview",
         Recover(request: "recover"): "Recover",

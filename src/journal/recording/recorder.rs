@@ -386,6 +386,7 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
             .collect(),
         last_incident_number: only_cluster(&saved.last_incident_number, id),
         last_run_number: only_cluster(&saved.last_run_number, id),
+        etcd_data_versions: only_cluster(&saved.etcd_data_versions, id),
         api_routes: only_cluster(&saved.api_routes, id),
         per_cluster_pauses: only_cluster(&saved.per_cluster_pauses, id),
         global_pauses: only_cluster(&saved.global_pauses, id),

@@ -12,12 +12,12 @@ use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology};
 use defib_engine::observation::{
     ApiserverStatus, CertificateFile, ClusterApiState, ComponentReport, ConfigSummary, ContainerExit,
     ControlPlaneObjects, CpuTimes, CrashLoopBackOff, CredentialInfo, DefibSubsystemHealth, DiskError, DiskStats,
-    EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask,
-    HypervisorHost, KernelLog, KernelLogFault, KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage, LogSummary,
-    MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeLeases, NodeService, NodeServices,
-    Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind, ReceivedLogsSummary,
-    ServerCertificate, SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipStatus, VirtualMachine,
-    VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
+    EtcdDataVersion, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample,
+    HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage,
+    LogSummary, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeLeases, NodeService,
+    NodeServices, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind,
+    ReceivedLogsSummary, ServerCertificate, SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipStatus,
+    VirtualMachine, VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -52,7 +52,7 @@ fields! {
         finished_at: "at",
         outcome: "seen",
     }
-    NodeServices { os_version: "version", services: "services" }
+    NodeServices { os_version: "version", services: "services", forces_new_etcd_cluster: "force_new_cluster" or false }
     NodeService {
         id: "id",
         state_name: "state",
@@ -96,6 +96,7 @@ fields! {
         first_log_line_age: "first_said_ago",
         last_log_line_age: "last_said_ago",
     }
+    EtcdDataVersion { cluster_uid: "uid", revision: "revision" }
     EtcdStatus {
         cluster_id: "cluster_id",
         member_id: "member_id",
@@ -416,6 +417,7 @@ fields! {
         open_incidents: "incidents",
         findings_unresolved_by_runs: "left",
         unacknowledged_regressions: "harm",
+        etcd_data_versions: "etcd_data" or Default::default(),
     }
     OpenIncident { id: "id", root_cause: "root", findings: "findings" }
     FindingsLeftOpenByPlaybook { playbook: "playbook", node: "node", findings: "findings" }

@@ -46,6 +46,11 @@ pub fn apply_renames_to_saved_state(saved: &mut SavedState, renames: &RenamesRec
         saved.per_cluster_pauses.retain(|cluster, _| !replaced_clusters.contains(cluster));
         saved.unacknowledged_regressions.retain(|cluster, _| !replaced_clusters.contains(cluster));
         saved.findings_unresolved_by_runs.retain(|cluster, _| !replaced_clusters.contains(cluster));
+        saved.etcd_data_versions.retain(|cluster, _| !replaced_clusters.contains(cluster));
+        for successor in renames.successors.iter().filter(|successor| successor.is_confirmed_rename) {
+            let version = before.etcd_data_versions.get(&successor.old_cluster);
+            saved.etcd_data_versions.extend(version.map(|version| (successor.new_cluster.clone(), *version)));
+        }
         // A cluster's own runs keep their ids, and its own regression stays the one that is shown.
         let (same_name, renamed_successors): (Vec<&ClusterRenameMapping>, Vec<&ClusterRenameMapping>) =
             renames.successors.iter().partition(|successor| successor.old_cluster == successor.new_cluster);

@@ -24,6 +24,7 @@ fn arb_command_kind() -> impl Strategy<Value = OperatorCommandKind> {
         Just(OperatorCommandKind::Pause),
         Just(OperatorCommandKind::Resume),
         Just(OperatorCommandKind::Ack),
+        Just(OperatorCommandKind::AcceptEtcdData),
         Just(OperatorCommandKind::Recover)
     ];
     prop_oneof![4 => known, 1 => "un-[a-z]{0,4}".prop_map(OperatorCommandKind::Other)]

@@ -95,9 +95,17 @@ pub fn summarize_log(program: NodeProgram, log: &str, clock: NodeClock) -> Optio
     });
     messages.truncate(MAX_MESSAGES);
     messages.sort_by_key(|(position, _)| *position);
-    let finish =
-        |(_, message): (_, LogMessage)| LogMessage { text: mask_secrets_and_shorten(&message.text), ..message };
+    let finish = |(_, message): (_, LogMessage)| LogMessage {
+        text: mask_secrets_and_shorten(without_bootstrap_advice(&message.text)),
+        ..message
+    };
     Some(LogSummary { program, last_line_age, messages: messages.into_iter().map(finish).collect() })
+}
+
+/// A Talos node without etcd data asks to be bootstrapped. On an existing cluster, that starts a second, empty one.
+fn without_bootstrap_advice(text: &str) -> &str {
+    let Some((before, _)) = text.split_once("talosctl bootstrap") else { return text };
+    before.split(',').next().unwrap_or_default()
 }
 
 /// Returns the age of each line, and its level and text if it may report a problem.

@@ -36,6 +36,9 @@ pub struct OperatorCommandRequest {
     pub playbook: Option<String>,
     /// The node (ack, recover).
     pub node: Option<String>,
+    /// Accept that etcd serves older or other data, instead of acknowledging a playbook (ack).
+    #[serde(rename = "etcd_data", skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_etcd_data: bool,
     /// The fingerprint of the plan that the operator saw (recover).
     #[serde(rename = "plan")]
     pub plan_fingerprint: Option<String>,

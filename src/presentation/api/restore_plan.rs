@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
 use defib_engine::incident::etcd_restore_plan;
-use defib_engine::incident::etcd_restore_plan::EtcdCopyRetrievalMethod;
+use defib_engine::incident::etcd_restore_plan::{EtcdCopyKind, EtcdCopyRetrievalMethod, QuorumOutlook};
 use defib_engine::platform::Platform;
 use defib_engine::reason::join_with_and;
 use schemars::JsonSchema;
@@ -19,7 +19,10 @@ pub struct RestorePlanJson {
     /// What to do before restoring anything, in a sentence.
     #[serde(rename = "first")]
     pub step_before_restore: String,
-    /// Each voting member's copy of the data, highest raft index first.
+    /// Quorum cannot return with the cluster's data, so only a repair helps.
+    #[serde(default)]
+    pub needs_repair: bool,
+    /// Each voting member's copy of the data, the best first.
     pub copies: Vec<EtcdDataCopyJson>,
     /// The node to restore from, or null if `refused` gives a reason.
     #[serde(rename = "from")]
@@ -27,7 +30,7 @@ pub struct RestorePlanJson {
     /// Why no copy should be restored.
     #[serde(rename = "refused")]
     pub refusal: Option<String>,
-    /// The commands, in order; empty if no copy should be restored.
+    /// The commands, in order. If no copy should be restored, only the backups of diverged data.
     pub commands: Vec<RestoreCommand>,
 }
 
@@ -43,6 +46,12 @@ pub struct EtcdDataCopyJson {
     /// When it reported the index; Unix milliseconds.
     #[serde(rename = "heard_ms")]
     pub index_reported_at_ms: Option<i64>,
+    /// The last revision that the member reported, or null if it is unknown.
+    #[serde(default)]
+    pub revision: Option<u64>,
+    /// Whose data it is: `candidate` (it may be this cluster's), `other-cluster`, or `missing`.
+    #[serde(default)]
+    pub content: String,
     /// Where the copy is available: `member` (etcd responds), `machine` (the file can be copied), or `nowhere`.
     pub source: String,
 }
@@ -68,12 +77,15 @@ pub(crate) fn build_restore_plan(
         node: copy.node.clone(),
         last_raft_index: copy.last_raft_index.map(|(index, _)| index),
         index_reported_at_ms: copy.last_raft_index.map(|(_, at)| at.0),
+        revision: copy.revision,
+        content: copy.kind.name().to_owned(),
         source: copy.retrieval_method.name().to_owned(),
     };
     let source_copy =
         plan.source_node.as_ref().ok().and_then(|node| plan.data_copies.iter().find(|copy| copy.node == *node));
     RestorePlanJson {
         step_before_restore: describe_first_step(plan),
+        needs_repair: plan.outlook != QuorumOutlook::CanReturn,
         copies: plan.data_copies.iter().map(to_json).collect(),
         source_node: source_copy.map(|source_copy| source_copy.node.clone()),
         refusal: plan.source_node.as_ref().err().cloned(),
@@ -82,13 +94,32 @@ pub(crate) fn build_restore_plan(
                 talos_commands(source_copy, &plan.data_copies, addresses)
             }
             Some(source_copy) => non_talos_commands(source_copy, environment),
-            None => Vec::new(),
+            None => backups_of_each_side(plan, addresses, environment),
         },
     }
 }
 
 fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
+    match &plan.outlook {
+        QuorumOutlook::CanReturn => describe_way_back_to_quorum(plan),
+        QuorumOutlook::CannotReturn(nodes) => {
+            format!("Quorum cannot return, because the cluster's data is only on {}.", join_with_and(nodes))
+        }
+        QuorumOutlook::HasQuorum(nodes) => {
+            format!("The cluster's data is on {}, with quorum. Replace the other members.", join_with_and(nodes))
+        }
+        QuorumOutlook::Diverged(nodes) => format!(
+            "The data on {} has diverged, and a higher revision does not show which is right. Back up each side, and \
+             then choose one.",
+            join_with_and(nodes)
+        ),
+        QuorumOutlook::NoMemberHasData => "No known member has the missing data, so restore a snapshot.".to_owned(),
+    }
+}
+
+fn describe_way_back_to_quorum(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
     let nodes = match (plan.voters_short_of_quorum, plan.unresponsive_nodes.len()) {
+        (0, _) => return "Enough members with the cluster's data are running; check their network.".to_owned(),
         (missing, unresponsive) if missing > unresponsive => "the voting members that are not in defib.yaml".to_owned(),
         (missing, unresponsive) if missing == unresponsive => join_with_and(&plan.unresponsive_nodes),
         (1, 2) => format!("either {}", plan.unresponsive_nodes.join(" or ")),
@@ -106,37 +137,25 @@ fn talos_commands(
     let source_address = address(&source_copy.node);
     let all_addresses: Vec<String> = copies.iter().map(|copy| address(&copy.node)).collect();
     let new_command = |purpose: String, command: String| RestoreCommand { purpose, command };
-    let backup_command = |copy: &etcd_restore_plan::EtcdDataCopy| {
-        let node = &copy.node;
-        let backup_file = etcd_backup_file(node);
-        let address = address(&copy.node);
-        let command = match copy.retrieval_method {
-            EtcdCopyRetrievalMethod::Unavailable => return None,
-            EtcdCopyRetrievalMethod::MemberSnapshot => {
-                format!("talosctl -n {address} -e {address} etcd snapshot {backup_file}")
-            }
-            EtcdCopyRetrievalMethod::DatabaseFile => {
-                format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > {backup_file}")
-            }
-        };
-        let purpose = format!("Back up the etcd data on {node} (read-only) and verify that the file exists");
-        Some(new_command(purpose, command))
-    };
     // A database that was copied as a file has no hash to check.
     let hash_check_flag = if source_copy.retrieval_method == EtcdCopyRetrievalMethod::MemberSnapshot {
         ""
     } else {
         " --recover-skip-hash-check"
     };
-    let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
+    // A node without data already waits to join, and a reset would erase its local volumes.
+    let with_data = || copies.iter().filter(|copy| copy.kind != EtcdCopyKind::Missing);
+    let mut commands: Vec<RestoreCommand> = with_data().filter_map(|copy| talos_backup(copy, addresses)).collect();
     let node_list = all_addresses.join(",");
     commands.push(new_command(
         "On Talos 1.14 and later, if this command lists an ETCD partition, use ETCD,EPHEMERAL below".to_owned(),
         format!("talosctl -n {node_list} get volumestatus"),
     ));
-    for copy in copies {
+    // The source's data goes last.
+    for copy in with_data().filter(|copy| *copy != source_copy).chain([source_copy]) {
         let address = address(&copy.node);
-        let purpose = format!("ERASES the data on {}. Do this only if quorum cannot be regained", copy.node);
+        let purpose =
+            format!("ERASES the data on {}. Do this only with the backup, and if quorum cannot return", copy.node);
         let command = format!(
             "talosctl -n {address} -e {address} reset --graceful=false --reboot --system-labels-to-wipe=EPHEMERAL"
         );
@@ -152,6 +171,41 @@ fn talos_commands(
     );
     commands.push(new_command("Restore on this node only; the other nodes rejoin automatically".to_owned(), recover));
     commands
+}
+
+fn talos_backup(copy: &etcd_restore_plan::EtcdDataCopy, addresses: &BTreeMap<&str, &str>) -> Option<RestoreCommand> {
+    let node = copy.node.as_str();
+    let backup_file = etcd_backup_file(node);
+    let address = addresses.get(node).unwrap_or(&node);
+    let command = match copy.retrieval_method {
+        EtcdCopyRetrievalMethod::Unavailable => return None,
+        EtcdCopyRetrievalMethod::MemberSnapshot => {
+            format!("talosctl -n {address} -e {address} etcd snapshot {backup_file}")
+        }
+        EtcdCopyRetrievalMethod::DatabaseFile => {
+            format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > {backup_file}")
+        }
+    };
+    let purpose = format!("Back up the etcd data on {node} (read-only) and verify that the file exists");
+    Some(RestoreCommand { purpose, command })
+}
+
+/// Returns a backup of each diverged history that defib can read, and nothing that changes a node.
+fn backups_of_each_side(
+    plan: &etcd_restore_plan::EtcdRestorePlan,
+    addresses: &BTreeMap<&str, &str>,
+    environment: ClusterEnvironment,
+) -> Vec<RestoreCommand> {
+    let QuorumOutlook::Diverged(nodes) = &plan.outlook else { return Vec::new() };
+    let backup = |copy: &etcd_restore_plan::EtcdDataCopy| match copy.retrieval_method {
+        _ if environment.etcd_platform() == Platform::Talos => talos_backup(copy, addresses),
+        EtcdCopyRetrievalMethod::MemberSnapshot => Some(RestoreCommand {
+            purpose: format!("Back up the etcd data on {} (read-only)", copy.node),
+            command: format!("defib snapshot --node {} {}", copy.node, etcd_backup_file(&copy.node)),
+        }),
+        EtcdCopyRetrievalMethod::DatabaseFile | EtcdCopyRetrievalMethod::Unavailable => None,
+    };
+    plan.data_copies.iter().filter(|copy| nodes.contains(&copy.node)).filter_map(backup).collect()
 }
 
 /// Returns the file to which the plan's commands save a node's etcd data.
@@ -231,12 +285,18 @@ impl RestorePlanJson {
                 }
                 _ => "raft index unknown".to_owned(),
             };
-            lines.push(format!("    {}: {last_report}; {availability}", copy.node));
+            let revision = copy.revision.map_or_else(|| "unknown".to_owned(), |revision| revision.to_string());
+            let content = match copy.content.as_str() {
+                name if name == EtcdCopyKind::Missing.name() => "no data".to_owned(),
+                name if name == EtcdCopyKind::OtherCluster.name() => format!("another cluster at revision {revision}"),
+                _ => format!("revision {revision}, {last_report}"),
+            };
+            lines.push(format!("    {}: {content}; {availability}", copy.node));
         }
         match (&self.source_node, &self.refusal) {
             (Some(source_node), _) => lines.push(format!(
-                "If that is not possible, restore from {source_node}, which has the newest readable data. Later \
-                 writes will be lost:"
+                "{} from {source_node}, which has the newest readable data. Later writes will be lost:",
+                if self.needs_repair { "Restore" } else { "If that is not possible, restore" }
             )),
             (None, Some(reason)) => lines.push(format!("Do not restore etcd yet, because {reason}.")),
             (None, None) => {}
@@ -261,9 +321,12 @@ mod tests {
         let copy = |node: &str, index, retrieval_method| etcd_restore_plan::EtcdDataCopy {
             node: node.to_owned(),
             last_raft_index: Some((index, UnixMs(1_000))),
+            revision: Some(index - 100),
+            kind: EtcdCopyKind::Candidate,
             retrieval_method,
         };
         etcd_restore_plan::EtcdRestorePlan {
+            outlook: QuorumOutlook::CanReturn,
             voters_short_of_quorum: 1,
             unresponsive_nodes: vec!["cp2".to_owned(), "cp3".to_owned()],
             data_copies: vec![
@@ -291,9 +354,9 @@ mod tests {
             "talosctl -n 192.0.2.11 -e 192.0.2.11 etcd snapshot ./etcd-cp1.db".to_owned(),
             "talosctl -n 192.0.2.12 -e 192.0.2.12 read /var/lib/etcd/member/snap/db > ./etcd-cp2.db".to_owned(),
             "talosctl -n 192.0.2.11,192.0.2.12,192.0.2.13 get volumestatus".to_owned(),
-            erase(11),
             erase(12),
             erase(13),
+            erase(11),
             "talosctl -n 192.0.2.11,192.0.2.12,192.0.2.13 service etcd".to_owned(),
             "talosctl -n 192.0.2.11 -e 192.0.2.11 bootstrap --recover-from=./etcd-cp1.db".to_owned(),
         ];
@@ -359,6 +422,6 @@ mod tests {
         assert_eq!((refused.commands.len(), refused.source_node.as_deref()), (0, None));
         let text = refused.render_lines(|_| "03:12".to_owned()).join("\n");
         assert!(text.contains("Do not restore etcd yet, because the copy of cp2 may be newer."), "{text}");
-        assert!(text.contains("cp1: raft index 1200 at 03:12; etcd responds"), "{text}");
+        assert!(text.contains("cp1: revision 1100, raft index 1200 at 03:12; etcd responds"), "{text}");
     }
 }

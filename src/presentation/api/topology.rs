@@ -17,6 +17,7 @@ pub struct ClusterTopologyJson {
     /// `etcd`, `sql` or `unmonitored`.
     pub datastore: String,
     /// Whether etcd on kubeadm is a systemd service instead of a static pod.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub etcd_service: bool,
     /// The servers that defib monitors on each node: `apiserver`, `etcd` or both.
     pub roles: BTreeMap<String, Vec<String>>,

@@ -277,6 +277,7 @@ fn describe_command(command: &OperatorCommandRecordBody) -> String {
         }
         OperatorCommandKind::Resume => format!("{operator} resumed defib"),
         OperatorCommandKind::Ack => format!("{operator} acknowledged {target}"),
+        OperatorCommandKind::AcceptEtcdData => format!("{operator} accepted the older or other data in etcd"),
         OperatorCommandKind::Recover => {
             let overrides =
                 match (command.skip_trigger_wait.unwrap_or(false), command.ignore_rate_limits.unwrap_or(false)) {

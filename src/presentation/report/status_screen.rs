@@ -26,7 +26,7 @@ use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
 use super::blocked_playbooks;
-use super::terminal_page::{TerminalPage, TitledList};
+use super::terminal_page::{TerminalPage, TitledList, wrap_words};
 use crate::api::{
     CLUSTER_SCOPE, CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson,
     PlaybookDecisionJson, RestorePlanJson, SIMULATION_NOTICE, UnevaluatedFindingJson, UnknownReasonJson, group_by_key,
@@ -36,6 +36,8 @@ use crate::report::journal_record_line;
 const MAX_CHECK_SCREEN_LINES: usize = 30;
 /// The column at which the text after a label begins.
 const TEXT_COLUMN: usize = 10;
+/// 80 columns, less the indent and the `#`.
+const RESTORE_COMMENT_COLUMNS: usize = 74;
 /// Number of steps that a full screen always keeps. `explain` shows all of them.
 const MIN_NEXT_STEPS_SHOWN: usize = 2;
 
@@ -397,6 +399,7 @@ pub fn render_status_screen(
     push_notices(notices, invocation, &mut page);
     if let Some(plan) = &state.etcd_restore_plan {
         let hint = match plan.source_node {
+            _ if plan.needs_repair => "Run `defib explain` for each member's revision and the next steps.",
             Some(_) => "If that is not possible, run `defib explain` for the restore procedure.",
             None => "If that is not possible, run `defib explain` before you restore etcd.",
         };
@@ -475,7 +478,10 @@ fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
         .iter()
         .for_each(|text| page.push_with_hanging_indent(text, 8));
     for step in &plan.commands {
-        page.push_with_hanging_indent(&format!("    # {}", step.purpose), 6);
+        // Every line is a comment, in case the operator pastes the whole block.
+        for line in wrap_words(&step.purpose, 0, RESTORE_COMMENT_COLUMNS) {
+            page.push_unwrapped(&format!("    # {line}"));
+        }
         page.push_unwrapped(&format!("    {}", step.command));
     }
 }

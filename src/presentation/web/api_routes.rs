@@ -155,6 +155,9 @@ fn parse_command(
             duration: Duration::from_millis(request.pause_duration_ms.ok_or("a duration is required")?),
         },
         "resume" => OperatorCommandPayload::Resume { cluster: request.cluster },
+        "ack" if request.accepts_etcd_data => {
+            OperatorCommandPayload::AcceptEtcdData { cluster: resolve_cluster(request.cluster)? }
+        }
         "ack" => OperatorCommandPayload::AckPlaybookFailures {
             cluster: resolve_cluster(request.cluster)?,
             playbook: required("a playbook", request.playbook)?,

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    ApiserverStatus, ClusterApiState, CrashLoopBackOff, EtcdMember, EtcdMembers, EtcdStatus, KernelLog, KubeletLog,
-    LeaderElectionLeases, LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, PodContainer,
-    ProbeData, ProbeFailure, ProbeKind, TimeoutStage, TlsServer, VipStatus,
+    ApiserverStatus, ClusterApiState, ClusterUid, CrashLoopBackOff, EtcdDataVersion, EtcdMember, EtcdMembers,
+    EtcdStatus, KernelLog, KubeletLog, LeaderElectionLeases, LifecycleStage, MachineReplacement, NodeName, NodeService,
+    NodeServices, PodContainer, ProbeData, ProbeFailure, ProbeKind, TimeoutStage, TlsServer, VipStatus,
 };
 use defib_engine::platform::{Platform, talos};
 use defib_engine::time::MonotonicTime;
@@ -65,6 +65,8 @@ pub(super) struct SimNode {
     is_learner: bool,
     cluster_id: u64,
     raft_index: u64,
+    data_version: EtcdDataVersion,
+    forces_new_etcd_cluster: bool,
     failing_readyz_checks: Vec<String>,
     /// `None` if there is no container.
     is_apiserver_container_running: Option<bool>,
@@ -117,6 +119,8 @@ impl SimNode {
             is_learner: false,
             cluster_id: 42,
             raft_index: 1_000,
+            data_version: EtcdDataVersion { cluster_uid: ClusterUid::Known(1), revision: 900 },
+            forces_new_etcd_cluster: false,
             failing_readyz_checks: Vec::new(),
             is_apiserver_container_running: Some(true),
             apiserver_container_count: 1,
@@ -260,6 +264,15 @@ impl SimNode {
                 self.raft_index =
                     clause["index ".len()..].parse().map_err(|_| format!("invalid index in `{clause}`"))?;
             }
+            _ if clause.starts_with("revision ") => {
+                self.data_version.revision =
+                    clause["revision ".len()..].parse().map_err(|_| format!("invalid revision in `{clause}`"))?;
+            }
+            "original data" => self.data_version.cluster_uid = ClusterUid::Known(1),
+            "other data" => self.data_version.cluster_uid = ClusterUid::Known(2),
+            "no objects" => self.data_version.cluster_uid = ClusterUid::Missing,
+            "force-new-cluster set" => self.forces_new_etcd_cluster = true,
+            "force-new-cluster removed" => self.forces_new_etcd_cluster = false,
             "one more voter" => self.extra_voters += 1,
             _ if clause.starts_with("named ") => self.member_name = clause["named ".len()..].to_owned(),
             _ if clause.starts_with("added again as ") => {
@@ -390,7 +403,7 @@ impl SimNode {
                 version: self.state_overrides.etcd_version.clone(),
             }),
             ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
-                ProbeData::EtcdRead { latency: RESPONSE_LATENCY }
+                ProbeData::EtcdRead { latency: RESPONSE_LATENCY, version: Some(self.data_version) }
             }
             ProbeKind::Apiserver => self.apiserver_data(world, sent_at),
             ProbeKind::ApiserverVersion => ProbeData::ApiserverVersion(self.apiserver_version.clone()),
@@ -427,7 +440,11 @@ impl SimNode {
         let os_version = |default: &str| self.state_overrides.os_version.as_deref().unwrap_or(default).to_owned();
         if let Some(platform) = world.ssh_platform {
             let services = self.systemd_units.services(platform, self.has_ready_apiserver(), sent_at);
-            return ProbeData::NodeServices(NodeServices { os_version: os_version(""), services });
+            return ProbeData::NodeServices(NodeServices {
+                os_version: os_version(""),
+                services,
+                forces_new_etcd_cluster: self.forces_new_etcd_cluster,
+            });
         }
         let service = |(id, state): (&&str, &String)| {
             let scripted_event = self.state_overrides.last_service_events.get(*id).cloned();
@@ -447,7 +464,11 @@ impl SimNode {
             })
         };
         let services = self.service_states.iter().map(service).collect();
-        ProbeData::NodeServices(NodeServices { os_version: os_version("v1.13.2"), services })
+        ProbeData::NodeServices(NodeServices {
+            os_version: os_version("v1.13.2"),
+            services,
+            forces_new_etcd_cluster: false,
+        })
     }
 
     fn containers_data(&self, world: &ScenarioWorld, sent_at: MonotonicTime) -> ProbeData {

@@ -179,6 +179,7 @@ fn operator_command_text(command: &RecordedCommand) -> String {
     match command {
         RecordedCommand::Pause { reason, expires_at, .. } => format!("pause until {}: {reason}", expires_at.0),
         RecordedCommand::Resume => "resume".to_owned(),
+        RecordedCommand::AcceptEtcdData => "ack etcd-data".to_owned(),
         RecordedCommand::Ack { playbook, node } => format!("ack {playbook} {node}"),
         RecordedCommand::Recover { run_id, playbook, node, .. } => format!("recover {run_id} {playbook} {node}"),
     }

@@ -26,7 +26,8 @@ use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
-    ClusterId, NodeName, Observation, ProbeAccessRoute, ProbeConfigPrerequisite, ProbeKind, ProbeTarget,
+    ClusterId, NodeName, Observation, ProbeAccessRoute, ProbeConfigPrerequisite, ProbeData, ProbeKind, ProbeOutcome,
+    ProbeTarget,
 };
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
@@ -261,6 +262,7 @@ impl ScenarioRunner {
                 self.output_lines.extend(status.unwrap_or_default());
             }
             "screen" => self.output_lines.extend(self.status_screen_lines()),
+            "restore plan" => self.output_lines.extend(self.restore_plan_lines()),
             "defib restarts" => {
                 // The host's monotonic clock gives each reservation's age, whatever the wall clock says.
                 for (row, at) in self.saved_state.rate_limit_reservations.iter_mut().zip(&self.reserved_at) {
@@ -418,11 +420,14 @@ impl ScenarioRunner {
         else {
             return Duration::ZERO;
         };
-        let outcome = if self.connect_only_probes.contains(&kind) {
+        let mut outcome = if self.connect_only_probes.contains(&kind) {
             credentials::to_connect_only_outcome(outcome)
         } else {
             outcome
         };
+        if through_talos && let ProbeOutcome::Succeeded(ProbeData::EtcdRead { version, .. }) = &mut outcome {
+            *version = None;
+        }
         let access_route = if through_talos {
             ProbeAccessRoute::TalosApi
         } else if let (ProbeKind::Vip, Some(port)) = (kind, self.world.load_balancer_port) {
@@ -529,6 +534,7 @@ impl ScenarioRunner {
             let text = format!("{}: outcome unknown; counts against the rate limit", render::intent_text(&intent));
             self.output_lines.push(render::format_line(self.now, "journal", &text));
         }
+        self.saved_state.etcd_data_versions = self.fleet_engine.etcd_data_versions();
         self.fleet_engine = FleetEngine::restore(&self.settings, &self.saved_state, self.clock_reading());
         self.begin_probing();
     }

@@ -52,7 +52,11 @@ pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, 
             services.push(systemd::new_service(ETCD_POD_ID, ServiceState::Failed));
         }
     }
-    Ok(NodeServices { os_version: sanitize_server_text(value_for_key(output, "kernel").unwrap_or_default()), services })
+    Ok(NodeServices {
+        os_version: sanitize_server_text(value_for_key(output, "kernel").unwrap_or_default()),
+        services,
+        forces_new_etcd_cluster: value_for_key(output, "force_new_cluster").is_some(),
+    })
 }
 
 /// Whether the unit belongs to the control plane. A package may be installed without being used.

@@ -59,7 +59,7 @@ async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, timeout: Durati
         ProbeKind::EtcdReadLinearizable => {
             let sent_at = StallExcludingInstant::now();
             client.check_etcd_quorum(timeout).await.map_err(to_etcd_error)?;
-            Ok(ProbeData::EtcdRead { latency: sent_at.elapsed() })
+            Ok(ProbeData::EtcdRead { latency: sent_at.elapsed(), version: None })
         }
         ProbeKind::LifecycleStage => Ok(ProbeData::LifecycleStage(client.lifecycle_stage(timeout).await?)),
         ProbeKind::MachineIdentity => Ok(ProbeData::MachineIdentity(client.machine_identity(timeout).await?)),

@@ -10,12 +10,13 @@ use crate::client::etcd::{EtcdMemberClient, ReadConsistency};
 /// Runs one probe against one etcd member.
 pub async fn probe_etcd_member(client: &EtcdMemberClient, kind: ProbeKind, timeout: Duration) -> ProbeOutcome {
     let sent_at = Instant::now();
+    let read_data = |version| ProbeData::EtcdRead { latency: sent_at.elapsed(), version: Some(version) };
     let result = match kind {
         ProbeKind::EtcdReadSerializable => {
-            client.read_probe_key(ReadConsistency::Serializable, timeout).await.map(|()| read_latency_data(sent_at))
+            client.read_data_version(ReadConsistency::Serializable, timeout).await.map(read_data)
         }
         ProbeKind::EtcdReadLinearizable => {
-            client.read_probe_key(ReadConsistency::Linearizable, timeout).await.map(|()| read_latency_data(sent_at))
+            client.read_data_version(ReadConsistency::Linearizable, timeout).await.map(read_data)
         }
         ProbeKind::EtcdMembers => client.list_members(timeout).await.map(ProbeData::EtcdMembers),
         ProbeKind::EtcdNodeLeases => client.poll_node_leases(timeout).await.map(ProbeData::EtcdNodeLeases),
@@ -25,8 +26,4 @@ pub async fn probe_etcd_member(client: &EtcdMemberClient, kind: ProbeKind, timeo
         _ => client.status(timeout).await.map(ProbeData::EtcdStatus),
     };
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Succeeded)
-}
-
-fn read_latency_data(sent_at: Instant) -> ProbeData {
-    ProbeData::EtcdRead { latency: sent_at.elapsed() }
 }

@@ -3,7 +3,7 @@
 //! A cluster management tool may remove a member during an upgrade (siderolabs/omni 750). Resetting one member to a
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
-use super::etcd_service;
+use super::{data_lost, etcd_service};
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -47,6 +47,10 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         return RuleVerdict::ConditionAbsent;
     }
     let peers = || view.etcd_nodes().filter(|peer| *peer != node);
+    // A new, empty cluster has removed nobody.
+    if !data_lost::nodes_serving_lost_data(view).is_empty() {
+        return RuleVerdict::ConditionAbsent;
+    }
     let mut serving_peers = peers().filter(|peer| view.etcd_serves_linearizable_reads(peer));
     let first_list = serving_peers.find_map(|peer| Some((peer, view.node_probe_data::<EtcdMembers>(peer).ok()?)));
     let Some((peer, list)) = first_list else {

@@ -15,8 +15,8 @@ use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-const CHOOSE_SIDE_STEP: &str = "Change nothing until you know which side to keep. After a restore, keep the restored \
-    side. Otherwise, keep the side that has quorum and your latest objects.";
+const CHOOSE_SIDE_STEP: &str = "Change nothing until you know which side to keep. Neither quorum nor a higher \
+    revision proves that a side has your objects, and an API server may list lost objects from its cache.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-members-disagree",

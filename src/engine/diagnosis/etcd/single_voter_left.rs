@@ -31,6 +31,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
+    // The only copy is not that of a new, empty cluster.
+    if !super::data_lost::nodes_serving_lost_data(view).is_empty() {
+        return RuleVerdict::ConditionAbsent;
+    }
     let node_count = view.etcd_nodes().count();
     let kind = ProbeKind::EtcdMembers;
     // A removed member keeps its old list, and serves no reads.

@@ -4,7 +4,8 @@ use super::ObservedNodeCondition;
 use crate::diagnosis::apiserver::oom_killed::{RAISE_MEMORY_REQUEST_STEP, RESIZE_VM_STEP};
 use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, READ_SERVICE_LOGS_STEP, READ_VIP_MANAGER_LOG_STEP};
 use crate::diagnosis::vip::{INTERPRET_VIP_LOG_STEP, READ_TALOS_VIP_LOG_STEP};
-use crate::diagnosis::{DiagnosisRule, apiserver, machine, vip};
+use crate::diagnosis::{DiagnosisRule, apiserver, etcd, machine, vip};
+use crate::finding::{RuleScope, Severity};
 use crate::observation::{PodStartFailureKind, ServiceState};
 
 struct ConditionSteps {
@@ -23,6 +24,8 @@ enum Platforms {
 }
 
 const READ_TALOS_KUBELET_LOG: &str = "Check the kubelet logs: `talosctl -n {address} logs kubelet`.";
+const READ_TALOS_RUNTIME_LOGS: &str = "Check the logs of the failing service: `talosctl -n {address} logs cri` or \
+    `talosctl -n {address} logs containerd`.";
 const CHECK_TALOS_KUBELET_SERVICE: &str = "Check what the kubelet is waiting for: `talosctl -n {address} service \
     kubelet` and `talosctl -n {address} dmesg`.";
 const FIND_HEAVY_CLIENT: &str = "If the API server's memory usage has grown, adding memory only delays the problem. \
@@ -37,7 +40,7 @@ const FIX_IMAGE_PULL: &str = "Fix the failing image pull on {node}. Check the im
 const FIX_POD_ERROR: &str =
     "Fix the error that the kubelet reports. The API server has not started, so it has no logs.";
 
-/// The first matching entry applies.
+/// The first entry for the conditions and the platform applies.
 static STEPS_BY_CONDITION: &[ConditionSteps] = &[
     ConditionSteps {
         rules: &[&machine::frozen::RULE],
@@ -155,13 +158,24 @@ static STEPS_BY_CONDITION: &[ConditionSteps] = &[
     },
     ConditionSteps {
         rules: &[&machine::container_runtime_unhealthy::RULE],
+        conditions: &[ObservedNodeCondition::RuntimeFailsToStartBesideQuorum],
+        steps: &[
+            READ_TALOS_RUNTIME_LOGS,
+            "If the error names a setting, correct it. If the runtime's stored state is damaged, a reboot does not \
+             help. The other etcd members have quorum, so you can wipe the EPHEMERAL partition. That erases the etcd \
+             data and the local volumes on {node}.",
+        ],
+        platforms: Platforms::TalosOnly,
+    },
+    ConditionSteps {
+        rules: &[&machine::container_runtime_unhealthy::RULE],
         conditions: &[ObservedNodeCondition::RuntimeFailsToStart],
         steps: &[
-            "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
-             containerd`.",
+            READ_TALOS_RUNTIME_LOGS,
             "If the error names a setting, correct it. If the runtime's stored state is damaged, a reboot does not \
-             help. The fix is to wipe the EPHEMERAL partition, which erases the etcd data and the local volumes on \
-             {node}. Never wipe it unless other etcd members have quorum or you have a snapshot.",
+             help. Do not reset {node}, which may have the only good etcd data. Save that first: `talosctl -n \
+             {address} read /var/lib/etcd/member/snap/db > etcd-{node}.db`. Then follow the disaster recovery guide of \
+             Talos, which restores from that file.",
         ],
         platforms: Platforms::WithKubeadmSteps(&[
             READ_SERVICE_LOGS_STEP,
@@ -293,13 +307,20 @@ impl DiagnosisRule {
         conditions: &[ObservedNodeCondition],
         is_talos: bool,
     ) -> Option<&'static [&'static str]> {
-        let entry = self
+        // Any other step might start etcd with the flag.
+        if conditions.contains(&ObservedNodeCondition::ForcesNewEtcdCluster)
+            && self.scope() == RuleScope::Node
+            && self.severity != Severity::Advice
+        {
+            return Some(etcd::force_new_cluster::RULE.troubleshooting_steps);
+        }
+        let mut matching = self
             .condition_steps()
-            .find(|entry| entry.conditions.iter().any(|condition| conditions.contains(condition)))?;
-        match entry.platforms {
+            .filter(|entry| entry.conditions.iter().any(|condition| conditions.contains(condition)));
+        matching.find_map(|entry| match entry.platforms {
             Platforms::TalosOnly if !is_talos => None,
             Platforms::WithKubeadmSteps(steps) if !is_talos => Some(steps),
             _ => Some(entry.steps),
-        }
+        })
     }
 }

@@ -58,8 +58,10 @@ pub(super) static REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
     ),
     (
         "`defib recover --playbook replace-removed-member",
-        "Find out who or what removed {node} from etcd, and why. Then erase the data on {node} so that \
-         it rejoins: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If \
+        "Find out who or what removed {node} from etcd, and why. Back up its data: `talosctl -n {address} read \
+         /var/lib/etcd/member/snap/db > etcd-{node}.db`. If the other members have your objects, erase the data on \
+         {node} so that it \
+         rejoins: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If \
          etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
     ),
     ("config new new-config --roles=os:reader", RENEW_KUBERNETES_CREDENTIAL_STEP),

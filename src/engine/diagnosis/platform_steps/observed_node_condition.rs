@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::apiserver::is_vip_ready;
+use crate::diagnosis::etcd::{data_copies, data_lost, force_new_cluster};
 use crate::diagnosis::machine::{disk_failing, unreachable};
 use crate::diagnosis::vip::manager;
 use crate::finding::RuleVerdict;
@@ -43,6 +44,10 @@ pub enum ObservedNodeCondition {
     /// The latest OOM kill has no kernel report, and the node has far more memory available than the process used.
     OomKillDespiteFreeMemory,
     RuntimeFailsToStart,
+    /// The same, and the other members have quorum and the cluster's data, so the node's copy is not needed.
+    RuntimeFailsToStartBesideQuorum,
+    /// etcd's manifest has `--force-new-cluster`.
+    ForcesNewEtcdCluster,
     Kubelet(ServiceState),
     ApiserverPodNotStarted(PodStartFailureKind),
     /// kube-vip has exited or keeps restarting.
@@ -77,6 +82,7 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
     let stage = view.last_known_lifecycle_stage(node);
     let vm = view.node_probe_data::<VirtualMachine>(node).ok();
     let services = view.node_probe_data::<NodeServices>(node).ok();
+    let runtime_fails = services.is_some_and(is_runtime_restarting);
     let conditions = [
         (ObservedNodeCondition::NodeAccessDown, is_down(ProbeKind::NodeServices) || is_unreachable),
         (ObservedNodeCondition::ApiserverPortDown, is_down(ProbeKind::Apiserver)),
@@ -90,7 +96,9 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
         (ObservedNodeCondition::FilesystemErrorOnly, disk_failing::has_only_filesystem_errors(view, node)),
         (ObservedNodeCondition::ApiserverUsedMostMemory, apiserver_used_most_memory(view, node)),
         (ObservedNodeCondition::OomKillDespiteFreeMemory, was_killed_despite_free_memory(view, node)),
-        (ObservedNodeCondition::RuntimeFailsToStart, services.is_some_and(is_runtime_restarting)),
+        (ObservedNodeCondition::RuntimeFailsToStart, runtime_fails),
+        (ObservedNodeCondition::RuntimeFailsToStartBesideQuorum, runtime_fails && has_quorum_without(view, node)),
+        (ObservedNodeCondition::ForcesNewEtcdCluster, force_new_cluster::has_flag(view, node)),
         (ObservedNodeCondition::KubeVipFailing, manager::describe_kube_vip_fault(view).is_some()),
     ];
     let mut observed: Vec<_> =
@@ -143,6 +151,12 @@ fn was_killed_despite_free_memory(view: &ClusterView<'_>, node: &NodeName) -> bo
         let ample_bytes = kill.rss_bytes.saturating_mul(3).max(AMPLE_FREE_MEMORY_BYTES);
         kill.kernel_report.is_none() && machine.memory_available_bytes > ample_bytes
     })
+}
+
+fn has_quorum_without(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let voter_count = data_copies::original_voter_count(view);
+    view.serving_etcd_nodes().filter(|other| *other != node).count() * 2 > voter_count
+        && data_lost::nodes_serving_lost_data(view).is_empty()
 }
 
 fn is_runtime_restarting(services: &NodeServices) -> bool {

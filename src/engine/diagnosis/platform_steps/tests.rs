@@ -16,9 +16,10 @@ const PLATFORM_TERMS: &[(&[Platform], &[&str])] = &[
     (&[Platform::Talos], &["talosctl", "Talos", "controlplane.yaml", "machine configuration"]),
     (
         &[Platform::Kubeadm],
-        &["kubeadm", "/etc/kubernetes", "/var/lib/etcd", "/var/lib/kubelet", "-u kubelet", "-u containerd", "`crictl"],
+        &["kubeadm", "/etc/kubernetes", "/var/lib/kubelet", "-u kubelet", "-u containerd", "`crictl"],
     ),
     (&[Platform::Kubeadm, Platform::Rke2], &["'^etcd$'", "'^kube-apiserver$'", "/var/log/pods", "pod etcd-"]),
+    (&[Platform::Kubeadm, Platform::Talos], &["/var/lib/etcd"]),
     (&[Platform::K3s], &["k3s"]),
     (&[Platform::Rke2], &["rke2", "RKE2"]),
     (&[Platform::K0s], &["k0s"]),

@@ -8,6 +8,7 @@ use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Component, apiserver};
 use crate::finding::StackLayer;
 use crate::observation::{EtcdStatus, NodeName, ServiceState};
+use crate::platform::Platform;
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -28,6 +29,13 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
     if finding.is_raised_by_any_of(&[&etcd::no_space::RULE]) && view.etcd_nodes().all(is_silent) {
         context.add_fact("No member is responding now, and the alarm persists across restarts".to_owned());
         context.suggest_steps_unless_set(&steps::NOSPACE_WITH_ALL_MEMBERS_DOWN);
+    }
+    if finding.is_raised_by_any_of(&[&etcd::data_lost::RULE])
+        && view.platform() == Platform::Kubeadm
+        && view.settings.topology.is_stacked()
+        && !view.is_etcd_service()
+    {
+        context.suggest_steps_unless_set(&steps::GUIDED_DATA_REPAIR);
     }
     let needs_peers = finding.rule.component == Component::EtcdQuorum
         || finding.is_raised_by_any_of(&[&etcd::member_partitioned::RULE, &member_unresponsive_since_start::RULE]);
@@ -110,11 +118,10 @@ fn add_failed_start(
         view.nodes().iter().any(|peer| view.etcd_serves_linearizable_reads(peer) || view.is_apiserver_ready(peer));
     match etcd_service(view, node) {
         Some(service) if !view.uses_ssh() && service.state == ServiceState::Preparing => {
-            let can_join = has_quorum || view.is_any_etcd_member_responding();
-            context.suggest_steps_unless_set(if can_join {
+            context.suggest_steps_unless_set(if has_quorum {
                 &steps::STUCK_JOIN
             } else {
-                &steps::STUCK_JOIN_WITHOUT_PEERS
+                &steps::STUCK_JOIN_WITHOUT_QUORUM
             });
         }
         Some(service) if !view.uses_ssh() && !service.has_failed() => {}

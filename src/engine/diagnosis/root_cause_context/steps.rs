@@ -3,6 +3,7 @@
 use crate::diagnosis::apiserver::FIND_BUSIEST_CLIENT_STEP;
 use crate::diagnosis::apiserver::crash_looping::FIND_RBAC_BLOCKING_WEBHOOK_STEP;
 use crate::diagnosis::apiserver::down::CHECK_KUBELET_AND_RUNTIME_STEP;
+use crate::diagnosis::etcd::data_lost;
 use crate::diagnosis::etcd::member_down::REBOOT_IF_CAUSE_UNKNOWN_STEP;
 use crate::diagnosis::etcd::peer_urls_outdated::RESTORE_PEER_ADDRESSES_STEP;
 use crate::diagnosis::kubeadm_steps::{
@@ -113,6 +114,12 @@ pub(super) static NOSPACE_WITH_ALL_MEMBERS_DOWN: EvidenceSpecificSteps = Evidenc
     ],
 };
 
+pub(super) static GUIDED_DATA_REPAIR: EvidenceSpecificSteps = EvidenceSpecificSteps {
+    placement: StepPlacement::ReplaceRuleSteps,
+    steps: data_lost::GUIDED_REPAIR_STEPS,
+    kubeadm_override: &[],
+};
+
 pub(super) static DEFRAGMENT: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::Second,
     steps: &[
@@ -173,13 +180,14 @@ pub(super) static STUCK_JOIN: EvidenceSpecificSteps = EvidenceSpecificSteps {
     kubeadm_override: &[],
 };
 
-pub(super) static STUCK_JOIN_WITHOUT_PEERS: EvidenceSpecificSteps = EvidenceSpecificSteps {
+pub(super) static STUCK_JOIN_WITHOUT_QUORUM: EvidenceSpecificSteps = EvidenceSpecificSteps {
     placement: StepPlacement::ReplaceRuleSteps,
     steps: &[
         "Check why Talos has not started etcd on {node}: `talosctl -n {address} service etcd`. If etcd is waiting to \
          join a cluster, this node has no etcd data.",
-        "If another node still has the data, start that member first. If none does, restore a snapshot. Do not \
-         bootstrap without the snapshot, because that creates an empty cluster.",
+        "A node cannot join without quorum. Do not bootstrap it, which creates an empty cluster, and do not reset a \
+         node that has data. If too few members with data can return, restore from one of them as `defib explain` \
+         shows, or from a snapshot.",
     ],
     kubeadm_override: &[],
 };

@@ -58,9 +58,14 @@ const PHRASES_BY_CLASS: &[(ErrorClass, &str)] = &[
         "downgrade|incompatible|unknown service|unsupported version|version skew|is too old|unknown method",
     ),
     (
+        // etcd and Talos log these only if the data directory is empty.
+        ErrorClass::EtcdDataMissing,
+        "already been bootstrapped|member count is unequal|etcd is waiting to join the cluster",
+    ),
+    (
         ErrorClass::EtcdMembership,
-        "a member of the etcd|cluster id mismatch|already been bootstrapped|permanently removed|duplicate node name|\
-         member count is unequal|peer urls already|too many learner|unhealthy cluster|unmatched member|\
+        "a member of the etcd|cluster id mismatch|permanently removed|duplicate node name|\
+         peer urls already|too many learner|unhealthy cluster|unmatched member|\
          not supported for learner|couldn't find local name|removed from the cluster",
     ),
     (

@@ -231,7 +231,9 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
     let could_explain = |unknown: &'_ UnevaluatedFinding| {
         let cause = diagnosis::find_rule(unknown.key.rule_name)?;
         let is_ruled_out = rules_out_etcd && cause.layer() == StackLayer::Etcd && unknown.is_not_configured();
-        if cause.component == Component::DefibNetwork || is_ruled_out {
+        // Lost data explains a failing member only once it is found. Most members fail for other reasons.
+        if cause.component == Component::DefibNetwork || cause.name == diagnosis::ETCD_DATA_LOST_FINDING || is_ruled_out
+        {
             return None;
         }
         causal_map::causal_link(cause, rule)?;

@@ -65,6 +65,9 @@ fn has_impact(active_rules: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
 
 /// Describes the affected applications, or returns `None` if running pods are unaffected.
 fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option<String> {
+    if has_impact(active_rules, OutageImpact::DataLost) {
+        return Some("kubelets may stop pods whose objects are missing".to_owned());
+    }
     if has_impact(active_rules, OutageImpact::InconsistentData) {
         return Some("kubelets may stop pods that exist in only one etcd cluster".to_owned());
     }
@@ -122,6 +125,8 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
     Some(if super::evidence_against_api_outage(status).is_some() {
         "API requests from some clients may fail"
+    } else if has(OutageImpact::DataLost) {
+        "an API server may still list lost objects from its cache"
     } else if no_api || no_quorum || no_vip && writes_or_controllers_down {
         "API requests and pod scheduling fail"
     } else if has(OutageImpact::NoEtcdWrites) {

@@ -192,6 +192,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
     };
     let vip = context.cluster.control_plane_endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
     let impact = match primary.impact {
+        OutageImpact::DataLost => "Objects in the Kubernetes API are missing or outdated",
         OutageImpact::ClientsRejectApiServers => "The Kubernetes API is unusable",
         OutageImpact::VipUnreachable => &format!("The Kubernetes API is unreachable at {vip}"),
         OutageImpact::NoApiServer => "The Kubernetes API is down",

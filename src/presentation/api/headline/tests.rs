@@ -205,7 +205,10 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
             assert!(cause.starts_with("root cause not identified yet. Symptom: "), "{cause}");
         }
     }
-    assert_eq!(self_explaining, ["etcd-corrupt", "etcd-no-space", "certificate-expired", "load-balancer-down"]);
+    assert_eq!(
+        self_explaining,
+        ["etcd-data-lost", "etcd-corrupt", "etcd-no-space", "certificate-expired", "load-balancer-down"]
+    );
     let hung = headline_of(&incident_status(&["apiserver-hung cp1", "apiserver-hung cp2", "apiserver-hung cp3"]));
     assert!(
         hung.cause_description.unwrap().starts_with(

@@ -76,7 +76,7 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     let causes = causes_to_link(rule);
     let groups = steps_by_cluster(rule, clusters);
     html! {
-        section.card id=(rule.name) {
+        section id=(rule.name) {
             h2 {
                 @if let Some(level) = HealthLevel::implied_by_rule(rule.name) {
                     (components::health_level_symbol(level)) " "
@@ -85,7 +85,7 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
             @if groups.is_empty() && !rule.can_open_in(ClusterEnvironment::default()) {
-                p.quiet { "defib can report this finding only with " (required_node_access(rule)) "." }
+                p.quiet { "Requires " (required_node_access(rule)) "." }
             }
             @for (steps, names) in &groups {
                 @if names.len() < clusters.len() { p { "On " (names.join(", ")) ":" } }

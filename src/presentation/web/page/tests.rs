@@ -393,13 +393,18 @@ fn progress_shows_finished_running_and_approved_runs_above_the_cause() {
 
 #[test]
 fn shows_restore_commands_while_quorum_is_lost() {
-    use defib_engine::incident::etcd_restore_plan::{EtcdCopyRetrievalMethod, EtcdDataCopy, EtcdRestorePlan};
+    use defib_engine::incident::etcd_restore_plan::{
+        EtcdCopyKind, EtcdCopyRetrievalMethod, EtcdDataCopy, EtcdRestorePlan, QuorumOutlook,
+    };
     let copy = |node: &str, retrieval_method| EtcdDataCopy {
         node: node.into(),
         last_raft_index: Some((1_200, UnixMs(NOW_MS))),
+        revision: None,
+        kind: EtcdCopyKind::Candidate,
         retrieval_method,
     };
     let restore_plan = EtcdRestorePlan {
+        outlook: QuorumOutlook::CanReturn,
         voters_short_of_quorum: 1,
         unresponsive_nodes: vec!["cp2".into(), "cp3".into()],
         data_copies: vec![

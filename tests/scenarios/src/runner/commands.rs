@@ -20,6 +20,7 @@ impl ScenarioRunner {
                 }
             }
             "resume" => OperatorCommandPayload::Resume { cluster: Some(cluster) },
+            "ack" if rest == "etcd-data" => OperatorCommandPayload::AcceptEtcdData { cluster },
             "ack" => {
                 let (playbook, node) = rest.split_once(' ').ok_or("expected `ack PLAYBOOK NODE`")?;
                 OperatorCommandPayload::AckPlaybookFailures {

@@ -45,6 +45,12 @@ impl ScenarioRunner {
         lines.iter().flat_map(|line| line.split('\n')).map(|line| format!("| {line}")).collect()
     }
 
+    pub(crate) fn restore_plan_lines(&self) -> Vec<String> {
+        let plan = self.cluster_state().etcd_restore_plan;
+        let lines = plan.map(|plan| plan.render_lines(defib_system::wall_clock::format_utc_time_of_day));
+        lines.into_iter().flatten().map(|line| format!("| {line}")).collect()
+    }
+
     /// Builds the cluster description that the daemon would derive from its configuration file.
     fn build_cluster_info(&self) -> MonitoredClusterInfo {
         let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();

@@ -40,7 +40,7 @@ const NO_CHANGES: [&str; 0] = [];
 #[test]
 fn dates_version_change_between_two_probes() {
     let talos =
-        |version: &str| ProbeData::NodeServices(NodeServices { os_version: version.to_owned(), services: vec![] });
+        |version: &str| ProbeData::NodeServices(NodeServices { os_version: version.to_owned(), ..Default::default() });
     let etcd =
         |version: &str| ProbeData::EtcdStatus(EtcdStatus { version: version.to_owned(), ..EtcdStatus::default() });
     let kubernetes = |version: &str| ProbeData::ApiserverVersion(version.to_owned());

@@ -9,7 +9,11 @@ use defib_engine::platform::Platform;
 
 /// Returns the words after `The etcd logs on cp1 show`, and the advice. `None` if the quote suggests nothing.
 pub(super) fn problem_and_advice(quote: &LogQuote, platform: Platform) -> Option<(&'static str, &'static str)> {
-    if (quote.class, quote.program) == (ErrorClass::Other, Kernel) {
+    // The finding's own steps say what a Talos node without etcd data needs.
+    if matches!(
+        (quote.class, quote.program),
+        (ErrorClass::Other, Kernel) | (ErrorClass::EtcdDataMissing, Talos | Kernel)
+    ) {
         return None;
     }
     let (_, problem, general_advice) = GENERAL_ADVICE.iter().find(|(class, ..)| *class == quote.class)?;
@@ -29,8 +33,7 @@ fn advice_for_program(quote: &LogQuote, platform: Platform) -> Option<&'static s
              that object"
         }
         (ErrorClass::DamagedData, Containerd, Platform::Talos) => {
-            "A reboot does not help. The fix is to wipe the EPHEMERAL partition, which erases the node's etcd data and \
-             local volumes. Never wipe it unless the other etcd members have quorum or you have a snapshot"
+            "A reboot does not help. The same partition holds the node's etcd data, which may be the only good copy"
         }
         (ErrorClass::DamagedData, Kubelet, _) => {
             "Restore the file that the error names. If the error is about CPU or memory manager state, delete \
@@ -220,6 +223,12 @@ const GENERAL_ADVICE: &[(ErrorClass, &str, &str)] = &[
         "If the errors began after an upgrade, roll back. If a node's name or address changed, revert that change or \
          update the member's peer URL. Otherwise, replace the member that the majority rejects, but only while the \
          others have quorum",
+    ),
+    (
+        ErrorClass::EtcdDataMissing,
+        "that the member has no data and cannot join",
+        "If its data is on a disk that is not mounted, mount that. Otherwise, replace the member, but only while the \
+         others have quorum. Without quorum, restore from a member that has data, and erase nothing before",
     ),
     (
         ErrorClass::DamagedData,

@@ -1,0 +1,99 @@
+//! A member has quorum, but serves older data than the cluster had, or the data of another cluster.
+//!
+//! Every health check passes. A kubeadm node without data starts a new, empty cluster if it ran `kubeadm init`
+//! or was upgraded, and its API server keeps listing the old objects from its cache. A restore looks the same, so only
+//! the operator can say that the loss was intended.
+
+use super::data_copies::compare_last_known_copies;
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{RuleVerdict, Severity};
+use crate::observation::{ClusterUid, EtcdDataVersion, EtcdStatus, NodeName, ProbeKind};
+use crate::reason::{UnknownVerdictReason, join_with_and};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+const ACCEPT_STEP: &str = "Only if you restored or rebuilt etcd on purpose, confirm that: `defib ack --etcd-data`.";
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-data-lost",
+    description: "a member with quorum serves a lower revision than the cluster had reached, or another cluster's \
+                  data. Requires an etcd credential",
+    title: "etcd has lost data",
+    troubleshooting_steps: &[
+        "Do not erase, reset or replace any node yet. To see who has the data and how to restore it, run `defib \
+         explain`.",
+        ACCEPT_STEP,
+    ],
+    kubeadm_steps_override: &[],
+    component: Component::EtcdData,
+    failure_mode: FailureMode::AlwaysRootCause,
+    severity: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::DataLost, "etcd has lost data")],
+    probe_kinds: &[ProbeKind::EtcdReadSerializable, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMembers],
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
+    thresholds: &[],
+    assessor: Assessor::Cluster(assess),
+};
+
+/// For kubeadm with stacked etcd, where one command finds the right repair.
+pub(crate) const GUIDED_REPAIR_STEPS: &[&str] = &[
+    "Do not erase any data. Review and confirm the repair, which backs up every side first: `defib recover \
+     --restore-etcd`.",
+    ACCEPT_STEP,
+];
+
+/// Returns the nodes whose members have quorum, but have lost data.
+pub(crate) fn nodes_serving_lost_data<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
+    let history = &view.observations.etcd_data_history;
+    let serving = view.etcd_nodes().filter(|node| view.etcd_serves_linearizable_reads(node));
+    if !view.is_one_shot_check {
+        return serving.filter(|node| history.has_lost_data(node)).collect();
+    }
+    let comparison = compare_last_known_copies(view, &[]);
+    let is_behind = |node: &&NodeName| {
+        let revision = comparison.history_of(node).map(|own| own.version.revision);
+        history.last_version(node).is_some()
+            && (comparison.is_superseded(node)
+                || comparison.candidates.iter().any(|other| Some(other.version.revision) > revision))
+    };
+    serving.filter(is_behind).collect()
+}
+
+fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
+    if !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadSerializable) {
+        return RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadSerializable));
+    }
+    let affected = nodes_serving_lost_data(view);
+    match view.observations.etcd_data_history.highest_version() {
+        Some(highest) if !affected.is_empty() => RuleVerdict::raised(describe(view, &affected, highest)),
+        _ if finding_was_open => super::absent_if_any_member_responds(view),
+        _ => RuleVerdict::ConditionAbsent,
+    }
+}
+
+fn describe(view: &ClusterView<'_>, affected: &[&NodeName], highest: EtcdDataVersion) -> String {
+    let comparison = compare_last_known_copies(view, &[]);
+    let is_responding = |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok();
+    let revision = |node: &NodeName| match view.observations.etcd_data_history.last_version(node) {
+        Some(version) if is_responding(node) => format!("{node} {}", version.revision),
+        _ => format!("{node} unknown"),
+    };
+    let others = comparison.candidates.iter().filter(|history| !affected.iter().any(|node| history.contains(node)));
+    let holders = Vec::from_iter(others.flat_map(|history| &history.nodes).filter(|node| is_responding(node)));
+    let is_other_cluster = affected.iter().all(|node| comparison.is_superseded(node));
+    let location = match holders.as_slice() {
+        [] => "No member that responds has the missing data".to_owned(),
+        _ if is_other_cluster => format!("The data is on {}", join_with_and(&holders)),
+        _ => format!("The data on {} differs", join_with_and(&holders)),
+    };
+    let earlier = match highest.cluster_uid {
+        ClusterUid::Missing if is_other_cluster => String::new(),
+        _ => format!(", after the cluster had reached revision {}", highest.revision),
+    };
+    format!(
+        "etcd on {} serves {}{earlier}. {location} (revisions: {})",
+        join_with_and(affected),
+        if is_other_cluster { "a new or empty cluster" } else { "older data" },
+        Vec::from_iter(view.etcd_nodes().map(revision)).join(", ")
+    )
+}
