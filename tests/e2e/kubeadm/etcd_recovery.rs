@@ -199,8 +199,11 @@ pub(super) fn loss_is_noticed_by_next_daemon(cluster: &KubeadmCluster, data_dir:
     cluster.await_recovery();
     assert!(daemon.terminate().success());
     cluster.run_on_all_nodes(&format!("systemctl stop kubelet; crictl rmp -fa || true; rm -r {data_dir}/member"));
-    cluster.run_on_node(Cp1, "systemctl start kubelet");
-    cluster.retry_on_node(Cp1, "kubectl --server https://127.0.0.1:6443 --insecure-skip-tls-verify get ns kube-system");
+    // As after `kubeadm upgrade`, the manifest lists only the node's own member.
+    let alone = format!("s|--initial-cluster=.*|--initial-cluster=cp1=https://{}:2380|", Cp1.address());
+    let edit = format!("sed -i -e /--initial-cluster-state=/d -e '{alone}' /etc/kubernetes/manifests/etcd.yaml");
+    cluster.run_on_node(Cp1, &format!("{edit}; systemctl start kubelet"));
+    cluster.retry_on_node(Cp1, "curl -skf https://localhost:6443/readyz");
     let has_loss = |report: &Value| report["findings"].to_string().contains(r#""etcd-data-lost""#);
     cluster.with_new_daemon_during_fault(|_| {
         let report = cluster.await_report(cluster.defib_command(&["status"]), "the loss is reported", has_loss);
