@@ -207,8 +207,11 @@ pub(crate) fn restores_diverged_etcd_and_custom_layout() {
         etcd_recovery::keeps_the_chosen_history(cluster);
         custom_layout::move_files(cluster);
         custom_layout::is_restored(cluster);
-        etcd_recovery::loss_is_noticed_by_next_daemon(cluster, custom_layout::DATA_DIR);
     });
+}
+
+pub(crate) fn notices_lost_etcd_data() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, etcd_recovery::loss_is_noticed_by_next_daemon);
 }
 
 pub(crate) fn replaces_etcd_members() {

@@ -5,7 +5,7 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use super::cluster::KubeadmCluster;
 use super::recover_on_terminal::{OperatorBehavior, assert_recovers, assert_refused, recover};
 
-pub(super) const DATA_DIR: &str = "/var/lib/etcddisk/etcd";
+const DATA_DIR: &str = "/var/lib/etcddisk/etcd";
 const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
 const LIST_OBJECTS: &str = "kubectl get namespaces,configmaps -A --request-timeout=5s -o custom-columns=:.metadata.uid";
 

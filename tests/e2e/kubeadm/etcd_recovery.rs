@@ -194,15 +194,17 @@ pub(super) fn keeps_the_chosen_history(cluster: &KubeadmCluster) {
 }
 
 /// Every node loses its data while no daemon runs. Only the journal shows that the new cluster is not the old one.
-pub(super) fn loss_is_noticed_by_next_daemon(cluster: &KubeadmCluster, data_dir: &str) {
+pub(super) fn loss_is_noticed_by_next_daemon(cluster: &KubeadmCluster) {
     let mut daemon = cluster.spawn_daemon();
     cluster.await_recovery();
+    let journal = rusqlite::Connection::open(daemon.journal_dir.join("journal.sqlite")).unwrap();
+    wait_until("the daemon has saved the cluster's identity", TIMEOUT, || {
+        journal.query_row("SELECT uid FROM etcd_data", [], |row| row.get::<_, i64>(0)).is_ok()
+    });
+    drop(journal);
     assert!(daemon.terminate().success());
-    cluster.run_on_all_nodes(&format!("systemctl stop kubelet; crictl rmp -fa || true; rm -r {data_dir}/member"));
-    // As after `kubeadm upgrade`, the manifest lists only the node's own member.
-    let alone = format!("s|--initial-cluster=.*|--initial-cluster=cp1=https://{}:2380|", Cp1.address());
-    let edit = format!("sed -i -e /--initial-cluster-state=/d -e '{alone}' /etc/kubernetes/manifests/etcd.yaml");
-    cluster.run_on_node(Cp1, &format!("{edit}; systemctl start kubelet"));
+    cluster.run_on_all_nodes("systemctl stop kubelet; crictl rmp -fa || true; rm -r /var/lib/etcd/member");
+    cluster.run_on_node(Cp1, "systemctl start kubelet");
     cluster.retry_on_node(Cp1, "curl -skf https://localhost:6443/readyz");
     let has_loss = |report: &Value| report["findings"].to_string().contains(r#""etcd-data-lost""#);
     cluster.with_new_daemon_during_fault(|_| {
