@@ -79,6 +79,7 @@ fn shortest_scenarios() -> Vec<Vec<u8>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let mut texts: Vec<Vec<u8>> = std::fs::read_dir(dir)
         .unwrap()
+        .flat_map(|group| std::fs::read_dir(group.unwrap().path()).into_iter().flatten())
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .map(|path| std::fs::read(path).unwrap())

@@ -173,7 +173,8 @@ fn find_files_by_extension(dir: PathBuf, extension: &str) -> Result<Vec<PathBuf>
 
 /// Returns all scenarios, concatenated.
 fn read_scenarios() -> Result<String, String> {
-    find_files_by_extension(repo_root().join("tests/scenarios"), "txt")?.iter().map(|path| read_file(path)).collect()
+    let files = |dir| find_files_by_extension(repo_root().join(dir), "txt");
+    [files("tests/scenarios")?, files("tests/cases/samples")?].concat().iter().map(|path| read_file(path)).collect()
 }
 
 /// Every Rust file of the workspace.

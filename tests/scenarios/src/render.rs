@@ -38,16 +38,16 @@ impl VerboseFindingsAndChecks {
         )
     }
 
-    /// Selects the names that the file name starts with after its kind (`guard-quorum-single` shows `quorum`), and
+    /// Selects the names that the file name starts with after its kind (`guard/quorum-single` shows `quorum`), and
     /// those that the opening comment lists (`# In full: identity, fresh.`).
     ///
     /// # Errors
     /// The opening comment lists a name that is neither a finding nor a check.
     pub(crate) fn for_scenario(file: &str, opening_comment: &str) -> Result<VerboseFindingsAndChecks, String> {
         let VerboseFindingsAndChecks(known_names) = VerboseFindingsAndChecks::everything();
-        let topic = file.split_once('-').map_or("", |(_, topic)| topic);
+
         let is_prefix =
-            |name: &&str| topic.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
+            |name: &&str| file.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
         let mut names: BTreeSet<_> = known_names.iter().copied().filter(is_prefix).collect();
         for (index, line) in opening_comment.lines().enumerate() {
             let listed = line.strip_prefix(VERBOSE_NAMES_PREFIX).map(|listed| listed.trim_end_matches('.').split(", "));

@@ -73,13 +73,22 @@ fn read(file: &Path) -> Result<String, String> {
     std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
 }
 
-/// Lists the scenarios in `tests/scenarios`, or in the directory that `SCENARIOS` names.
+/// Lists the scenarios and the sampled public outages, or the files below the directory that `SCENARIOS` names.
 fn scenario_files() -> Result<Vec<PathBuf>, String> {
-    let manifest_dir = || PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let dir = std::env::var_os("SCENARIOS").map_or_else(manifest_dir, |dir| manifest_dir().join("../..").join(dir));
-    let entries = std::fs::read_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-    let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let default_dirs = || vec![root.join("tests/scenarios"), root.join("tests/cases/samples")];
+    let mut dirs = std::env::var_os("SCENARIOS").map_or_else(default_dirs, |dir| vec![root.join(dir)]);
+    let mut files = Vec::new();
+    while let Some(dir) = dirs.pop() {
+        let entries = std::fs::read_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+        for path in entries.flatten().map(|entry| entry.path()) {
+            if path.is_dir() {
+                dirs.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "txt") {
+                files.push(path);
+            }
+        }
+    }
     files.sort();
     Ok(files)
 }

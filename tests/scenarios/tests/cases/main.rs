@@ -161,15 +161,18 @@ fn cases_dir() -> PathBuf {
     repository_root().join("tests/cases")
 }
 
-/// Returns the file itself, or all case files below a directory.
+/// Returns the file itself, or all case files below a directory. The files in `samples` are compared as scenarios.
 fn case_files(path: &Path) -> Result<Vec<PathBuf>, String> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let entries = std::fs::read_dir(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let is_case = |path: &PathBuf| path.extension().is_some_and(|end| end == "txt") && !path.ends_with("open.txt");
-    let mut paths: Vec<_> =
-        entries.flatten().map(|entry| entry.path()).filter(|entry| entry.is_dir() || is_case(entry)).collect();
+    let mut paths: Vec<_> = entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|entry| entry.is_dir() && !entry.ends_with("samples") || is_case(entry))
+        .collect();
     paths.sort();
     Ok(paths.iter().map(|path| case_files(path)).collect::<Result<Vec<_>, _>>()?.concat())
 }
