@@ -46,6 +46,9 @@ names: [ops.example]
 # Default: built-in playbooks only.
 playbooks: playbooks
 
+# Example: an existing directory of your own known log messages and runbook links. Default: none.
+advice: advice
+
 # Example: up to 16 connectivity test addresses (with ports) outside the clusters. If these addresses and all clusters
 # are unreachable, defib assumes that it has lost network connectivity and takes no action. "Connection refused" counts
 # as reachable. Default: none.

@@ -238,7 +238,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is starved of CPU by the hypervisor'
           description: |-
             On the Proxmox host, throttle the VM that uses the most CPU: `qm set VMID --cpulimit CORES`. Repeat for other busy VMs.
-            If a backup is running, throttle it (`bwlimit`) or reschedule it. Pause any ZFS scrub on the host: `zpool scrub -p POOL`.
+            If a backup is running, throttle it (`bwlimit`) or reschedule it. Pause any ZFS scrub on the Proxmox host: `zpool scrub -p POOL`.
             On the Proxmox host, give NODE CPU priority over the workers: `qm set VMID --cpuunits 1024`.
           runbook_url: http://127.0.0.1:9870/findings#host-starved
 
@@ -256,12 +256,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} rebooted repeatedly in the last hour'
           description: |-
-            On Talos:
             Watch the console of NODE for a kernel panic or a watchdog reset, which are usually not logged. Also check the BMC or hypervisor event log, the power supply and the RAM.
             Check the kernel log for hardware errors: `talosctl -n ADDRESS dmesg`.
-            On kubeadm:
-            Check the end of the previous boot's log on NODE: `journalctl -b -1 -n 200 --no-pager`.
-            Watch the console of NODE for a kernel panic or a watchdog reset, which are usually not logged. Also check the BMC or hypervisor event log, the power supply and the RAM.
           runbook_url: http://127.0.0.1:9870/findings#machine-flapping
 
       - alert: ControlPlaneMachineUnreachable
@@ -311,11 +307,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is booting or shutting down'
           description: |-
-            On Talos:
             A boot usually takes up to 2 minutes. If it takes longer, check what Talos is waiting for: `talosctl -n ADDRESS dmesg`.
             If Talos is waiting for time sync, check DNS and the NTP server: `talosctl -n ADDRESS time`. If Talos is waiting for the network or the etcd spec, check the node's addresses against the configured subnets. If Talos is waiting for a volume or mount, check the disks and their configuration. If the problem began after a change, revert that change.
-            On kubeadm:
-            Check the console of NODE to see what the boot is waiting for.
           runbook_url: http://127.0.0.1:9870/findings#machine-booting
 
       - alert: ControlPlaneMachineMemoryShort
@@ -323,13 +316,9 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is low on memory'
           description: |-
-            On Talos:
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process's memory usage keeps growing, adding memory only delays the problem.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
             Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed its limit. On Talos 1.14+, patch `KubeAPIServerConfig`.
-            On kubeadm:
-            List the processes that use the most memory on NODE: `ps -eo rss,comm --sort -rss | head`. If a process's memory usage keeps growing, adding memory only delays the problem.
-            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -337,11 +326,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: a disk on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
           description: |-
-            On Talos:
             Check disk usage: `talosctl -n ADDRESS usage /var --depth 2`.
-            Free up space now, or expand the disk.
-            On kubeadm:
-            Check disk usage on NODE: `df -h`.
             Free up space now, or expand the disk.
           runbook_url: http://127.0.0.1:9870/findings#machine-disk-full
 
@@ -350,12 +335,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has disk or filesystem errors'
           description: |-
-            On Talos:
             Check the kernel log: `talosctl -n ADDRESS dmesg`.
-            Check the disk's SMART data and cabling. For a VM, check the host's storage. If the storage recovers but the node does not, force a reboot (use its power switch, hypervisor or BMC).
-            If the disk is failing, take an etcd snapshot: `defib snapshot`. Then replace the disk.
-            On kubeadm:
-            Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
             Check the disk's SMART data and cabling. For a VM, check the host's storage. If the storage recovers but the node does not, force a reboot (use its power switch, hypervisor or BMC).
             If the disk is failing, take an etcd snapshot: `defib snapshot`. Then replace the disk.
           runbook_url: http://127.0.0.1:9870/findings#disk-failing
@@ -365,11 +345,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kernel on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} reports hung tasks or CPU lockups'
           description: |-
-            On Talos:
             Check the kernel log for stack traces: `talosctl -n ADDRESS dmesg`.
-            Check the node's disk and the load on its host.
-            On kubeadm:
-            Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
             Check the node's disk and the load on its host.
           runbook_url: http://127.0.0.1:9870/findings#kernel-stalled
 
@@ -378,11 +354,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: a NIC on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is hanging'
           description: |-
-            On Talos:
             Find the affected NIC in the kernel log: `talosctl -n ADDRESS dmesg`.
-            Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.
-            On kubeadm:
-            Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
             Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.
           runbook_url: http://127.0.0.1:9870/findings#network-card-hangs
 
@@ -391,11 +363,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the conntrack table on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
           description: |-
-            On Talos:
             Check the number of conntrack entries: `talosctl -n ADDRESS read /proc/sys/net/netfilter/nf_conntrack_count`.
             Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under `machine.sysctls`.
-            On kubeadm:
-            Stop the workload that is opening the connections, or raise the sysctl `net.netfilter.nf_conntrack_max`.
           runbook_url: http://127.0.0.1:9870/findings#conntrack-full
 
       - alert: ControlPlaneLargePacketsLost
@@ -412,11 +381,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the clock source on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unstable'
           description: |-
-            On Talos:
             Check the clock: `talosctl -n ADDRESS time`.
-            Check whether the hypervisor paused or migrated the VM.
-            On kubeadm:
-            Check time synchronization on NODE: `timedatectl`.
             Check whether the hypervisor paused or migrated the VM.
           runbook_url: http://127.0.0.1:9870/findings#clock-source-unstable
 
@@ -425,11 +390,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the clock on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is out of sync'
           description: |-
-            On Talos:
             Compare the node's clock with its NTP server: `talosctl -n ADDRESS time`.
-            If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.
-            On kubeadm:
-            Check time synchronization on NODE: `timedatectl`.
             If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.
           runbook_url: http://127.0.0.1:9870/findings#clock-skewed
 
@@ -438,12 +399,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the container runtime on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unhealthy'
           description: |-
-            On Talos:
             Check the logs of the failing service: `talosctl -n ADDRESS logs cri` or `talosctl -n ADDRESS logs containerd`.
             Fix any errors shown in the logs. If there are none and the other nodes are healthy, reboot the node: `talosctl -n ADDRESS reboot`.
-            On kubeadm:
-            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            Fix any errors shown in the logs. Unless NODE is under maintenance, restart the runtime: `systemctl restart containerd`.
           runbook_url: http://127.0.0.1:9870/findings#runtime-unhealthy
 
       - alert: ControlPlaneKubeletLeftStopped
@@ -459,12 +416,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
           description: |-
-            On Talos:
             Check the service status: `talosctl -n ADDRESS service kubelet`. If the kubelet was running earlier, check its logs: `talosctl -n ADDRESS logs kubelet`.
             Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n ADDRESS service kubelet start`.
-            On kubeadm:
-            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-down
 
       - alert: ControlPlaneStaticPodsNotWritten
@@ -481,12 +434,9 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is running but not starting the API server'
           description: |-
-            On Talos:
             Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
-            Restart the kubelet: `talosctl -n ADDRESS service kubelet restart`. If that does not help, revert any recent kubelet upgrade or configuration change, or reboot the node: `talosctl -n ADDRESS reboot`. Reboot only one node at a time.
-            On kubeadm:
-            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
+            Restart the kubelet: `talosctl -n ADDRESS service kubelet restart`.
+            If a restart of the kubelet does not help, revert any recent kubelet upgrade or configuration change. If there was none, reboot the node: `talosctl -n ADDRESS reboot`. Reboot only one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-wedged
 
       - alert: ControlPlaneKubeletUnhealthy
@@ -494,13 +444,9 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is failing its health check'
           description: |-
-            On Talos:
             Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
-            If the logs show no cause, restart the kubelet: `talosctl -n ADDRESS service kubelet restart`. If that does not help and the other nodes are healthy, reboot NODE: `talosctl -n ADDRESS reboot`.
-            On kubeadm:
-            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
-            If the kubelet stays unhealthy and the other nodes are healthy, reboot NODE.
+            If the logs show no cause, restart the kubelet: `talosctl -n ADDRESS service kubelet restart`.
+            If a restart of the kubelet does not help and the other nodes are healthy, reboot NODE: `talosctl -n ADDRESS reboot`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-unhealthy
 
       - alert: ControlPlaneNodeNotReady
@@ -565,8 +511,11 @@ groups:
           description: |-
             On Talos:
             Find and limit the workloads with high CPU or disk usage on NODE and its host.
+            If NODE is the etcd leader and stays overloaded, move the leadership to another node: `talosctl -n ADDRESS etcd forfeit-leadership`.
             On kubeadm:
             Find the workloads with high CPU or disk usage on NODE and its host: `top`, `iostat -x 1 5` (package sysstat).
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            If NODE is the etcd leader and stays overloaded, move the leadership to another node. On NODE, run `etcdctl member list`, then `etcdctl move-leader ID`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-starved
 
       - alert: ControlPlaneEtcdMemberRemoved
@@ -575,7 +524,8 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is no longer an etcd member'
           description: |-
             On Talos:
-            Find out who or what removed NODE from etcd, and why. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
+            Find out who or what removed NODE from etcd, and why. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role. Or repair it manually.
+            Back up the etcd data of NODE: `talosctl -n ADDRESS read /var/lib/etcd/member/snap/db > etcd-NODE.db`. If the other members have your objects, erase the data on NODE so that it rejoins: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
             On kubeadm:
             Find out why NODE was removed from etcd. Back up its etcd data, which may hold writes that the other members lack.
             Replace the etcd member as described in docs/etcd-recovery.md.
@@ -657,11 +607,11 @@ groups:
             On Talos:
             Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
             Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`.
-            Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
+            This discards every write that only one side has. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
             On kubeadm:
             Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
+            This discards every write that only one side has. Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-members-disagree
 
       - alert: ControlPlaneEtcdSplitBrain
@@ -672,11 +622,11 @@ groups:
             On Talos:
             Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
             Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`.
-            Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
+            This discards every write that only one side has. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
             On kubeadm:
             Change nothing until you know which side to keep. Neither quorum nor a higher revision proves that a side has your objects, and an API server may list lost objects from its cache.
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
+            This discards every write that only one side has. Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-split-brain
 
       - alert: ControlPlaneEtcdPeersMoved
@@ -700,11 +650,11 @@ groups:
             On Talos:
             If a node is joining, check that its address matches the new member's peer URL and that the other members can reach it on port 2380.
             If no node is joining and etcd has quorum, remove the unstarted member: `talosctl -n ADDRESS etcd remove-member ID`.
-            If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
+            A restore restarts etcd on the working member. If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Start etcd on the new member's node. If etcd has quorum, you can remove the member instead: `etcdctl member remove ID`.
-            If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the flag. No data is lost because the new member has none.
+            This restarts etcd on the original member. If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the flag. No data is lost because the new member has none.
           runbook_url: http://127.0.0.1:9870/findings#etcd-voter-never-started
 
       - alert: ControlPlaneEtcdDataLost
@@ -723,7 +673,8 @@ groups:
           description: |-
             On Talos:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
-            Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role.
+            Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role. Or repair it manually.
+            Once you have a snapshot, find the corrupt member's ID: `talosctl -n OTHER etcd alarm list`. Remove the member: `talosctl -n OTHER etcd remove-member ID`. Then erase its node's data so that it rejoins: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear the alarm: `talosctl -n OTHER etcd alarm disarm`.
             On kubeadm:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
             Replace the etcd member as described in docs/etcd-recovery.md.
@@ -782,7 +733,8 @@ groups:
           summary: '{{ $labels.cluster }}: etcd exceeded its space quota (NOSPACE)'
           description: |-
             On Talos:
-            Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions without deleting any objects. The command always asks for confirmation.
+            Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions without deleting any objects. The command always asks for confirmation. Or repair it manually.
+            Defragment etcd on each node in turn: `talosctl -n ADDRESS etcd defrag`. Then clear the alarm: `talosctl -n ADDRESS etcd alarm disarm`. If defragmenting frees too little space, raise `quota-backend-bytes` under `cluster.etcd.extraArgs`.
             Check the object count per resource: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom resources.
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
@@ -884,12 +836,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server port on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in use by another process'
           description: |-
-            On Talos:
             Find the process that is using the API server port on NODE: `talosctl -n ADDRESS netstat -lp`.
             If the process is an old API server, find its container ID on NODE: `talosctl -n ADDRESS containers -k`. Then stop the container: `talosctl -n ADDRESS restart -k ID` (despite its name, this command only stops it).
-            On kubeadm:
-            Find the process that is using the API server port on NODE, as root: `ss -ltnp`.
-            If the process is an old API server, terminate it.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-port-taken
 
       - alert: ControlPlaneApiserverCannotUseEtcd
@@ -900,9 +848,11 @@ groups:
             On Talos:
             On NODE, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules for the etcd client port.
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`, and restart the container: `talosctl -n ADDRESS restart -k ID`.
             On kubeadm:
             On NODE, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its `--etcd-servers` flag and the firewall rules for the etcd client port.
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
+            Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-use-etcd
 
       - alert: ControlPlaneApiserverCrashLooping
@@ -926,6 +876,7 @@ groups:
           description: |-
             On Talos:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `talosctl -n ADDRESS service kubelet restart`.
             On kubeadm:
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             If there is no container or the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
@@ -939,7 +890,7 @@ groups:
           description: |-
             On Talos:
             Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
-            Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then restart the container: `talosctl -n ADDRESS restart -k ID`.
+            Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`, and restart the container: `talosctl -n ADDRESS restart -k ID`.
             On kubeadm:
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.
@@ -1035,10 +986,11 @@ groups:
           description: |-
             On Talos:
             Find the kube-controller-manager container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            If the container is running but hangs, restart it: `talosctl -n ADDRESS restart -k ID`.
             On kubeadm:
             On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system)`.
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
+            If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`. If the container is running but hangs, stop it, and the kubelet starts a new one.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-down
 
       - alert: ControlPlaneSchedulerCrashLooping
@@ -1060,10 +1012,11 @@ groups:
           description: |-
             On Talos:
             Find the kube-scheduler container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            If the container is running but hangs, restart it: `talosctl -n ADDRESS restart -k ID`.
             On kubeadm:
             On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system)`.
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
+            If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`. If the container is running but hangs, stop it, and the kubelet starts a new one.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-down
 
       - alert: ControlPlaneVipSplit
@@ -1086,7 +1039,7 @@ groups:
           summary: '{{ $labels.cluster }}: the control plane load balancer is failing'
           description: |-
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
-            Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host: `systemctl status haproxy keepalived`.
+            Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host: `systemctl status haproxy keepalived`. If HAProxy hangs, restart it: `systemctl restart haproxy`.
             Check that the control plane endpoint (VIP) still points to the load balancer.
           runbook_url: http://127.0.0.1:9870/findings#load-balancer-down
 

@@ -105,6 +105,7 @@ pub(super) const TOP_LEVEL_KEYS: &[ConfigKeySpec] = &[
         "a directory of custom playbooks (`.yaml` or `.yml` files). A custom playbook replaces a built-in playbook \
          of the same name",
     ),
+    optional("advice", Text, "a directory of your own known log messages and runbook links (`.yaml` or `.yml` files)"),
     optional(
         "canaries",
         List(&SOCKET_ADDR, parse::MAX_NETWORK_CHECK_ADDRESSES),

@@ -81,6 +81,10 @@ pub struct Config {
     pub dashboard_host_names: Vec<String>,
     /// A directory of playbooks that extend the built-in ones or replace them by name.
     pub playbooks_dir: Option<PathBuf>,
+    /// A directory of known log messages and runbook links.
+    pub advice_dir: Option<PathBuf>,
+    /// The entries of `advice_dir`. Empty until the caller has loaded them.
+    pub custom_advice: defib_advice::CustomAdvice,
     /// Connectivity test addresses, which are outside the clusters and show whether defib's own network works.
     pub network_check_addresses: Vec<SocketAddr>,
     /// How often machines may be rebooted, across all playbooks.

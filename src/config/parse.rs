@@ -154,11 +154,10 @@ fn parse_document(
         notify::parse_notification_receivers(reader, node, base_dir, dashboard_host_names.first())
     });
     let journal_dir = writable_files_base_dir(base_dir).join(text("journal").unwrap_or("journal"));
-    let playbooks_dir = text("playbooks").map(|text| base_dir.join(text));
+
     let hypervisors =
         map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::parse_hypervisors(reader, node, base_dir));
-    let mut listeners: Vec<SocketAddr> = Vec::new();
-    listeners.extend(dashboard_address);
+    let mut listeners: Vec<SocketAddr> = Vec::from_iter(dashboard_address);
     listeners.extend(metrics_listener.as_ref().map(|listener| listener.address));
     let log_receiver = map.get("logs").and_then(|node| log_receiver::parse_log_receiver(reader, node, &listeners));
     listeners.extend(log_receiver.map(|log_receiver| log_receiver.listen_address));
@@ -174,7 +173,6 @@ fn parse_document(
     };
     let parsed_clusters = clusters_node.map_or_else(Vec::new, |node| parse_clusters(reader, node, &globals));
     check_across_clusters(reader, &parsed_clusters, &network_check_addresses, &listeners);
-
     let (clusters, allowed_playbooks) = split_clusters(parsed_clusters);
     let network_check_addresses = network_check_addresses.into_iter().map(|(address, _)| address).collect();
     let config = Config {
@@ -189,7 +187,9 @@ fn parse_document(
             .and_then(|node| metrics::parse_high_cardinality_flag(reader, node))
             .unwrap_or(false),
         dashboard_host_names,
-        playbooks_dir,
+        playbooks_dir: text("playbooks").map(|text| base_dir.join(text)),
+        advice_dir: text("advice").map(|text| base_dir.join(text)),
+        custom_advice: Default::default(),
         network_check_addresses,
         disruption_limits,
         notification_receivers,

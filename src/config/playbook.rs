@@ -81,13 +81,9 @@ pub fn builtin_playbook_summary(name: &str) -> Option<String> {
     Some(lines.join(" "))
 }
 
-/// The maximum number of playbook files in a directory.
-const MAX_FILES: usize = 64;
 /// How many directory entries are scanned for skipped files. `MAX_SKIPPED_LISTED` limits how many the warning lists.
 const MAX_ENTRIES_SCANNED: usize = 1_000;
 const MAX_SKIPPED_LISTED: usize = 8;
-/// The maximum size of a playbook file.
-const MAX_FILE_BYTES: u64 = 256 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PlaybookOrigin {
@@ -152,7 +148,7 @@ fn load_with_dir(
     dir: Option<&Path>,
 ) -> Result<Vec<Playbook>, YamlErrors> {
     let files = match dir {
-        Some(dir) => list_playbook_files(dir)?,
+        Some(dir) => yaml::list_files(dir, "playbooks")?,
         None => Vec::new(),
     };
     Ok(parse_sources(builtin, origin, &files)?.into_iter().map(|source| source.playbook).collect())
@@ -169,7 +165,7 @@ pub fn load_playbooks_with_source(
     let mut all_files = Vec::new();
     for path in paths {
         if path.is_dir() {
-            all_files.extend(list_playbook_files(path)?);
+            all_files.extend(yaml::list_files(path, "playbooks")?);
         } else {
             all_files.push((*path).to_owned());
         }
@@ -192,7 +188,7 @@ fn parse_sources(
     }
     let mut custom_files: BTreeMap<String, PathBuf> = BTreeMap::new();
     for file in files {
-        let parsed = yaml::read_text_file(file, MAX_FILE_BYTES)
+        let parsed = yaml::read_text_file(file, yaml::MAX_LISTED_FILE_BYTES)
             .and_then(|text| parse::parse_playbook_with_source(file, &text, PlaybookOrigin::BuiltinOrFile));
         let source = match parsed {
             Ok(source) => source,
@@ -241,7 +237,8 @@ fn priority_key(playbook: &Playbook) -> (bool, ActionRiskLevel, u8, StackLayer) 
 /// Returns a warning about directory entries that are not loaded as playbooks, or `None` if there are none.
 pub fn skipped_playbook_files_warning(dir: &Path) -> Option<String> {
     let entries = std::fs::read_dir(dir).ok()?.flatten().take(MAX_ENTRIES_SCANNED).map(|entry| entry.path());
-    let mut ignored: Vec<PathBuf> = entries.filter(|path| !is_hidden(path) && !is_playbook_file(path)).collect();
+    let mut ignored: Vec<PathBuf> =
+        entries.filter(|path| !yaml::is_hidden(path) && !yaml::is_yaml_file(path)).collect();
     ignored.sort();
     let names = ignored.iter().take(MAX_SKIPPED_LISTED).filter_map(|path| path.file_name());
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
@@ -253,33 +250,4 @@ pub fn skipped_playbook_files_warning(dir: &Path) -> Option<String> {
     }
     let rule = "Playbook files must end in .yaml or .yml and cannot be in a subdirectory";
     Some(format!("ignored in {}: {}. {rule}", dir.display(), names.join(", ")))
-}
-
-/// Editors, git and Kubernetes keep their own files under such names.
-fn is_hidden(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
-}
-
-fn is_playbook_file(path: &Path) -> bool {
-    let yaml = path.extension().is_some_and(|ext| ext.eq_ignore_ascii_case("yaml") || ext.eq_ignore_ascii_case("yml"));
-    yaml && !path.is_dir()
-}
-
-/// Returns the playbook files in a directory, sorted by name.
-fn list_playbook_files(dir: &Path) -> Result<Vec<PathBuf>, YamlErrors> {
-    let fail = |text: String| YamlErrors(vec![YamlError::without_position(dir, text)]);
-    let unreadable = |error: std::io::Error| fail(format!("cannot read the directory: {error}"));
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(dir).map_err(unreadable)? {
-        let path = entry.map_err(unreadable)?.path();
-        if is_hidden(&path) || !is_playbook_file(&path) {
-            continue;
-        }
-        if files.len() == MAX_FILES {
-            return Err(fail(format!("too many playbooks (maximum {MAX_FILES})")));
-        }
-        files.push(path);
-    }
-    files.sort();
-    Ok(files)
 }

@@ -3,6 +3,7 @@
 mod admin_login_args;
 mod audit;
 mod check;
+mod cluster_names;
 mod config;
 mod confirmation;
 mod credentials;
@@ -15,6 +16,7 @@ mod explain;
 mod help;
 mod history;
 mod incident_lookup;
+mod incidents;
 mod init;
 mod invocation;
 mod journal;
@@ -35,12 +37,16 @@ mod top;
 
 use std::path::{Path, PathBuf};
 
+use self::cluster_names::{
+    has_simulation_journal, reject_simulation_journal, require_configured_cluster, require_configured_node,
+    resolve_journal_cluster_name, select_cluster,
+};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use defib_config::{ClusterConfig, Config, load_config_lenient, playbook as playbooks};
+use defib_config::{Config, load_config_lenient, playbook as playbooks};
 use defib_engine::playbook::Playbook;
 use defib_formats::sanitize::{SingleLineWriter, format_error_chain};
-use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
-use defib_journal::{JournalError, JournalReader};
+use defib_formats::yaml::YamlErrors;
+use defib_journal::JournalError;
 pub use exit_code::CliExit;
 use invocation::program_name;
 use kubeconfig_args::KubeconfigArgs;
@@ -166,6 +172,10 @@ enum CliCommand {
     Top(top::TopArgs),
     /// Show past findings, decisions and actions from defib's journal
     History(history::HistoryArgs),
+    /// List the incidents, with their root causes and downtime
+    ///
+    /// This command is read-only and does not require the daemon.
+    Incidents(incidents::IncidentsArgs),
     /// Generate an incident report with the timeline, root cause and action items
     ///
     /// The report is in Markdown, and each statement cites the journal entries that support it. This command is
@@ -312,6 +322,7 @@ fn dispatch_with_config_file(command: CliCommand, file: &Path) -> CliExit {
         CliCommand::Status(args) => run_with_lenient_config(file, |config, _| status::main(&args, &config)),
         CliCommand::Top(args) => run_with_lenient_config(file, |config, _| top::main(&args, &config)),
         CliCommand::Notify(args) => run_with_config(file, |config, _| notify::main(&args, &config)),
+        CliCommand::Incidents(args) => run_with_lenient_config(file, |config, _| incidents::main(&args, &config)),
         CliCommand::Report(args) => {
             run_with_lenient_config(file, |config, playbooks| report::main(&args, &config, &playbooks))
         }
@@ -438,91 +449,6 @@ fn shell_quote(path: &Path) -> String {
     let path = path.display().to_string();
     let is_safe = |ch: char| ch.is_alphanumeric() || "/._-+:@%,=".contains(ch);
     if !path.is_empty() && path.chars().all(is_safe) { path } else { format!("'{}'", path.replace('\'', "'\\''")) }
-}
-
-/// Fails with the list of configured clusters if `name` is not among them.
-fn require_configured_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
-    let names: Vec<_> = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
-    if names.contains(&name) {
-        return Ok(());
-    }
-    Err(report_usage_error(&format!(
-        "cluster \"{name}\" not found in {}; {}",
-        config.file.display(),
-        suggest_or_list_candidates(name, &names, "the configured clusters are")
-    )))
-}
-
-/// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
-fn resolve_journal_cluster_name(name: &str, config: &Config) -> Result<String, CliExit> {
-    let is_unconfigured = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
-    if is_unconfigured && let Some(recorded) = find_recorded_or_renamed_cluster(name, config) {
-        return Ok(recorded);
-    }
-    require_configured_cluster(name, config)?;
-    Ok(name.to_owned())
-}
-
-/// Returns `name` if the journal has rows under it, or else the name to which that cluster was renamed.
-fn find_recorded_or_renamed_cluster(name: &str, config: &Config) -> Option<String> {
-    let reader = JournalReader::open(&config.journal_dir).ok()?;
-    let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
-    if has_rows {
-        Some(name.to_owned())
-    } else {
-        reader.cluster_renames().ok()?.current_name_if_renamed(name).map(str::to_owned)
-    }
-}
-
-/// Whether the journal belongs to a simulated outage (`defib rehearse`).
-fn has_simulation_journal(config: &Config) -> bool {
-    JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_simulated())
-}
-
-/// Rejects a configuration whose journal belongs to a rehearsal. Its addresses are fictitious, and a response from one
-/// of them would be mistaken for the simulation's.
-fn reject_simulation_journal(config: &Config) -> Result<(), CliExit> {
-    if !has_simulation_journal(config) {
-        return Ok(());
-    }
-    let file = config.file.display();
-    let journal = config.journal_dir.display();
-    Err(report_usage_error(&format!(
-        "this command needs a real cluster, so no changes were made.\nThe journal in {journal} belongs to a \
-         rehearsal (SIMULATION).\nWhile it runs:       defib --config {file} status\nAfterward:           defib \
-         --config {file} history\nTo keep it running:  defib rehearse NAME --keep"
-    )))
-}
-
-/// The named cluster, or the only one.
-fn select_cluster<'a>(requested: Option<&str>, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
-    match (requested, config.clusters.as_slice()) {
-        (Some(name), clusters) => {
-            require_configured_cluster(name, config)?;
-            clusters.iter().find(|cluster| cluster.name == name).ok_or(CliExit::UsageError)
-        }
-        (None, [only]) => Ok(only),
-        (None, several) => {
-            let names: Vec<_> = several.iter().map(|cluster| cluster.name.as_str()).collect();
-            Err(report_usage_error(&format!(
-                "multiple clusters are configured; select one with --cluster ({})",
-                names.join(", ")
-            )))
-        }
-    }
-}
-
-/// Fails with the list of the cluster's nodes if `name` is not among them.
-fn require_configured_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
-    let names: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
-    if names.contains(&name) {
-        return Ok(());
-    }
-    Err(report_usage_error(&format!(
-        "node {name} not found in cluster \"{}\"; {}",
-        cluster.name,
-        suggest_or_list_candidates(name, &names, "its nodes are")
-    )))
 }
 
 /// Reports a journal that cannot be read. A missing journal is not a usage error.

@@ -6,6 +6,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use defib_advice::CustomAdvice;
 use defib_config::{AllowedPlaybook, ClusterConfig, Config, KubernetesCredential, playbook};
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::fleet::FleetSettings;
@@ -19,7 +20,7 @@ use defib_presentation::api::{MonitoredClusterInfo, PlaybookCatalog};
 /// Reads the configuration, loads its playbook directory with `load`, and validates the allowed playbooks.
 ///
 /// # Errors
-/// Every problem in the configuration and in the playbooks.
+/// Every problem in the configuration and in the playbooks, or else in the advice files.
 pub fn load_config_and_playbooks(
     file: &Path,
     load: impl FnOnce(Option<&Path>) -> Result<Vec<Playbook>, YamlErrors>,
@@ -34,7 +35,10 @@ pub fn load_config_and_playbooks(
             .for_each(|allowed| validate_allowed_playbook(&unvalidated.reader, allowed, playbooks));
     }
     match (unvalidated.into_validated(), playbooks) {
-        (Ok(config), Ok(playbooks)) => Ok((config, playbooks)),
+        (Ok(config), Ok(playbooks)) => {
+            let custom_advice = config.advice_dir.as_deref().map(CustomAdvice::load).transpose()?.unwrap_or_default();
+            Ok((Config { custom_advice, ..config }, playbooks))
+        }
         (Ok(_), Err(problems)) | (Err(problems), Ok(_)) => Err(problems),
         (Err(mut problems), Err(playbook_problems)) => {
             problems.0.extend(playbook_problems.0);
@@ -297,6 +301,7 @@ pub(crate) fn to_monitored_cluster_info(cluster: &ClusterConfig, has_other_clust
         has_other_clusters,
         owner_contact: cluster.owner_contact.clone(),
         runbook: cluster.runbook.clone(),
+        custom_advice: CustomAdvice::default(),
     }
 }
 
@@ -335,8 +340,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("defib.yaml");
         std::fs::write(&file, include_str!("../../deploy/defib.example.yaml")).unwrap();
-        // The example names a playbook directory that the user must create.
-        std::fs::create_dir(dir.path().join("playbooks")).unwrap();
+        // The example names directories that the user must create.
+        for name in ["playbooks", "advice"] {
+            std::fs::create_dir(dir.path().join(name)).unwrap();
+        }
         let (config, playbooks) = load_with_builtin_playbooks(&file).unwrap();
         assert_eq!(config_warnings(&config, &playbooks), [""; 0]);
     }

@@ -1,11 +1,13 @@
 //! Playbook actions, with their risk and timing.
 
 mod syntax;
+mod wording;
 
 use std::fmt;
 use std::time::Duration;
 
 pub use self::syntax::{ACTION_SPECS, ActionParameter, ActionSpec, ActionSyntax, find_action_spec};
+pub use self::wording::{ActionOnNode, ActionWording};
 use crate::observation::{NodeAccessLevel, NodeName};
 
 /// The operation that one playbook step performs.
@@ -204,16 +206,16 @@ pub enum RestartableContainer {
 }
 
 impl RestartableContainer {
+    const ALL: [RestartableContainer; 5] = [
+        RestartableContainer::KubeApiserver,
+        RestartableContainer::KubeVip,
+        RestartableContainer::Etcd,
+        RestartableContainer::KubeControllerManager,
+        RestartableContainer::KubeScheduler,
+    ];
+
     fn from_name(value: &str) -> Option<RestartableContainer> {
-        [
-            RestartableContainer::KubeApiserver,
-            RestartableContainer::KubeVip,
-            RestartableContainer::Etcd,
-            RestartableContainer::KubeControllerManager,
-            RestartableContainer::KubeScheduler,
-        ]
-        .into_iter()
-        .find(|container| container.name() == value)
+        RestartableContainer::ALL.into_iter().find(|container| container.name() == value)
     }
 
     /// Returns the container's name within its pod.
@@ -464,51 +466,6 @@ impl Action {
             // Talos stops pods and services first. Then the firmware, the kernel and etcd start.
             Action::RebootNode { .. } => Duration::from_secs(3 * 60),
         }
-    }
-}
-
-/// Turns a journaled action into words for a sentence: `reboot-node default on cp1` gives the verb `reboot`, its past
-/// tense `rebooted` and the object `cp1`.
-pub fn action_verb_forms_and_object(action: &str) -> (&'static str, &'static str, String) {
-    verb_forms_of_words(&Vec::from_iter(action.split(' ')))
-}
-
-/// Like [`action_verb_forms_and_object`], with `target` instead of the journaled node.
-pub fn action_verb_forms_for_target(action: &str, target: &str) -> (&'static str, &'static str, String) {
-    let mut words = Vec::from_iter(action.split(' '));
-    words.pop();
-    words.push(target);
-    verb_forms_of_words(&words)
-}
-
-fn verb_forms_of_words(words: &[&str]) -> (&'static str, &'static str, String) {
-    match words {
-        ["collect-evidence", "on", node] => ("collect", "collected", format!("logs from {node}")),
-        ["restart-service", "kubelet", "on", node] => ("restart", "restarted", format!("the kubelet on {node}")),
-        ["start-service", "kubelet", "on", node] => ("start", "started", format!("the kubelet on {node}")),
-        ["restart-service" | "restart-container", name, "on", node] => {
-            ("restart", "restarted", format!("{name} on {node}"))
-        }
-        ["start-service", name, "on", node] => ("start", "started", format!("{name} on {node}")),
-        ["reclaim-space", .., node] => ("reclaim", "reclaimed", format!("space in etcd on {node}")),
-        ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
-        ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
-        ["promote-learner", .., node] => ("promote", "promoted", format!("the etcd learner on {node}")),
-        ["remove-learner", .., node] => ("remove", "removed", format!("the etcd learner on {node}")),
-        ["restart-server", .., node] => ("restart", "restarted", format!("the k3s or RKE2 service on {node}")),
-        ["remove-vip", .., node] => ("remove", "removed", format!("the VIP from {node}")),
-        ["announce-vip", .., node] => ("announce", "announced", format!("the VIP from {node}")),
-        ["renew-certificates", .., node] => ("renew", "renewed", format!("the certificates on {node}")),
-        ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
-        ["reboot-node", mode, "on", node] if *mode != "default" => {
-            ("reboot", "rebooted", format!("{node} in {mode} mode"))
-        }
-        ["reboot-node", .., node] => ("reboot", "rebooted", (*node).to_owned()),
-        ["start-vm", .., node] => ("start", "started", format!("{node}'s VM")),
-        ["resume-vm", .., node] => ("resume", "resumed", format!("{node}'s VM")),
-        ["reset-vm", .., node] => ("reset", "reset", format!("{node}'s VM")),
-        ["prioritise-vm", .., node] => ("raise", "raised", format!("the CPU priority of {node}'s VM")),
-        _ => ("perform", "performed", words.join(" ")),
     }
 }
 

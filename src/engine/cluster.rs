@@ -21,6 +21,7 @@ mod escalation;
 mod finding_context;
 mod finding_recurrence;
 mod finding_table;
+mod incident_updates;
 mod journal_outbox;
 mod leadership_transfer;
 mod node_metrics;
@@ -44,6 +45,7 @@ mod tracked_finding;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::action::ActionOnNode;
 use active_run::{ActiveRun, RunPhase};
 use api_route_selection::RouteSelector;
 use approved_plan::ApprovedPlan;
@@ -52,6 +54,7 @@ use circuit_breaker::CircuitBreaker;
 use escalation::EscalationTracker;
 use finding_recurrence::RecentRepairs;
 use finding_table::FindingTable;
+use incident_updates::findings_awaiting_ack;
 use journal_outbox::JournalOutbox;
 use observation_significance::ObservationChange;
 use operator_commands::CommandQueue;
@@ -65,11 +68,9 @@ use tracked_finding::TrackedFinding;
 use crate::component_evidence::EvidenceTracker;
 use crate::diagnosis::{DiagnosisRule, RuleTag};
 use crate::finding::{FindingKey, StackLayer};
-use crate::incident::{FindingGraph, IncidentTracker, InheritedFindingState};
+use crate::incident::IncidentTracker;
 use crate::interface::event::{EngineEvent, PollOutput};
-use crate::interface::record::{
-    FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId,
-};
+use crate::interface::record::{FindingsLeftOpenByPlaybook, JournalBatch, JournalRecord, PlaybookStepId};
 use crate::interface::saved_state::OpenIncident;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::interface::status::ClusterStatus;
@@ -89,9 +90,6 @@ use crate::time::{ClockReading, MonotonicTime};
 
 /// The maximum time between polls outside the steady state, so that stale observations are noticed.
 const MAX_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
-
-/// An incident is unverifiable once its findings have been unknown for this long.
-const UNVERIFIABLE_AFTER: std::time::Duration = std::time::Duration::from_secs(15 * 60);
 
 pub(crate) struct ClusterEngine {
     id: ClusterId,
@@ -146,8 +144,8 @@ struct RunState {
     active_run: Option<ActiveRun>,
     /// The number of the newest run.
     last_run_number: u64,
-    /// The names of the dispatched actions that have not finished.
-    in_flight_steps: BTreeMap<PlaybookStepId, String>,
+    /// The dispatched actions that have not finished.
+    in_flight_steps: BTreeMap<PlaybookStepId, ActionOnNode>,
     next_run_not_before: MonotonicTime,
     blocker_log: BlockerLog,
     proposals: ProposalState,
@@ -385,13 +383,16 @@ impl ClusterEngine {
         self.revoke_outdated_plan(&open_findings, &mut poll);
         self.advance_or_start_run(&evaluations, &mut poll);
         self.handle_recovery_commands(recovery_commands, &mut poll);
-        self.write_incidents(&open_findings, &evaluations, &mut poll);
+        let incident_records_at = poll.journal_batch.records.len();
+        let exhausted = findings_awaiting_ack(&evaluations);
         self.update_route(&mut poll);
         self.sync_recent_changes(&mut poll);
         let unblock_at = next_unblock_time(&evaluations, now.monotonic);
         let mut status = self.build_status(&open_findings, evaluations, &poll);
         status.latest_outage = self.outages.update(&status);
         status.recent_outage_count = self.outages.recent_count();
+        let incident_records = self.update_incidents(&mut status, &open_findings, &exhausted, &poll);
+        poll.journal_batch.records.splice(incident_records_at..incident_records_at, incident_records);
         self.update_component_evidence(&mut status, &mut poll);
         let PollContext { journal_batch: batch, mut output, .. } = poll;
         self.flush_replies(&mut output);
@@ -500,55 +501,6 @@ impl ClusterEngine {
             extends_max_age_of_timeouts: false,
             unauthenticated_kernel_log: None,
         }
-    }
-
-    fn write_incidents(&mut self, open: &FindingGraph, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
-        let now = poll.now;
-        let needs_ack = |evaluation: &&PlaybookEvaluation| {
-            evaluation
-                .check_results
-                .blockers
-                .iter()
-                .any(|blocker| blocker.unblock_condition == UnblockCondition::OperatorAck)
-        };
-        let exhausted: BTreeSet<_> =
-            evaluations.iter().filter(needs_ack).map(PlaybookEvaluation::trigger_finding_key).collect();
-        let tracked = &self.tracked_findings;
-        let unverifiable = |key: &FindingKey| {
-            tracked.get(key).is_some_and(|finding| finding.unknown_duration(now.monotonic) >= UNVERIFIABLE_AFTER)
-        };
-        let run = self.run_state.active_run.as_ref();
-        // A run belongs to the incident that contains the finding of the run's node. Once that finding has closed, it
-        // belongs to the incident that it was started for.
-        let belongs_to = |run: &ActiveRun, id: &str, findings: &BTreeSet<FindingKey>| {
-            let key = run.trigger_finding_key();
-            if open.contains_key(&key) { findings.contains(&key) } else { run.incident_id.as_deref() == Some(id) }
-        };
-        let state = |id: &str, findings: &BTreeSet<FindingKey>| match run {
-            Some(run) if belongs_to(run, id, findings) => match run.phase {
-                RunPhase::AwaitingScheduledStart { .. } | RunPhase::Preflight { .. } => IncidentState::Open,
-                RunPhase::Verifying { .. } => IncidentState::Verifying,
-                _ => IncidentState::Recovering,
-            },
-            _ if findings.iter().any(|key| exhausted.contains(key)) => IncidentState::PlaybookExhausted,
-            _ if !findings.is_empty() && findings.iter().all(unverifiable) => IncidentState::ResolutionUnknown,
-            _ => IncidentState::Open,
-        };
-        let inherited_state = |key: &FindingKey| match tracked.get(key) {
-            None => InheritedFindingState::Unmonitored,
-            Some(finding) if finding.lacks_configured_probe() && unverifiable(key) => {
-                InheritedFindingState::Unmonitored
-            }
-            Some(finding) if !finding.is_open_pending_or_unknown() => InheritedFindingState::Absent,
-            Some(finding) if finding.lacks_configured_probe() => InheritedFindingState::AwaitingOtherProbes,
-            Some(_) => InheritedFindingState::MayBePresent,
-        };
-        poll.journal_batch.records.extend(self.incidents.take_records(
-            now.monotonic,
-            self.action_policy.is_one_shot_check,
-            state,
-            inherited_state,
-        ));
     }
 
     /// Re-evaluates the route. Outputs a changed route, and records it if it is worth reporting.

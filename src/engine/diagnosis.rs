@@ -6,13 +6,14 @@
 pub(crate) mod apiserver;
 pub mod causal_map;
 pub(crate) mod defib_self;
+mod environment;
 pub(crate) mod etcd;
 pub(crate) mod host;
-mod kubeadm_steps;
+
 pub(crate) mod machine;
+mod observed_node_condition;
 pub mod oom_analysis;
-pub(crate) mod placeholders;
-mod platform_steps;
+pub mod placeholders;
 pub mod root_cause_context;
 mod rule;
 mod service_evidence;
@@ -25,12 +26,9 @@ mod workers;
 use std::sync::LazyLock;
 
 pub use causal_map::{Component, FailureMode};
-pub use placeholders::TemplateVars;
-pub(crate) use platform_steps::observed_node_conditions;
-pub use platform_steps::{
-    ClusterEnvironment, DatastoreLocation, ObservedNodeCondition, RestoreStep, WorkingApiEvidence,
-    adapt_title_to_platform, is_setup_step, name_kubelet_service,
-};
+pub use environment::{ClusterEnvironment, DatastoreLocation, adapt_title_to_platform, name_kubelet_service};
+pub(crate) use observed_node_condition::observed_node_conditions;
+pub use observed_node_condition::{ObservedNodeCondition, WorkingApiEvidence};
 pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag};
 pub use workers::worker_placeholder_values;
 
@@ -187,6 +185,28 @@ pub const ETCD_DATA_LOST_FINDING: &str = etcd::data_lost::RULE.name;
 pub const ETCD_NO_LEADER_FINDING: &str = etcd::no_leader::RULE.name;
 
 pub const NODE_NOT_READY_FINDING: &str = machine::node_not_ready::RULE.name;
+pub const OBSERVER_ISOLATED_FINDING: &str = defib_self::network_isolated::RULE.name;
+pub const NODES_FLAPPING_FINDING: &str = workers::flapping::RULE.name;
+pub const NODES_LOST_FINDING: &str = workers::many_not_reporting::RULE.name;
+pub const WORKERS_MEMORY_SHORT_FINDING: &str = workers::memory_short::RULE.name;
+pub const CLOCK_SKEWED_FINDING: &str = machine::clock_skewed::RULE.name;
+pub const ETCD_QUORUM_THIN_FINDING: &str = etcd::no_failure_tolerance::RULE.name;
+pub const CERTIFICATE_FILE_EXPIRING_FINDING: &str = machine::certificate_file_expiring::CONTROL_PLANE_RULE.name;
+pub const CERTIFICATE_EXPIRING_FINDING: &str = apiserver::certificate_expiring::RULE.name;
+pub const VM_UNPRIORITISED_FINDING: &str = host::vm_lacks_cpu_priority::RULE.name;
+pub const VM_MEMORY_RECLAIMED_FINDING: &str = host::vm_memory_reclaimed::RULE.name;
+pub const VM_BALLOONING_FINDING: &str = host::vm_ballooning_enabled::RULE.name;
+pub const HOST_HEADROOM_LOW_FINDING: &str = host::memory_headroom_low::RULE.name;
+pub const VOTERS_SHARE_HOST_FINDING: &str = host::voters_share_host::RULE.name;
+pub const VM_MEMORY_SMALL_FINDING: &str = host::vm_memory_small::RULE.name;
+pub const LOGS_NOT_SHIPPED_FINDING: &str = machine::logs_not_shipped::RULE.name;
+pub const KUBELET_CERTIFICATE_EXPIRING_FINDING: &str = machine::certificate_file_expiring::KUBELET_RULE.name;
+pub const KUBELET_DOWN_FINDING: &str = machine::kubelet_down::RULE.name;
+pub const ETCD_VOTER_NEVER_STARTED_FINDING: &str = etcd::voter_never_started::RULE.name;
+pub const ETCD_CORRUPT_FINDING: &str = etcd::corrupt::RULE.name;
+pub const ETCD_MEMBER_REMOVED_FINDING: &str = etcd::member_removed::RULE.name;
+pub const ETCD_MEMBER_DOWN_FINDING: &str = etcd::member_down::RULE.name;
+pub const VIP_LOST_FINDING: &str = vip::lost::RULE.name;
 
 /// Looks up a rule by its public name.
 pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {

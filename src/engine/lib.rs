@@ -18,6 +18,21 @@
 //! The engine uses no clock, I/O or randomness, and never panics on input. It is deterministic, its memory is bounded
 //! by the configuration, and it depends on no other crate.
 
+/// Defines an enum without fields, and the constant `ALL` with its variants.
+macro_rules! listed_enum {
+    ($(#[$meta:meta])* pub enum $name:ident { $($(#[$variant_meta:meta])* $variant:ident,)+ }) => {
+        $(#[$meta])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum $name {
+            $($(#[$variant_meta])* $variant,)+
+        }
+
+        impl $name {
+            pub const ALL: &[$name] = &[$($name::$variant,)+];
+        }
+    };
+}
+
 pub mod action;
 mod cluster;
 mod component_evidence;

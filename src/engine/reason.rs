@@ -12,9 +12,18 @@ use crate::time::HumanDuration;
 
 /// Formats `cp1`, `cp1 and cp2` or `cp1, cp2 and cp3`.
 pub fn join_with_and<T: fmt::Display>(items: &[T]) -> String {
+    join_with(items, "and")
+}
+
+/// Formats a list such as `cp1, cp2 or cp3`.
+pub fn join_with_or<T: fmt::Display>(items: &[T]) -> String {
+    join_with(items, "or")
+}
+
+fn join_with<T: fmt::Display>(items: &[T], conjunction: &str) -> String {
     let mut items: Vec<String> = items.iter().map(ToString::to_string).collect();
     let last = items.pop().unwrap_or_default();
-    if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
+    if items.is_empty() { last } else { format!("{} {conjunction} {last}", items.join(", ")) }
 }
 
 /// Why something is unknown.

@@ -45,9 +45,6 @@ impl Sub<Duration> for MonotonicTime {
 pub(crate) struct SignedMonotonicTime(i64);
 
 impl SignedMonotonicTime {
-    pub(crate) const MIN: SignedMonotonicTime = SignedMonotonicTime(i64::MIN);
-    pub(crate) const MAX: SignedMonotonicTime = SignedMonotonicTime(i64::MAX);
-
     pub(crate) fn earlier_by(self, duration: Duration) -> SignedMonotonicTime {
         SignedMonotonicTime(self.0.saturating_sub_unsigned(millis(duration)))
     }

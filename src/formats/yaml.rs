@@ -6,6 +6,7 @@
 //! make a file hard to read. Only [`parse_lenient_yaml`] accepts them, for the files of other tools.
 
 mod anchors;
+mod directory;
 mod durations_and_rate_limits;
 mod error;
 mod reader;
@@ -15,6 +16,7 @@ mod values_parsed_as_comments;
 
 use std::path::Path;
 
+pub use directory::{MAX_LISTED_FILE_BYTES, is_hidden, is_yaml_file, list_files};
 pub use durations_and_rate_limits::{CONFIG_NAME_PATTERN, DURATION_PATTERN, RATE_LIMIT_PATTERN};
 pub use error::{YamlError, YamlErrors};
 pub use reader::{YamlMap, YamlReader, quote_if_yaml_key, quote_value};

@@ -89,8 +89,11 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             template_vars: placeholder_values.clone(),
             ..finding_body(key, *is_open, *is_flapping, evidence)
         }),
-        JournalRecord::IncidentChanged { incident_id, state, root_cause, open_findings, close_reason, text } => {
-            incident_body(incident_id, *state, root_cause.as_ref(), open_findings, close_reason.as_ref(), text)
+        JournalRecord::IncidentChanged {
+            incident_id, state, root_cause, open_findings, close_reason, text, ..
+        } => {
+            let reason = close_reason.as_ref();
+            explained(incident_body(incident_id, *state, root_cause.as_ref(), open_findings, reason, text), record)
         }
         JournalRecord::BlockerChanged {
             playbook,
@@ -112,25 +115,19 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             is_missing_config_permission: *lacks_operator_permission,
         }),
         JournalRecord::RunScheduled { run_id, playbook, node, text } => scheduled_body(run_id, playbook, node, text),
-        JournalRecord::RunStarting {
-            run_id,
-            incident_id,
-            playbook,
-            node,
-            operator,
-            passed_checks,
-            is_only_tested_in_simulation,
-        } => RecordBody::RunStarting(record_body::RunStartingBody {
-            run_id: run_id.clone(),
-            incident: incident_id.clone(),
-            playbook: playbook.clone(),
-            node: node.clone(),
-            requested_by: operator.clone(),
-            is_only_tested_in_simulation: *is_only_tested_in_simulation,
-            passed_checks: passed_checks.iter().map(passed_check).collect(),
-        }),
-        JournalRecord::StepEnded { run_id, step_id, action_description, outcome } => {
-            outcome_body(run_id, step_id, action_description, outcome)
+        JournalRecord::RunStarting { run_id, incident_id, playbook, node, operator, passed_checks, .. } => {
+            RecordBody::RunStarting(record_body::RunStartingBody {
+                run_id: run_id.clone(),
+                incident: incident_id.clone(),
+                playbook: playbook.clone(),
+                node: node.clone(),
+                requested_by: operator.clone(),
+                is_only_tested_in_simulation: is_simulation_only(record),
+                passed_checks: passed_checks.iter().map(passed_check).collect(),
+            })
+        }
+        JournalRecord::StepEnded { run_id, step_id, action, outcome } => {
+            outcome_body(run_id, step_id, &action.to_string(), outcome)
         }
         JournalRecord::RunEnded { run_id, outcome, text, unresolved_findings } => {
             run_end_body(run_id, *outcome, text, unresolved_findings.as_ref())
@@ -163,20 +160,33 @@ fn incident_body<'a>(
     open_findings: impl IntoIterator<Item = &'a FindingKey>,
     close_reason: Option<&IncidentCloseReason>,
     text: &str,
-) -> RecordBody {
-    RecordBody::Incident(record_body::IncidentRecordBody {
+) -> record_body::IncidentRecordBody {
+    record_body::IncidentRecordBody {
         incident: incident.to_owned(),
         state: state.to_string(),
         root_finding: root_cause.map(|root| root.rule_name.to_owned()),
         root_scope: root_cause.map(|root| root.subject.to_string()),
-        open_findings: open_findings.into_iter().map(finding_ref).collect(),
+        open_findings: open_findings.into_iter().map(FindingRef::from).collect(),
         recovery_unconfirmed: close_reason == Some(&IncidentCloseReason::Unmonitored),
         merged_into: match close_reason {
             Some(IncidentCloseReason::MergedInto(id)) => Some(id.clone()),
             _ => None,
         },
+        explanation: None,
         text: text.to_owned(),
-    })
+    }
+}
+
+fn is_simulation_only(record: &JournalRecord) -> bool {
+    matches!(record, JournalRecord::RunStarting { is_only_tested_in_simulation: true, .. })
+}
+
+/// Adds the record's explanation.
+fn explained(mut body: record_body::IncidentRecordBody, record: &JournalRecord) -> RecordBody {
+    if let JournalRecord::IncidentChanged { explanation: Some(explanation), .. } = record {
+        body.explanation = Some(Box::new(explanation.as_ref().into()));
+    }
+    RecordBody::Incident(body)
 }
 
 fn run_end_body(
@@ -226,7 +236,7 @@ pub(super) fn to_unresolved_findings_entry(
     record_body::UnresolvedFindingsEntry {
         playbook: unresolved.playbook.clone(),
         node: unresolved.node.clone(),
-        findings: unresolved.findings.iter().map(finding_ref).collect(),
+        findings: unresolved.findings.iter().map(FindingRef::from).collect(),
     }
 }
 
@@ -242,10 +252,6 @@ fn route_body(route: &ApiRoute, text: &str) -> record_body::ApiRouteRecordBody {
 
 fn condition_change(raised: bool) -> ConditionChange {
     if raised { ConditionChange::Raised } else { ConditionChange::Cleared }
-}
-
-fn finding_ref(key: &FindingKey) -> FindingRef {
-    FindingRef { finding: key.rule_name.to_owned(), scope: key.subject.to_string() }
 }
 
 fn regression_body(regression: &PostRepairRegression, cluster: &str) -> record_body::RegressionBody {
@@ -290,6 +296,13 @@ fn command_body(
         RecordedCommand::AcceptEtcdData => {
             OperatorCommandRecordBody { command_kind: OperatorCommandKind::AcceptEtcdData, ..base }
         }
+        RecordedCommand::GuidedRepair(repair) => OperatorCommandRecordBody {
+            command_kind: OperatorCommandKind::GuidedRepair,
+            repair: Some(repair.kind.name().to_owned()),
+            node: repair.node.clone(),
+            has_succeeded: repair.has_succeeded,
+            ..base
+        },
         RecordedCommand::Ack { playbook, node } => OperatorCommandRecordBody {
             command_kind: OperatorCommandKind::Ack,
             playbook: Some(playbook.clone()),

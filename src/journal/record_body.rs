@@ -13,12 +13,14 @@ mod accessors;
 mod cluster_state;
 mod command;
 mod condition_change;
+mod explanation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use cluster_state::{ClusterStateBody, FindingRef, PauseEntry};
 pub use command::{OperatorCommandKind, OperatorCommandRecordBody};
 pub use condition_change::ConditionChange;
+pub use explanation::{ExplainedFindingEntry, ExplanationBody, OutageEntry, RepairEntry};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -244,7 +246,7 @@ pub struct IncidentRecordBody {
     pub incident: String,
     /// The incident's state.
     pub state: String,
-    /// The root cause finding. `None` once the incident is closed.
+    /// The root of what was failing at that time. `None` once the incident is closed.
     #[serde(rename = "root")]
     pub root_finding: Option<String>,
     /// That finding's scope.
@@ -258,6 +260,9 @@ pub struct IncidentRecordBody {
     /// The incident was closed because it continues as the incident with this ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merged_into: Option<String>,
+    /// The explanation of the whole incident so far. Older versions did not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub explanation: Option<Box<ExplanationBody>>,
     /// A description of the change.
     pub text: String,
 }

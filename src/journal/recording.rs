@@ -172,11 +172,24 @@ pub struct RecordedRow {
 }
 
 impl RecordedRow {
+    pub fn is_incident(&self) -> bool {
+        self.kind == "incident"
+    }
+
+    /// Whether a version that recorded no explanations opened or changed an incident.
+    pub fn is_incident_without_explanation(&self) -> bool {
+        self.is_incident() && self.body["root"].is_string() && self.body["explanation"].is_null()
+    }
+
     /// Returns the row without the text for operators, whose wording changes between versions. Keys that an older
     /// version did not write get their default.
     pub fn without_text(&self) -> RecordedRow {
         let mut row = RecordedRow::from(&RecordBody::from_kind_and_json(&self.kind, &self.body));
         remove_text_keys(&mut row.body);
+        // In a finding, these are only placeholder values too.
+        if let Some(finding) = row.body.as_object_mut().filter(|_| row.kind == "finding") {
+            finding.retain(|key, _| !["vm", "neighbour"].contains(&key.as_str()));
+        }
         row
     }
 }

@@ -250,7 +250,7 @@ fn parse_open_incident(incident: &record_body::IncidentRecordBody) -> Option<Ope
     if findings.is_empty() {
         return None;
     }
-    Some(OpenIncident { id: incident.incident.clone(), root_cause, findings })
+    Some(OpenIncident { id: incident.incident.clone(), root_cause, findings, explanation: incident.explanation() })
 }
 
 fn apply_run_end(saved: &mut SavedState, cluster: &str, run_end: &record_body::RunEndBody) {

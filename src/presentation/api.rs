@@ -19,6 +19,7 @@ mod check_report;
 mod cluster_info;
 mod command_request;
 mod command_response;
+mod display_text;
 mod headline;
 mod health_level;
 mod missing_credentials;
@@ -42,9 +43,9 @@ pub(crate) use cluster_info::ClusterWithOperatingMode;
 pub use cluster_info::MonitoredClusterInfo;
 pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
 pub use command_response::{CommandOutcome, CommandResponse, RecoverPlanJson, recovery_preview_to_json};
+pub use display_text::DisplayText;
 pub use headline::{
-    CauseConfidence, ClusterHeadline, MANUAL_ALTERNATIVE_SUFFIX, OutagePeriodJson, RECOVER_SUGGESTION_PREFIX,
-    build_headline, next_steps_for_finding,
+    CauseConfidence, ClusterHeadline, OutagePeriodJson, SuggestedRepair, build_headline, next_steps_for_finding,
 };
 pub(crate) use headline::{
     UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_within_debounce_delay, rule_only_restates_outage,

@@ -98,7 +98,7 @@ impl FaultOnset<'_> {
     }
 }
 
-/// Summarizes the hour before `since_ms`: `Helm release a/b was created 2m before the problem began`.
+/// Summarizes the hour before `since_ms`: `Helm release a/b appeared 2m before the problem began`.
 /// Returns `None` if nothing is wrong or no change is known.
 pub(crate) fn summarize_changes(
     status: &ClusterStatus,

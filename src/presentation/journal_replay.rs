@@ -1,28 +1,29 @@
 //! Replays journal records, oldest first, to reconstruct the state at any time.
 //!
 //! `status` without a daemon, `report`, `incident`, `evidence`, the dashboard's history bars, the timelines and the
-//! notifications all use this replay, so they agree. The daemon writes what it shows to `state` records, which are
-//! authoritative. Only a journal from an older version is re-evaluated from its findings (`state`). Limits and
+//! notifications all use this replay, so they agree. The daemon writes what it shows to `state` records, and why to
+//! `incident` records. Only the state of an older journal is derived from its findings (`state`). Limits and
 //! escalations are not replayed here: `journal::restore` reads them for the engine.
 //!
 //! A *layer* is one level of the stack, such as etcd or the VIP. A *successor* is the cluster or node that inherits
 //! state after a rename.
 
+pub(crate) mod older_journals;
 mod state;
 
 use std::collections::BTreeMap;
 
 use defib_engine::finding::FindingKey;
-use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_engine::interface::record::{Explanation, IncidentState, RunOutcome};
 use defib_journal::record_body::{
     self, ApiRouteRecordBody, BlockerRecordBody, ConditionChange, FindingBody, IncidentRecordBody, OperatorCommandKind,
     OperatorCommandRecordBody, RegressionBody, RunStartingBody, StepOutcomeBody,
 };
 use defib_journal::state_transfer_on_rename::ClusterRenameMapping;
 use defib_journal::{RecordBody, RecordRow, StepIntentOutcome, restore};
-pub(crate) use state::{RaisedFinding, causal_graph, to_engine_finding};
+pub(crate) use state::RaisedFinding;
 
-use crate::api::{FindingKeyJson, HealthLevel};
+use crate::api::HealthLevel;
 
 /// The sequence number and time of a journal record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -444,28 +445,18 @@ impl ClusterHistory {
             .collect()
     }
 
-    /// Returns an open incident's root cause and severity. For the worst incident, both come from the recorded state.
-    pub(crate) fn root_cause_and_level(&self, incident: &str) -> Option<(FindingKeyJson, Option<HealthLevel>)> {
-        if let Some((_, recorded)) = &self.last_recorded_state
-            && recorded.worst_incident.as_deref() == Some(incident)
-        {
-            let root = FindingKeyJson::from(recorded.root_cause.as_ref()?);
-            // defib sees an outage just before it detects that its own network is down. Both get the same level, so
-            // that the network failure can replace that outage as the root cause.
-            let level = if root.finding == state::OWN_NETWORK_DOWN_FINDING {
-                Some(HealthLevel::Outage)
-            } else {
-                HealthLevel::from_name(&recorded.health_level)
-            };
-            return Some((root, level));
-        }
-        let (_, record) = self.open_incidents.get(incident)?;
-        let level = record
-            .open_findings
-            .iter()
-            .filter_map(|finding_ref| HealthLevel::implied_by_rule(&finding_ref.finding))
-            .max();
-        Some((FindingKeyJson { finding: record.root_finding.clone()?, scope: record.root_scope.clone()? }, level))
+    /// Returns an incident's latest explanation. For an incident of an older version, that has no links or outages.
+    pub fn explanation(&self, incident: &str) -> Option<Explanation> {
+        let rows = self.incident_rows.get(incident)?;
+        rows.iter()
+            .rev()
+            .find_map(|(_, record)| record.explanation())
+            .or_else(|| older_journals::flat_explanation(rows))
+    }
+
+    /// Whether the incident's latest record has an explanation.
+    pub(crate) fn has_recorded_explanation(&self, incident: &str) -> bool {
+        self.incident_rows.get(incident).is_some_and(|rows| rows.iter().any(|(_, record)| record.explanation.is_some()))
     }
 }
 
@@ -505,7 +496,7 @@ mod tests {
         let state = history.cluster("prod").state_at(context, checks_own_connectivity, 0);
         assert_eq!((state.topology.distribution.as_str(), state.topology.has_etcd()), ("k3s", false));
         assert!(state.per_node_stack_layers().iter().all(|layer| layer.name() != "etcd"));
-        let steps = state.open_findings[0].next_steps.join(" ");
+        let steps = serde_json::to_string(&state.open_findings[0].next_steps).unwrap();
         assert!(steps.contains("journalctl -u k3s") && !steps.contains("crictl"), "{steps}");
     }
 

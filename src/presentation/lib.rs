@@ -8,7 +8,7 @@ mod changes_before_fault;
 pub mod journal_replay;
 pub mod metrics;
 pub mod notify;
-mod past_tense;
+
 pub mod plural;
 pub mod report;
 pub mod status_hub;

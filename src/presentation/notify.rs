@@ -68,7 +68,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// If the main loop has not run for this long, a healthy status is stale, so no cluster is skipped as idle.
 const MAX_IDLE_LOOP_LAG: Duration = Duration::from_secs(5);
 /// The stored kinds of the journal rows for earlier messages, renames, and events that may need a message.
-const JOURNAL_ROW_KINDS: [&str; 8] = [
+const JOURNAL_ROW_KINDS: [&str; 9] = [
     "notice",    // a notification
     "delivered", // a receiver accepted a notification
     "heirs",     // clusters or nodes were renamed
@@ -76,6 +76,7 @@ const JOURNAL_ROW_KINDS: [&str; 8] = [
     "outcome",   // a step ended
     "run",       // a run ended
     "harm",      // a regression after a repair
+    "command",   // a guided repair
     "incident",
 ];
 /// Maximum number of rows read at startup.

@@ -37,6 +37,7 @@ pub(crate) fn open_incident(root_cause: FindingKey, findings: &[Finding]) -> Inc
     Incident {
         id: "I-1".to_owned(),
         last_opened_at: MonotonicTime(0),
+        explanation: defib_engine::interface::record::Explanation::new(root_cause.clone()).into(),
         root_cause,
         open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
         state: IncidentState::Open,

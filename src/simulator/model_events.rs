@@ -31,9 +31,9 @@ impl fmt::Display for ModelEvent {
             ModelEvent::QuorumChanged(Some(leader)) => write!(f, "etcd has quorum again; {leader} is the leader"),
             ModelEvent::QuorumChanged(None) => f.write_str("etcd has no leader, so writes fail"),
             ModelEvent::VipApiAvailabilityChanged(Some(holder)) => {
-                write!(f, "the API is reachable through the VIP (held by {holder})")
+                write!(f, "the API accepts writes through the VIP (held by {holder})")
             }
-            ModelEvent::VipApiAvailabilityChanged(None) => f.write_str("the API is unreachable through the VIP"),
+            ModelEvent::VipApiAvailabilityChanged(None) => f.write_str("writes through the VIP fail"),
             ModelEvent::ApiserverBackOff(node, wait) => {
                 write!(f, "the API server on {node} is in CrashLoopBackOff (next restart in {})", HumanDuration(*wait))
             }

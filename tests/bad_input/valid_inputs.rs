@@ -128,6 +128,7 @@ fn sample_recording() -> Vec<u8> {
                 root_cause: None,
                 open_findings: Vec::new(),
                 close_reason: None,
+                explanation: None,
                 text,
             };
             recorder.record_batch(&JournalBatch {

@@ -189,7 +189,10 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
             break;
         }
     }
-    assert!(collapse_whitespace(&output).contains("bypassed the VIP at") && output.contains(&listen), "{output}");
+    assert!(
+        collapse_whitespace(&output).contains("directly to an API server from") && output.contains(&listen),
+        "{output}"
+    );
     let config = journal.join("defib.yaml");
     for command in ["status", "explain"] {
         let (code, stdout, stderr) =

@@ -27,6 +27,25 @@ fn run_json(journal: &Path, arguments: &[&str]) -> Value {
 }
 
 #[test]
+fn incidents_lists_what_the_report_says() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = journal_of_simulated_outage(dir.path(), &["incident-a"]);
+    let report = run_json(&journal, &["report"]);
+    let list = run_json(&journal, &["incidents"]);
+    let [incident] = &list["incidents"].as_array().unwrap()[..] else { panic!("{list:#}") };
+    assert_eq!((&incident["incident"], &incident["root_cause"]), (&report["incident"], &report["root"]));
+    assert_eq!(
+        (&incident["downtime_ms"], &incident["ended_at_ms"]),
+        (&report["outage_ms"], &report["ended_ms"]),
+        "{report:#}"
+    );
+    let (code, stdout, _) = run_defib_in(&journal, &["incidents"]);
+    let cause = "Root cause: cp1, cp2 and cp3 were starved of CPU by the hypervisor";
+    assert!(code == 0 && stdout.contains(cause) && stdout.ends_with(" report I-1\n"), "{stdout}");
+    assert_eq!(run_defib_in(&journal, &["incidents", "--cluster", "other"]).0, EXIT_USAGE);
+}
+
+#[test]
 fn report_summarizes_the_outage() {
     let dir = tempfile::tempdir().unwrap();
     let cpu_starvation_summary = [
@@ -68,13 +87,15 @@ fn slow_disk_is_the_cause_and_failed_requests_are_not_ruled_out() {
 }
 
 #[test]
-fn incident_that_a_repair_caused_names_the_repair_and_needs_no_follow_up() {
+fn effects_of_a_repair_stay_in_its_incident_and_need_no_follow_up() {
     let dir = tempfile::tempdir().unwrap();
     for (scenario, repair) in [("vm-frozen", "reset cp1's VM"), ("hang-runtime", "rebooted cp2")] {
         let journal = journal_of_simulated_outage(dir.path(), &[scenario]);
-        let stdout = collapse_whitespace(&run_defib_in(&journal, &["report", "I-2"]).1);
-        assert!(stdout.contains(&format!("- defib {repair} (succeeded).")) && stdout.contains(" for I-1 "), "{stdout}");
-        for wrong in ["made no changes", "power-cycle", "evidence I-2"] {
+        let stdout = collapse_whitespace(&run_defib_in(&journal, &["report", "I-1"]).1);
+        assert!(stdout.contains(&format!("- defib {repair} (succeeded).")), "{stdout}");
+        assert!(stdout.contains(" (expected during repair R-1)"), "{stdout}");
+        assert_eq!(run_defib_in(&journal, &["report", "I-2"]).0, EXIT_USAGE);
+        for wrong in ["made no changes", "power-cycle", "evidence I-2", "only control plane node"] {
             assert!(!stdout.contains(wrong), "{wrong}: {stdout}");
         }
     }

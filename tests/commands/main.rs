@@ -108,7 +108,7 @@ fn every_printed_container_list_is_limited_to_kube_system() {
 
 #[test]
 fn every_path_and_unit_of_k3s_rke2_and_k0s_is_in_their_sources() {
-    let steps = printed_commands::suggested_steps_of_all_rules();
+    let steps = printed_commands::suggested_steps_of_all_rules(&defib_advice::TemplateVars::default());
     let code = steps.keys().flat_map(|step| step.split('`').skip(1).step_by(2));
     let words = code.flat_map(|code| code.split([' ', '=', ':', ';', '(']));
     let unknown: BTreeSet<&str> = words.filter(|word| synopses::is_unknown_distribution_path_or_unit(word)).collect();

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use defib_engine::diagnosis::{self, ClusterEnvironment, TemplateVars};
+use defib_advice::TemplateVars;
+use defib_engine::diagnosis::{self, ClusterEnvironment};
 
 /// A text that begins with one of these is a command.
 pub(crate) const RECOGNIZED_PROGRAMS: [&str; 30] = [
@@ -92,11 +93,17 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
             vip: Some(address),
             ..TemplateVars::default()
         };
-        for (step, rule_name) in &suggested_steps_of_all_rules() {
-            quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule_name));
+        for (step, rule_name) in &suggested_steps_of_all_rules(&vars) {
+            quoted_spans(step, '`').for_each(|text| add(text, address, rule_name));
         }
-        for step in ClusterEnvironment::all().into_iter().flat_map(ClusterEnvironment::etcd_restore_steps) {
-            add(&vars.render(step.command), address, "the restore plan");
+        for step in ClusterEnvironment::all()
+            .into_iter()
+            .flat_map(|environment| defib_advice::restore_steps(environment, &vars))
+        {
+            add(&step.command, address, "the restore plan");
+        }
+        for step in defib_advice::all_step_texts(&vars) {
+            quoted_spans(&step, '`').for_each(|text| add(text, address, "the advice catalog"));
         }
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -104,7 +111,7 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
         let name = file.strip_prefix(root).unwrap().display().to_string();
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let texts = match file.extension().and_then(|extension| extension.to_str()) {
-            Some("rs") if !name.contains("tests") && !has_rule_steps(&name) => extract_from_source(&text),
+            Some("rs") if !name.contains("tests") => extract_from_source(&text),
             // The reference is generated from the rules.
             Some("md") if !name.starts_with("docs/reference") => extract_from_document(&text),
             _ => Vec::new(),
@@ -115,23 +122,16 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
 }
 
 /// Returns every step that a rule can show, with the name of one such rule.
-pub(crate) fn suggested_steps_of_all_rules() -> BTreeMap<&'static str, &'static str> {
+pub(crate) fn suggested_steps_of_all_rules(vars: &TemplateVars<'_>) -> BTreeMap<String, &'static str> {
     let mut steps = BTreeMap::new();
     for environment in ClusterEnvironment::all() {
         for rule in diagnosis::ALL_RULES {
-            for observed_node_conditions in rule.condition_sets_for_step_variants() {
-                let shown =
-                    rule.next_steps(environment, &TemplateVars { observed_node_conditions, ..TemplateVars::default() });
-                steps.extend(shown.into_iter().map(|step| (step, rule.name)));
-            }
+            steps.extend(
+                defib_advice::all_steps_of_rule(rule, environment, vars).into_iter().map(|step| (step, rule.name)),
+            );
         }
     }
     steps
-}
-
-/// The steps in these files are checked as the rules show them.
-fn has_rule_steps(file_name: &str) -> bool {
-    file_name.ends_with("kubeadm_steps.rs") || file_name.contains("platform_steps")
 }
 
 /// Removes a leading `cd` or `export`, which the restricted shell of the parser rejects.

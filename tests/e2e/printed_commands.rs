@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
+use defib_advice::{TemplateVars, steps_of_rule};
+use defib_engine::diagnosis::{self, ClusterEnvironment};
 use defib_lab::LabNode;
 use defib_lab::layout::VIP;
 
@@ -28,11 +29,9 @@ pub(crate) fn run_on_talos(e2e: &E2eContext) {
         read_only_fragments.iter().any(|fragment| line.contains(fragment)) || line.ends_with("service kubelet")
     };
     // Only an unconfigured node responds to `--insecure`.
-    run_commands(
-        e2e,
-        |rule| rule.troubleshooting_steps,
-        |line| is_read_only(line) && !line.contains("scheduler") && !line.contains("--insecure"),
-    );
+    run_commands(e2e, ClusterEnvironment::TALOS_ON_PROXMOX, |line| {
+        is_read_only(line) && !line.contains("scheduler") && !line.contains("--insecure")
+    });
 }
 
 /// As on kubeadm. Here etcd is not a container, and there is no scheduler or kube-vip container.
@@ -44,7 +43,7 @@ pub(crate) fn run_without_talos(e2e: &E2eContext) {
         read_only_fragments.iter().any(|fragment| line.starts_with(fragment))
             && !missing_containers.iter().any(|name| line.contains(name))
     };
-    run_commands(e2e, |rule| rule.kubeadm_steps_override, should_run);
+    run_commands(e2e, ClusterEnvironment::default(), should_run);
 }
 
 /// Whether a command needs a mirror pod, which this lab's kubelets create late or never. [`crate::kubeadm`] runs those.
@@ -52,11 +51,7 @@ pub(crate) fn needs_mirror_pod(line: &str) -> bool {
     line.starts_with("kubectl ") && (line.contains(" describe pod ") || line.ends_with(" --previous POD"))
 }
 
-fn run_commands(
-    e2e: &E2eContext,
-    steps: fn(&DiagnosisRule) -> &'static [&'static str],
-    should_run: impl Fn(&str) -> bool,
-) {
+fn run_commands(e2e: &E2eContext, environment: ClusterEnvironment, should_run: impl Fn(&str) -> bool) {
     let layout = e2e.lab.layout();
     let node_addresses = LabNode::CONTROL_PLANES.map(|node| node.address().to_string());
     let first_address = Some(node_addresses[0].as_str());
@@ -77,13 +72,17 @@ fn run_commands(
     let container =
         containers.iter().find(|container| container.name == "kube-apiserver" && container.is_running).unwrap();
     let container_flag = format!("-k {}:{}:{}", container.pod, container.name, &container.id[..12]);
-    let fill_placeholders = |step: &&str| {
-        vars.render(step)
-            .replace("ADDRESS", &node_addresses[0])
+    let fill_placeholders = |step: String| {
+        step.replace("ADDRESS", &node_addresses[0])
             .replace("OTHER", &node_addresses[1])
             .replace("-k ID", &container_flag)
     };
-    let steps: Vec<String> = diagnosis::ALL_RULES.iter().flat_map(|rule| steps(rule)).map(fill_placeholders).collect();
+    let steps: Vec<String> = diagnosis::ALL_RULES
+        .iter()
+        .filter(|rule| rule.can_open_in(environment))
+        .flat_map(|rule| steps_of_rule(rule, environment, &vars))
+        .map(fill_placeholders)
+        .collect();
     let lines: BTreeSet<&str> = steps
         .iter()
         .flat_map(|step| step.split('`').skip(1).step_by(2))

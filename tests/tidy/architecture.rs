@@ -86,7 +86,7 @@ const ENGINE_LAYERS: &[&str] = &[
     "action platform::systemd platform::talos platform",
     "safety::rate_limit safety::playbook_test_evidence finding::threshold finding",
     "safety::blocker safety::pause safety::post_repair_regression state::apiserver_route",
-    "interface::record interface::command interface::event",
+    "interface::command interface::record interface::event",
     // Action history and settings.
     "safety::action_ledger interface::saved_state safety::maintenance_window interface::settings",
     // Observed state.
@@ -335,6 +335,16 @@ pub(crate) fn own_messages_are_not_parsed(sources: &[SourceFile]) -> Vec<String>
         hits.map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim())).collect::<Vec<_>>()
     };
     checked.flat_map(hits).collect()
+}
+
+/// Views and commands ask a finding's rule what it means. Only the reader of older journals may know a name.
+pub(crate) fn views_name_no_finding(sources: &[SourceFile]) -> Vec<String> {
+    let literals = Vec::from_iter(defib_engine::diagnosis::ALL_RULES.iter().map(|rule| format!("\"{}\"", rule.name)));
+    let literals = Vec::from_iter(literals.iter().map(String::as_str));
+    let exempt = ["src/presentation/journal_replay/older_journals", "src/presentation/testing"];
+    let checked = sources.iter().filter(|source| source.is_under(&["src/presentation", "src/defib"]));
+    let checked = checked.filter(|source| !source.is_test() && !source.is_under(&exempt));
+    checked.flat_map(|source| source.find_names(&literals)).collect()
 }
 
 /// Fields that hold defib's own messages or the data behind them.

@@ -98,6 +98,11 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/defib/cli/x.rs", "    println!(\"x\");"),
     ),
     (
+        architecture::views_name_no_finding,
+        ("src/defib/cli/x.rs", r#"if finding == "vip-lost" {"#),
+        ("src/engine/x.rs", r#"name: "vip-lost","#),
+    ),
+    (
         architecture::own_messages_are_not_parsed,
         ("src/presentation/report/x.rs", "    if blocker.reason.contains(\"not asked\") {"),
         ("src/clusters/probing/x.rs", "    if line.contains(\"out of memory\") {"),

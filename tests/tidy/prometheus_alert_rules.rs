@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
+use defib_engine::diagnosis::{self, DiagnosisRule};
 
 /// Relative to the repository root.
 pub(crate) const ALERT_RULES_FILE: &str = "deploy/prometheus/defib.rules.yaml";
@@ -50,11 +50,14 @@ fn write_alert(text: &mut String, rule: &DiagnosisRule) {
         summary.replace('\'', "''")
     );
     // An alert cannot know the cluster's distribution. The page at the runbook URL does.
-    let steps_by_distribution =
-        [&["On Talos:"], rule.troubleshooting_steps, &["On kubeadm:"], rule.kubeadm_steps_override].concat();
-    for step in if rule.kubeadm_steps_override.is_empty() { rule.troubleshooting_steps } else { &steps_by_distribution }
-    {
-        let _ = writeln!(text, "            {}", TemplateVars::default().render(step));
+    let steps = match crate::reference_pages::talos_and_kubeadm_steps(rule) {
+        (steps, None) => steps,
+        (talos, Some(kubeadm)) => {
+            [vec!["On Talos:".to_owned()], talos, vec!["On kubeadm:".to_owned()], kubeadm].concat()
+        }
+    };
+    for step in steps {
+        let _ = writeln!(text, "            {step}");
     }
     let _ = writeln!(text, "          runbook_url: {RUNBOOK_URL}{name}");
 }

@@ -7,10 +7,12 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use defib_advice::{TemplateVars, steps_of_rule};
 use defib_engine::action::{ACTION_SPECS, Action, ActionSyntax};
-use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
+use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule};
 use defib_engine::finding::RuleScope;
 use defib_engine::observation::PROBES;
+use defib_engine::platform::Platform;
 use defib_engine::playbook::{Playbook, Verification};
 use defib_engine::safety::action_ledger::{
     INEFFECTIVE_RUN_BACKOFF, MAX_RATE_LIMIT_WINDOW, MAX_REPEATED_RUNS, MIN_DISRUPTION_INTERVAL, REPEATED_RUN_WINDOW,
@@ -52,17 +54,13 @@ fn write_findings(page: &mut String) {
         etcd-slow-disk: { fsync-from: 50ms, opens-after: 2m }\n",
     );
     for rule in diagnosis::ALL_RULES {
-        let DiagnosisRule { name, description, title, troubleshooting_steps, severity, .. } = rule;
+        let DiagnosisRule { name, description, title, severity, .. } = rule;
         let render = |text: &str| TemplateVars::default().render(text);
         let _ = write!(page, "\n## {name}\n\n{} {}\n\n", render(&to_sentence(title)), to_sentence(description));
-        for step in *troubleshooting_steps {
-            let _ = writeln!(page, "{}", render(step));
-        }
-        if !rule.kubeadm_steps_override.is_empty() {
-            page.push_str("\nOn kubeadm:\n\n");
-            for step in rule.kubeadm_steps_override {
-                let _ = writeln!(page, "{}", render(step));
-            }
+        let (steps, on_kubeadm) = talos_and_kubeadm_steps(rule);
+        let _ = writeln!(page, "{}", steps.join("\n"));
+        if let Some(steps) = on_kubeadm {
+            let _ = writeln!(page, "\nOn kubeadm:\n\n{}", steps.join("\n"));
         }
         page.push('\n');
         let scope = match rule.scope() {
@@ -93,6 +91,20 @@ fn write_findings(page: &mut String) {
                 ),
             );
         }
+    }
+}
+
+/// Returns a rule's steps with Proxmox VE, and those on kubeadm if they differ from those on Talos.
+pub(crate) fn talos_and_kubeadm_steps(rule: &DiagnosisRule) -> (Vec<String>, Option<Vec<String>>) {
+    let kubeadm =
+        ClusterEnvironment { platform: Platform::Kubeadm, has_proxmox: true, ..ClusterEnvironment::default() };
+    let environments = [ClusterEnvironment::TALOS_ON_PROXMOX, kubeadm];
+    let [on_talos, on_kubeadm] =
+        environments.map(|environment| steps_of_rule(rule, environment, &TemplateVars::default()));
+    match environments.map(|environment| rule.can_open_in(environment)) {
+        [false, _] => (on_kubeadm, None),
+        [true, true] if on_talos != on_kubeadm => (on_talos, Some(on_kubeadm)),
+        [true, _] => (on_talos, None),
     }
 }
 

@@ -159,7 +159,7 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
         lines.extend(wrap_words(&text, 4, TERMINAL_COLUMNS));
         for step in &finding.next_steps {
             lines.extend(wrap_words(
-                &format!("    → {}", substitute_cli_invocation(step, command_prefix)),
+                &format!("    → {}", substitute_cli_invocation(&step.to_string(), command_prefix)),
                 6,
                 TERMINAL_COLUMNS,
             ));
@@ -186,7 +186,10 @@ fn render_advice(number: usize, advice: &AdviceJson, command_prefix: &str) -> Ve
     let mut lines = wrap_words(&format!("{number}. {title}  [{}]", advice.rule_name), 3, TERMINAL_COLUMNS);
     lines.extend(advice.evidence.iter().filter(|text| !text.is_empty()).flat_map(|text| indented(text, "")));
     lines.extend(
-        advice.next_steps.iter().flat_map(|step| indented(&substitute_cli_invocation(step, command_prefix), "→ ")),
+        advice
+            .next_steps
+            .iter()
+            .flat_map(|step| indented(&substitute_cli_invocation(&step.to_string(), command_prefix), "→ ")),
     );
     // Not wrapped, so that it can be copied.
     lines.extend(advice.command.iter().map(|command| format!("     {command}")));

@@ -372,6 +372,7 @@ impl ClusterChecker<'_> {
             let cluster_info = MonitoredClusterInfo {
                 allowed_playbooks,
                 playbooks: PlaybookCatalog::new(&settings.playbooks),
+                custom_advice: config.custom_advice.clone(),
                 ..engine_settings_from_config::to_monitored_cluster_info(cluster, *has_multiple_clusters)
             };
             Some(api::build_check_report(

@@ -133,7 +133,8 @@ fn replace_steps_for_endpoint(state: &mut ClusterStateJson, reason: EndpointOnly
     }
     let Some(root) = state.root_cause.as_ref().filter(|root| root.scope == ENDPOINT_PSEUDO_NODE_NAME) else { return };
     if let Some(finding) = state.open_findings.iter().find(|finding| finding.key == *root) {
-        state.headline.cause_description = Some(format!("not visible behind the API endpoint ({})", finding.evidence));
+        state.headline.cause_description =
+            Some(format!("not visible behind the API endpoint ({})", finding.evidence).into());
         state.headline.cause_text_parts = None;
         state.headline.cause_confidence = None;
     }
@@ -154,5 +155,5 @@ fn replace_steps_for_endpoint(state: &mut ClusterStateJson, reason: EndpointOnly
             "Probe the control plane nodes directly, with one --node for each: `defib check --node ADDRESS`."
         }
     };
-    state.headline.next_steps = vec![step.to_owned()];
+    state.headline.next_steps = vec![step.into()];
 }

@@ -13,7 +13,22 @@ use super::{CliExit, defib_command_prefix, output, print_error, print_line, prin
 
 /// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
 const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
-    ("Diagnose", &["top", "status", "check", "explain", "logs", "history", "report", "evidence", "audit", "dashboard"]),
+    (
+        "Diagnose",
+        &[
+            "top",
+            "status",
+            "check",
+            "explain",
+            "logs",
+            "history",
+            "incidents",
+            "report",
+            "evidence",
+            "audit",
+            "dashboard",
+        ],
+    ),
     ("Repair", &["recover", "approve", "pause", "resume", "ack", "snapshot"]),
     (
         "Set up and test",

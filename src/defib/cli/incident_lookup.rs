@@ -1,4 +1,4 @@
-//! Looks up an incident and its journal rows, for `report` and `evidence`.
+//! Looks up an incident and its journal rows, for `incidents`, `report` and `evidence`.
 
 use defib_config::Config;
 use defib_journal::{JournalReader, RecordRow, UnreadableRows};
@@ -36,18 +36,26 @@ pub(super) struct LoadedIncident {
     pub(super) is_simulated: bool,
 }
 
+/// Opens the journal, and lists the incidents of one cluster or of all.
+pub(super) fn list_incidents(
+    cluster: Option<&str>,
+    config: &Config,
+) -> Result<(JournalReader, Vec<IncidentListEntry>, UnreadableRows), CliExit> {
+    let cluster = cluster.map(|name| resolve_journal_cluster_name(name, config)).transpose()?;
+    let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
+    let find_configured_cluster = |name: &str| {
+        let cluster = config.clusters.iter().find(|entry| entry.name == name)?;
+        Some(crate::engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1))
+    };
+    let (entries, unreadable_rows) = incidents::list_incidents(&reader, cluster.as_deref(), find_configured_cluster)
+        .map_err(|error| report_journal_error(&error))?;
+    Ok((reader, entries, unreadable_rows))
+}
+
 impl IncidentSelector {
     /// Finds the incident and reads its rows. Reports an error if there is none, or more than one.
     pub(super) fn load_incident(&self, config: &Config) -> Result<LoadedIncident, CliExit> {
-        let cluster = self.cluster.as_deref().map(|name| resolve_journal_cluster_name(name, config)).transpose()?;
-        let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
-        let find_configured_cluster = |name: &str| {
-            let cluster = config.clusters.iter().find(|entry| entry.name == name)?;
-            Some(crate::engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1))
-        };
-        let (journaled_incidents, unreadable_rows) =
-            incidents::list_incidents(&reader, cluster.as_deref(), find_configured_cluster)
-                .map_err(|error| report_journal_error(&error))?;
+        let (reader, journaled_incidents, unreadable_rows) = list_incidents(self.cluster.as_deref(), config)?;
         let incident = self.select(&journaled_incidents, &unreadable_rows, config)?;
         let IncidentRecords { rows, unreadable_rows, is_truncated } =
             incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
@@ -84,9 +92,7 @@ impl IncidentSelector {
             Some(rows) => format!("; corrupt entries may hide an incident; found {rows}"),
             None => String::new(),
         };
-        let Some(newest) =
-            journaled_incidents.iter().find(|incident| incident.had_outage).or(journaled_incidents.first())
-        else {
+        let Some(newest) = incidents::main_incident(journaled_incidents) else {
             print_error(&format!(
                 "defib: no incidents found in the journal directory \"{journal}\"{damage_note}; run `defib history` to \
                  list all events"
@@ -101,8 +107,11 @@ impl IncidentSelector {
             incidents.iter().take(MAX_LISTED_INCIDENTS).map(label).collect::<Vec<_>>().join(", ")
         };
         let Some(requested) = &self.incident else {
-            let others: Vec<IncidentListEntry> =
-                journaled_incidents.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
+            let others: Vec<IncidentListEntry> = journaled_incidents
+                .iter()
+                .filter(|incident| !std::ptr::eq(*incident, newest) && incident.merged_into.is_none())
+                .cloned()
+                .collect();
             if !others.is_empty() {
                 let id = &newest.id;
                 let shown =

@@ -381,7 +381,7 @@ impl<'a> RecoverSession<'a> {
         } else {
             let mut state = diagnosis.cluster_state.clone();
             // The plan follows, so drop next steps that suggest this command.
-            state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_SUGGESTION_PREFIX));
+            state.headline.take_suggested_repair();
             // Omit the line about what defib would do or is waiting for, because the plan shows that.
             let omit_activity = self.in_process || state.active_run.is_none() && state.repair_regression.is_none();
             status_screen::render_status_header(

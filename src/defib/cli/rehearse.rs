@@ -466,9 +466,10 @@ impl RehearsalPrinter {
 
 fn print_timeline_entry(entry: &TimelineEntry, command_prefix: &str) {
     let line = format!(
-        "{}  {:<7}  {}",
+        "{}  {:<7}  {}{}",
         format_elapsed(entry.at),
         entry.actor,
+        if entry.is_warning { "warning: " } else { "" },
         substitute_cli_invocation(&entry.text, command_prefix)
     );
     wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));

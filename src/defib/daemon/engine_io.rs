@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
+use defib_engine::action::ActionOnNode;
 use defib_engine::interface::command::CommandReply;
 use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, RunOutcome};
@@ -79,7 +80,7 @@ pub(super) struct DaemonEngineIo<Backend> {
 struct StepAwaitingOutcome {
     cluster: ClusterId,
     run_id: String,
-    action_description: String,
+    action: ActionOnNode,
 }
 
 impl<Backend> DaemonEngineIo<Backend> {
@@ -235,14 +236,14 @@ impl<Backend> DaemonEngineIo<Backend> {
         self.flush_uptime(self.pauses_and_limits.iteration_started_at, |_| false);
         let at = clock.now().wall;
         let mut batch = WriteBatch::default();
-        for (step_id, StepAwaitingOutcome { cluster, run_id, action_description }) in
+        for (step_id, StepAwaitingOutcome { cluster, run_id, action }) in
             std::mem::take(&mut self.steps_awaiting_outcome)
         {
             let step_id = PlaybookStepId(step_id);
             let outcome = final_outcomes.take_outcome(&step_id, reason);
             batch.outcomes.push(engine_output_to_rows::outcome_row(&step_id, &outcome, at));
             let record = engine_output_to_rows::to_row(
-                &JournalRecord::StepEnded { run_id, step_id, action_description, outcome },
+                &JournalRecord::StepEnded { run_id, step_id, action, outcome },
                 &cluster,
                 at,
                 None,
@@ -273,7 +274,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
             let entry = StepAwaitingOutcome {
                 cluster: intent.cluster.clone(),
                 run_id: intent.run_id.clone(),
-                action_description: format!("{} on {}", intent.action, intent.node),
+                action: ActionOnNode { action: intent.action.clone(), node: intent.node.clone() },
             };
             self.steps_awaiting_outcome.insert(intent.step_id.0.clone(), entry);
         }

@@ -23,6 +23,7 @@ pub(super) fn status_hub_settings(
     let describe = |cluster: &ClusterConfig| MonitoredClusterInfo {
         allowed_playbooks: allowed(&cluster.name).unwrap_or_default(),
         playbooks: playbooks.clone(),
+        custom_advice: config.custom_advice.clone(),
         ..engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1)
     };
     let clusters = config.clusters.iter().map(describe).collect();

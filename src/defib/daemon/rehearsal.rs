@@ -381,14 +381,14 @@ impl SimulationLoop<'_> {
 fn prevention_step(
     scenario: &Scenario,
     nodes: &[NodeName],
-    next_steps_for: impl Fn(&FindingKey) -> Vec<String>,
+    next_steps_for: impl Fn(&FindingKey) -> Vec<api::DisplayText>,
 ) -> Option<String> {
     if !scenario.is_outage_preventable {
         return None;
     }
     let mut rules = scenario.expected_findings.iter().filter_map(|name| diagnosis::find_rule(name));
     let rule = rules.find(|rule| rule.severity == Severity::Risk)?;
-    next_steps_for(&rule.finding_key(nodes.first()?)).into_iter().next()
+    next_steps_for(&rule.finding_key(nodes.first()?)).first().map(ToString::to_string)
 }
 
 /// Simulates the same scenario and seed without defib. Returns the availability transitions and the duration as in
@@ -423,6 +423,7 @@ fn hub_settings(rehearsal: &RehearsalConfig) -> StatusHubSettings {
         has_other_clusters: settings.clusters.len() > 1,
         owner_contact: None,
         runbook: None,
+        custom_advice: Default::default(),
     });
     StatusHubSettings {
         clusters: clusters.collect(),

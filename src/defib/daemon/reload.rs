@@ -96,6 +96,7 @@ fn read_and_validate(old: &ConfigWithPlaybooks) -> Result<(ConfigWithPlaybooks, 
     }
     let mut changes = describe_config_changes(&old.config, &config);
     changes.extend(list_playbook_changes(&old.playbooks, &playbooks));
+    changes.extend((old.config.custom_advice != config.custom_advice).then(|| "advice changed".to_owned()));
     for warning in engine_settings_from_config::config_warnings(&config, &playbooks) {
         tracing::warn!("{warning}");
     }

@@ -125,6 +125,7 @@ pub fn replay_recording(
         first_text_diff: None,
         skipped_safety_check: changed_settings.enabled_safety_checks.disabled_check(),
     };
+    let mut has_older_incidents = false;
     for (input, recorded_batches) in &iterations {
         engine.run_iteration(input, recorded_batches);
         let at = input.now;
@@ -133,7 +134,11 @@ pub fn replay_recording(
         if at.monotonic < header.incident_opened_at.monotonic {
             continue;
         }
-        compare_rows(&mut result, at, &engine.recorded.rows, &engine.replayed.rows);
+        // A version without explanations grouped the same findings differently, which decided nothing.
+        has_older_incidents |= engine.recorded.rows.iter().any(RecordedRow::is_incident_without_explanation);
+        let [recorded, replayed] = [&engine.recorded.rows, &engine.replayed.rows]
+            .map(|rows| Vec::from_iter(rows.iter().filter(|row| !(has_older_incidents && row.is_incident()))));
+        compare_rows(&mut result, at, &recorded, &replayed);
         let Some((recorded_action, replayed_action)) =
             compare_actions(&mut result, at, &engine.recorded.actions, &engine.replayed.actions)
         else {
@@ -423,13 +428,13 @@ fn compare_actions(
     None
 }
 
-fn compare_rows(result: &mut ReplayResult, at: ClockReading, recorded: &[RecordedRow], replayed: &[RecordedRow]) {
+fn compare_rows(result: &mut ReplayResult, at: ClockReading, recorded: &[&RecordedRow], replayed: &[&RecordedRow]) {
     if result.first_record_diff.is_some() {
         return;
     }
     for index in 0..recorded.len().max(replayed.len()) {
-        let expected = recorded.get(index);
-        let actual = replayed.get(index);
+        let expected = recorded.get(index).copied();
+        let actual = replayed.get(index).copied();
         if expected != actual {
             let difference = RecordDiff { diverged_at: at, recorded: expected.cloned(), replayed: actual.cloned() };
             if expected.map(RecordedRow::without_text) != actual.map(RecordedRow::without_text) {

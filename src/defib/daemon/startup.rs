@@ -2,6 +2,7 @@
 
 use defib_config::Config;
 use defib_engine::interface::saved_state::SavedState;
+use defib_engine::time::UnixMs;
 use defib_journal::state_transfer_on_rename::{KnownNode, RenamesRecordBody};
 use defib_journal::{Journal, JournalError, JournalReader, OpenedJournal, WriteBatch, heartbeat, restore};
 use defib_system::clock;
@@ -80,7 +81,13 @@ impl DaemonStartupState {
                 "cannot identify the current boot from /proc; after a restart, rate limits rely on the wall clock only"
             );
         }
-        let saved = restore::load_saved_state(&opened, boot.as_ref());
+        let mut saved = restore::load_saved_state(&opened, boot.as_ref());
+        // Whether an outage went on while no daemon ran is unknown, so that time is no downtime.
+        for explanation in
+            saved.open_incidents.values_mut().flatten().filter_map(|incident| incident.explanation.as_mut())
+        {
+            explanation.end_outage(UnixMs(last_heartbeat_at_ms.unwrap_or_default()));
+        }
         let OpenedJournal { journal, startup_state, .. } = opened;
         for intent in &startup_state.interrupted_step_intents {
             let step = &intent.step_id;

@@ -4,6 +4,7 @@
 //! A rehearsal is a simulated outage. The headline is the summary at the top of each output, and a cell is the state of
 //! one layer, such as etcd, on one node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_config::playbook;
@@ -11,12 +12,15 @@ use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
+use defib_engine::interface::record::RunOutcome;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, MonotonicTime};
+use defib_journal::NotificationBody;
+use defib_journal::record_body::ClusterStateBody;
 use defib_journal::{HeadlineTextParts, NewRecord, RecordBody, RecordRow, engine_output_to_rows};
 use defib_presentation::api;
 use defib_presentation::api::{
@@ -25,6 +29,7 @@ use defib_presentation::api::{
 use defib_presentation::journal_replay::JournalHistory;
 use defib_presentation::notify::notification_thread::ClusterNotificationState;
 use defib_presentation::report::cluster_state_recorder::ClusterStateRecorder;
+use defib_presentation::report::{describe_overall_cause, incidents};
 use defib_presentation::report::{postmortem, status_screen};
 use defib_presentation::status_hub::StatusHubSettings;
 use defib_simulator::scenario::Scenario;
@@ -232,7 +237,11 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     let essentials = live.headline.impact.iter().chain(&live.headline.next_steps);
     // Join continued lines as a shell does.
     let shown = collapse_whitespace(&screen.join("\n").replace("\\\n", ""));
-    assert!(essentials.into_iter().all(|text| shown.contains(&collapse_whitespace(text))), "{context}: {screen:#?}");
+    assert!(
+        essentials.into_iter().all(|text| shown.contains(&collapse_whitespace(&text.to_string()))),
+        "{context}: {screen:#?}"
+    );
+    defib_scenarios::check_steps_against_warnings(&test_cluster(), live).expect(context);
     assert_eq!(live.headline.impact.is_some(), level != HealthLevel::Healthy, "{context}");
     // Ignore numbers in the reasons: they date from the time of the journal row.
     let playbooks = |screen: &str| {
@@ -258,8 +267,7 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     }
 }
 
-/// While an incident is at its worst, `report` must name the same root cause as `status`. Later it must name one that
-/// `status` named before.
+/// The report of the worst incident must be at least as severe as the status, and name the cause that the status has.
 fn assert_report_agrees(
     rows: &[RecordRow],
     status: &ClusterStatus,
@@ -282,17 +290,71 @@ fn assert_report_agrees(
     // An incident is journaled only after five seconds, so there may be no report yet.
     let Some(report) = postmortem::build_postmortem(source) else { return };
     let level = HealthLevel::from_status(status);
-    let root = status.root_cause().map(FindingKeyJson::from);
     assert!(report.worst_level >= level || report.ended_at_ms.is_some(), "{context}: {level} is not in {report:#?}");
-    let has_report_root = |row: &RecordRow| {
-        let RecordBody::ClusterState(state) = &row.body else { return false };
-        state.root_cause.as_ref().map(FindingKeyJson::from) == report.root_cause
-    };
-    let is_past_worst_level = level < report.worst_level && rows.iter().any(has_report_root);
+    assert_eq!(
+        report.root_cause.map(|root| root.finding).as_deref(),
+        Some(incident.explanation.cause.rule_name),
+        "{context}"
+    );
+}
+
+/// Asserts what must hold for a rehearsal's whole journal. `last_message` is its last notification.
+fn assert_journal_agrees(name: &str, mode: OperatingMode, rows: &[RecordRow], last_message: Option<&NotificationBody>) {
+    let context = format!("{name} in mode {mode}");
+    defib_scenarios::check_incident_views(&test_cluster(), mode, rows).expect(&context);
+    let records = Vec::from_iter(
+        rows.iter().filter_map(|row| if let RecordBody::Incident(record) = &row.body { Some(record) } else { None }),
+    );
+    let outcomes =
+        rows.iter().filter_map(|row| if let RecordBody::RunEnd(end) = &row.body { end.outcome() } else { None });
+    if outcomes.clone().all(|outcome| !matches!(outcome, RunOutcome::Failed | RunOutcome::FindingRecurred)) {
+        let after_repair = records.iter().find(|record| record.text.contains("started after repair"));
+        assert_eq!(after_repair, None, "{context}");
+    }
+    if name == "incident-a" {
+        assert_eq!(
+            BTreeSet::from_iter(records.iter().map(|record| &record.incident)).len(),
+            1,
+            "{context}: {records:#?}"
+        );
+    }
+    let explanation = incidents::main_explanation(rows.iter().map(|row| &row.body));
+    if let Some((message, explanation)) =
+        last_message.filter(|message| message.text.contains("\nResolution: ")).zip(explanation)
+    {
+        let cause = describe_overall_cause(&explanation, true);
+        let cause =
+            cause.strip_prefix("not identified (symptom: ").map_or(&*cause, |cause| cause.trim_end_matches(')'));
+        assert!(message.text.contains(cause), "{context}: {cause}\n{}", message.text);
+    }
+}
+
+/// Once `incident-b` has been blamed on memory, every view of the incident must say so.
+fn assert_names_memory(text: &str, context: &str) {
+    let is_named = text.contains("memory") || text.contains("OOM");
+    assert!(is_named && !text.contains("That problem has ended"), "{context}: {text}");
+}
+
+fn assert_state_is_recorded(
+    headline: api::ClusterHeadline,
+    root: Option<FindingKeyJson>,
+    recorded: ClusterStateBody,
+    context: &str,
+) {
+    assert_eq!(
+        (headline.health_level.name(), &root),
+        (&*recorded.health_level, &recorded.root_cause.as_ref().map(FindingKeyJson::from)),
+        "{context}"
+    );
+    // The reason for an unknown state contains changing numbers.
     assert!(
-        report.root_cause == root || is_past_worst_level,
-        "{context}: status has {root:?}, report {:?}",
-        report.root_cause
+        headline.state_description == recorded.summary || headline.health_level == HealthLevel::Unknown,
+        "{context}: {headline:#?} {recorded:#?}"
+    );
+    assert_eq!(
+        (headline.other_problems, headline.impact.map(|impact| impact.to_string()), headline.cause_confidence),
+        (recorded.other_problems, recorded.impact, recorded.cause_confidence),
+        "{context}"
     );
 }
 
@@ -306,6 +368,8 @@ fn assert_outputs_agree(scenario: &Scenario, mode: OperatingMode, playbooks: &[P
     let mut live = api::build_cluster_state(ClusterStateContext::default(), None);
     let mut last_checked_state_seq = None;
     let mut last_checked_report_key = None;
+    let mut last_message = None;
+    let mut is_memory_identified = false;
     for StatusSample { now, mut status, row_count } in samples {
         let context = format!(
             "{} in mode {mode} at {:?}",
@@ -336,44 +400,50 @@ fn assert_outputs_agree(scenario: &Scenario, mode: OperatingMode, playbooks: &[P
         status.playbook_decisions = Vec::new();
         status.active_run = None;
         let headline = api::build_headline(cluster_info, Some(&status));
+
         let root = status.root_cause().map(FindingKeyJson::from);
-        assert_eq!(
-            (headline.health_level.name(), &root),
-            (&*recorded.health_level, &recorded.root_cause.as_ref().map(FindingKeyJson::from)),
-            "{context}"
-        );
-        // The reason for an unknown state contains changing numbers.
-        assert!(
-            headline.state_description == recorded.summary || headline.health_level == HealthLevel::Unknown,
-            "{context}: {headline:#?} {recorded:#?}"
-        );
-        assert_eq!(
-            (headline.other_problems, headline.impact, headline.cause_confidence),
-            (recorded.other_problems, recorded.impact, recorded.cause_confidence),
-            "{context}"
-        );
+        assert_state_is_recorded(headline.clone(), root.clone(), recorded, &context);
+        is_memory_identified |=
+            scenario.name == "incident-b" && root.as_ref().is_some_and(|root| root.finding.contains("memory"));
+        let must_name_memory = is_memory_identified && !status.open_incidents.is_empty();
+        if must_name_memory {
+            assert_names_memory(&headline.cause_description.unwrap_or_default().to_string(), &context);
+        }
         if let Some(message) = notification_state.take_due_notification(&live, now, &[]) {
+            if must_name_memory {
+                assert_names_memory(&message.text, &context);
+            }
             assert_eq!(
                 (&*message.health_level, message.root_cause.as_ref().map(FindingKeyJson::from)),
                 (headline.health_level.name(), root),
                 "{context}"
             );
             assert!(message.text.contains(&live.headline.state_description), "{context}: {}", message.text);
+            last_message = Some(message);
         }
     }
+    assert_eq!(is_memory_identified, scenario.name == "incident-b");
+    assert_journal_agrees(&scenario.name, mode, &rows, last_message.as_ref());
 }
 
 #[test]
-fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
+fn all_views_agree_in_every_second_of_every_rehearsal_in_mode_act() {
+    assert_all_rehearsals_agree(OperatingMode::Act);
+}
+
+#[test]
+fn all_views_agree_in_every_second_of_every_rehearsal_in_mode_observe() {
+    assert_all_rehearsals_agree(OperatingMode::Observe);
+}
+
+fn assert_all_rehearsals_agree(mode: OperatingMode) {
     let playbooks = playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-    let observed = scenario::find_scenario("incident-a").map(|scenario| (scenario, OperatingMode::Observe));
-    let scenario_runs: Vec<_> =
-        scenario::all_scenarios().into_iter().map(|scenario| (scenario, OperatingMode::Act)).chain(observed).collect();
-    assert!(scenario_runs.len() > 40);
+    let scenarios = scenario::all_scenarios();
+    assert!(scenarios.len() > 40);
     // Each failure prints its message, and the other scenarios are still played.
-    let fails = |(scenario, mode): &&(Scenario, OperatingMode)| {
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(scenario, *mode, &playbooks)))
+    let fails = |scenario: &&Scenario| {
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(scenario, mode, &playbooks)))
             .is_err()
     };
-    assert_eq!(scenario_runs.iter().filter(fails).map(|(scenario, _)| &scenario.name).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(scenarios.iter().filter(fails).map(|scenario| &scenario.name).collect::<Vec<_>>(), [""; 0]);
 }

@@ -124,13 +124,13 @@ impl ActiveRun {
         !matches!(self.phase, RunPhase::AwaitingScheduledStart { .. } | RunPhase::Preflight { .. })
     }
 
+    pub(crate) fn has_started_step(&self) -> bool {
+        matches!(self.phase, RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } | RunPhase::Verifying { .. })
+    }
+
     /// Whether a step that can cause harm was started and is not verified yet.
     pub(crate) fn has_started_risky_step(&self) -> bool {
-        let started = matches!(
-            self.phase,
-            RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } | RunPhase::Verifying { .. }
-        );
-        started && !self.playbook.is_read_only() && !self.playbook.only_raises_cpu_weight()
+        self.has_started_step() && !self.playbook.is_read_only() && !self.playbook.only_raises_cpu_weight()
     }
 
     /// Returns the step that is next or in flight.

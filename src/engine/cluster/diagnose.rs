@@ -8,15 +8,15 @@ use std::time::Duration;
 use super::rule_applicability::{applies_to_roles, is_about_nonexistent_server, is_rule_applicable};
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, node_metrics};
-use crate::action::ActionRiskLevel;
+use crate::action::{ActionOnNode, ActionRiskLevel};
 use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::apiserver::not_ready;
 use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
-use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, RiskyStepAwaitingVerification};
+use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, GroupingInput, StartedRepair};
 use crate::interface::record::JournalRecord;
 use crate::interface::status;
 use crate::interface::status::FaultOnSeveralNodes;
-use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{ClusterChangeKind, NodeName, ProbeKind, ProbeTarget};
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
@@ -189,15 +189,27 @@ impl ClusterEngine {
         };
         let open = open.with_causal_links(&causal_nodes, topology);
         self.tracked_findings.record_causes(&open);
-        let active_run = match &self.run_state.active_run {
-            Some(run) if run.has_started_risky_step() => Some(RiskyStepAwaitingVerification {
-                run_id: &run.id,
-                blame_findings_since: run.preflight_requested_at,
-            }),
-            _ => None,
-        };
-        self.incidents.group_findings(&open, active_run, poll.now.monotonic);
-        open
+        let changes = self.observation_state.store.change_tracker.history();
+        let config_changes = changes.iter().filter(|change| change.kind == ClusterChangeKind::MachineConfig);
+        let last_config_change_at = config_changes.map(|change| change.earliest_at).max();
+        let input = GroupingInput { graph: open, repair: self.started_repair(), last_config_change_at };
+        self.incidents.group_findings(&input, poll.now);
+        input.graph
+    }
+
+    /// Returns the current run if its action has started.
+    pub(super) fn started_repair(&self) -> Option<StartedRepair> {
+        let run = self.run_state.active_run.as_ref().filter(|run| run.has_started_step())?;
+        let action = run.playbook.mutating_step()?;
+        Some(StartedRepair {
+            run_id: run.id.clone(),
+            playbook: run.playbook.name.clone(),
+            action: ActionOnNode { action: action.kind(), node: run.target_node.clone() },
+            trigger: run.trigger_finding_key(),
+            incident_id: run.incident_id.clone(),
+            blame_findings_since: run.has_started_risky_step().then_some(run.preflight_requested_at),
+            releases_vip: self.settings.platform.disruption_caused_by(action).releases_vip,
+        })
     }
 
     /// Returns the findings for the status: the open ones, and recurring ones as risks.

@@ -7,7 +7,7 @@ use crate::diagnosis::etcd::{leader_flapping, slow_disk};
 use crate::diagnosis::host::template_values;
 use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
 use crate::diagnosis::placeholders::PlaceholderValues;
-use crate::diagnosis::{self, oom_analysis};
+use crate::diagnosis::{self, Component, oom_analysis};
 use crate::finding::FindingKey;
 use crate::interface::status::{MetricThresholds, NodeMetrics};
 use crate::observation::{
@@ -38,9 +38,16 @@ pub(crate) fn next_step_placeholders(
     let (Some(rule), Some(node)) = (diagnosis::find_rule(key.rule_name), key.subject.node()) else {
         return Default::default();
     };
-    let (vm_id, busiest_guest_id) = if rule.needs_vm_ids() { vm_ids(view, node) } else { (None, None) };
-    let mut values = node_placeholder_values(view, node);
-    values.retain(|name, _| rule.troubleshooting_steps.iter().any(|step| step.contains(&format!("{{{name}}}"))));
+    let is_about_memory =
+        matches!(rule.component, Component::Memory | Component::EtcdMemory | Component::ApiserverMemory);
+    let mut values = PlaceholderValues::new();
+    if is_about_memory {
+        values = oom_analysis::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_lookback(view));
+    } else if rule.component > Component::Machine {
+        return Default::default();
+    }
+    values.extend(template_values::host_placeholder_values(view, node));
+    let (vm_id, busiest_guest_id) = vm_ids(view, node);
     (vm_id, busiest_guest_id, values)
 }
 

@@ -213,6 +213,10 @@ impl ClusterEngine {
                 OperatorCommandPayload::Resume { .. } => self.resume(),
                 OperatorCommandPayload::AckPlaybookFailures { playbook, node, .. } => self.ack(playbook, node, now),
                 OperatorCommandPayload::AcceptEtcdData { .. } => self.accept_etcd_data(poll),
+                OperatorCommandPayload::RecordGuidedRepair { mut repair, .. } => {
+                    repair.node = repair.node.as_deref().map(sanitize_text);
+                    Ok((RecordedCommand::GuidedRepair(repair), "recorded the repair".to_owned()))
+                }
                 action @ (OperatorCommandPayload::Preview(_)
                 | OperatorCommandPayload::Recover(_)
                 | OperatorCommandPayload::Approve { .. }
@@ -368,6 +372,7 @@ impl ClusterEngine {
                 OperatorCommandPayload::Pause { .. }
                 | OperatorCommandPayload::Resume { .. }
                 | OperatorCommandPayload::AcceptEtcdData { .. }
+                | OperatorCommandPayload::RecordGuidedRepair { .. }
                 | OperatorCommandPayload::AckPlaybookFailures { .. } => continue,
             };
             let RecoveryRequest { skip_trigger_wait, ignore_limits, .. } = request;

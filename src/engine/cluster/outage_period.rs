@@ -1,8 +1,9 @@
-//! The start and the end of the newest outage. Every screen, report and message takes both from here.
+//! The start and the end of the newest outage. The explanations of incidents take both from here.
 
 use std::time::Duration;
 
-use crate::interface::status::{ClusterStatus, OutagePeriod};
+use crate::interface::record::OutagePeriod;
+use crate::interface::status::ClusterStatus;
 use crate::time::{ClockReading, MonotonicTime};
 
 /// An outage that has ended is shown for this long.

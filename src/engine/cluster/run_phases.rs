@@ -10,6 +10,7 @@ use super::playbook_selection::PlaybookEvaluation;
 use super::preflight::PreflightProgress;
 use super::renewal_verification::NodeStateBeforeStep;
 use super::{ClusterEngine, PollContext};
+use crate::action::ActionOnNode;
 use crate::action::{Action, ActionRiskLevel, VmLocation};
 use crate::interface::event::StepExecutionPermit;
 use crate::interface::record::{JournalRecord, PlaybookStepId, RunOutcome, StepIntent, StepOutcome};
@@ -47,13 +48,13 @@ impl ClusterEngine {
     }
 
     pub(super) fn on_step_ended(&mut self, step_id: PlaybookStepId, outcome: StepOutcome, now: ClockReading) {
-        let Some(action_description) = self.run_state.in_flight_steps.remove(&step_id) else { return };
+        let Some(action) = self.run_state.in_flight_steps.remove(&step_id) else { return };
         // A step ID has the form `cluster/run/step number`.
         let run_id = step_id.0.split('/').nth(1).unwrap_or_default().to_owned();
         self.journal_outbox.pending_records.push(JournalRecord::StepEnded {
             run_id,
             step_id: step_id.clone(),
-            action_description,
+            action,
             outcome: outcome.clone(),
         });
         if let Some(run) = &mut self.run_state.active_run
@@ -183,14 +184,15 @@ impl ClusterEngine {
     fn end_unreported_step(&mut self, run: &mut ActiveRun, timeout: std::time::Duration, poll: &mut PollContext) {
         let step_id = run.step_id(&self.id, run.step_index);
         let reason = format!("the action reported no result within {}", HumanDuration(timeout));
-        let action_description = self.run_state.in_flight_steps.remove(&step_id).unwrap_or_default();
         let outcome = StepOutcome::Unknown(reason);
-        poll.journal_batch.records.push(JournalRecord::StepEnded {
-            run_id: run.id.clone(),
-            step_id: step_id.clone(),
-            action_description,
-            outcome: outcome.clone(),
-        });
+        if let Some(action) = self.run_state.in_flight_steps.remove(&step_id) {
+            poll.journal_batch.records.push(JournalRecord::StepEnded {
+                run_id: run.id.clone(),
+                step_id: step_id.clone(),
+                action,
+                outcome: outcome.clone(),
+            });
+        }
         self.past_runs.action_ledger.record_step_outcome(&run.id, &outcome);
         poll.journal_batch.step_outcomes.push((step_id, outcome));
         run.phase = RunPhase::StepEnded { ended_at: poll.now.monotonic };
@@ -288,7 +290,9 @@ impl ClusterEngine {
 
     fn dispatch_step(&mut self, run: &ActiveRun, index: usize, action: Action, poll: &mut PollContext) {
         let id = run.step_id(&self.id, index);
-        self.run_state.in_flight_steps.insert(id.clone(), format!("{action} on {}", run.target_node));
+        self.run_state
+            .in_flight_steps
+            .insert(id.clone(), ActionOnNode { action: action.clone(), node: run.target_node.clone() });
         poll.output.steps_to_start.push(StepExecutionPermit::new(
             id,
             self.id.clone(),

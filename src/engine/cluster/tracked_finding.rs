@@ -174,6 +174,9 @@ impl TrackedFinding {
             _ if is_clearing => {
                 format!("just cleared (was \"{}\")", self.history().latest_evidence)
             }
+            Some(summary) if !self.is_raised && self.last_unknown_reason.is_none() => {
+                format!("the last error was \"{}\"; this happened {summary}", self.history().latest_evidence)
+            }
             Some(summary) => format!("{}; this happened {summary}", self.history().latest_evidence),
             None => self.history().latest_evidence.clone(),
         }

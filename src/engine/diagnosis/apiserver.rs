@@ -28,10 +28,6 @@ use crate::observation::{NodeName, ProbeData};
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 
-pub(super) const FIND_BUSIEST_CLIENT_STEP: &str = "If a client is overloading the API server, for example with large \
-    LIST requests, stop or throttle that client. To find the client, list the current requests: `kubectl get --raw \
-    /debug/api_priority_and_fairness/dump_requests`.";
-
 /// Whether a ready API server responds at the VIP.
 pub(crate) fn is_vip_ready(view: &ClusterView<'_>) -> bool {
     let lookup = view.lookup_vip_probe();

@@ -5,9 +5,10 @@
 //! causes, never to decide whether a repair is safe.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use super::{DiagnosisRule, apiserver, defib_self, etcd, host, machine, vip, workers};
-use crate::finding::{Severity, StackLayer};
+use crate::finding::{CausalLinkModifiers, Severity, StackLayer};
 
 /// One component's entry in the causal map.
 #[derive(Debug)]
@@ -372,6 +373,43 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
         _ => false,
     };
     if is_direct_dependency && makes_effect_likely { Some(CausalLink::IfCauseRecentOrSevere) } else { None }
+}
+
+/// What decides the links of an open finding.
+#[derive(Clone, Copy)]
+pub(crate) struct LinkFacts {
+    pub(crate) rule: &'static DiagnosisRule,
+    pub(crate) modifiers: CausalLinkModifiers,
+    /// The component no longer reports its state.
+    pub(crate) is_stale: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum ObservedLink {
+    Mapped(CausalLink),
+    /// If the cause began first, or at most this much later.
+    WithinLag(Duration),
+}
+
+/// After a reboot, defib sees a node's closed ports up to this long before SSH reconnects and shows the failed service.
+const SSH_RECONNECT_LAG: Duration = Duration::from_secs(30);
+
+/// Like [`causal_link`], with the links that only the evidence can establish.
+pub(crate) fn observed_link(cause: LinkFacts, effect: LinkFacts) -> Option<ObservedLink> {
+    let is_exit = effect.rule.failure_mode == FailureMode::Exited;
+    let is_etcd = effect.rule.component == Component::EtcdMember;
+    // An alarm is stored in the database, so it outlasts the last member that could report it.
+    let is_last_alarm = cause.is_stale
+        && (cause.rule.component, cause.rule.failure_mode) == (Component::EtcdData, FailureMode::AlwaysRootCause);
+    if is_last_alarm && is_exit && (is_etcd || effect.modifiers.prevents_etcd_start) {
+        Some(ObservedLink::WithinLag(Duration::ZERO))
+    } else if cause.modifiers.prevents_etcd_start && is_etcd && is_exit {
+        Some(ObservedLink::WithinLag(SSH_RECONNECT_LAG))
+    } else if cause.modifiers.can_hang_etcd && is_etcd && effect.rule.failure_mode == FailureMode::Unresponsive {
+        Some(ObservedLink::Mapped(CausalLink::IfCauseEarlier))
+    } else {
+        causal_link(cause.rule, effect.rule).map(ObservedLink::Mapped)
+    }
 }
 
 /// Returns the rules that can explain `effect`, from the lowest layer up.

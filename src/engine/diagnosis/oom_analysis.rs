@@ -204,7 +204,7 @@ pub(crate) fn memory_placeholder_values(
     let was_enlarged =
         critical_kill.is_none() && history.is_some_and(|history| history.was_recently_enlarged(view.now));
     let has_enough_memory = !is_short && (was_enlarged || limit.is_some());
-    // An empty value removes the steps that contain the placeholder.
+    // The catalog omits the steps whose value is empty.
     let empty_if = |omit_step: bool, value: String| if omit_step { String::new() } else { value };
     let mut entries = vec![
         (placeholders::MEMORY_SUMMARY, advice.resize_recommendation_text()),
@@ -218,7 +218,7 @@ pub(crate) fn memory_placeholder_values(
     // A small victim does not explain the shortage, so the consumers must still be listed.
     let names_consumer = |kill: &OomKill| kill.kernel_report.is_some() || !used_minor_share_of_memory(kill, total);
     if advice.last_oom_kill.is_some() && sizing_kill.is_some_and(names_consumer) {
-        entries.push((placeholders::LIST_CONSUMERS_COMMAND_INTRO, String::new()));
+        entries.push((placeholders::UNNAMED_MEMORY_CONSUMERS, String::new()));
     }
     placeholders::collect_placeholder_values(entries)
 }

@@ -5,23 +5,48 @@
 
 mod apiserver;
 mod etcd;
-mod steps;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use self::steps::is_redundant_if_log_shows_cause;
-use self::steps::{EvidenceSpecificSteps, StepPlacement};
-use super::{ClusterEnvironment, DiagnosisRule, TemplateVars};
+use super::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
-use crate::platform::Platform;
+
 use crate::state::view::ClusterView;
 
 /// More facts would push the steps off the screen.
 const MAX_FACTS: usize = 2;
 /// A process that is still failing after this time does not recover through a plain restart.
 const PERSISTENT_FAULT_AGE: Duration = Duration::from_secs(30);
+
+listed_enum! {
+    /// What the history of a fault adds to its finding. The advice catalog has the steps for each.
+    pub enum Situation {
+        NospaceWithAllMembersDown,
+        GuidedDataRepair,
+        Defragment,
+        LargeDatabase,
+        OutdatedPeerAddresses,
+        UnknownVoter,
+        MemberRemoved,
+        StuckStart,
+        StuckJoin,
+        StuckJoinWithoutQuorum,
+        WorkersCannotReachApi,
+        MemberExits,
+        MemberExitsWithoutQuorum,
+        ApiserverExits,
+        ApiserverContainerAbsent,
+        ControllerExits,
+        ReadyzDatastoreCheckFails,
+        K3sWaitsForDatastore,
+        StuckReadyzCheck,
+        StuckReadyzCheckBeforeExit,
+        ServerError,
+        Overload,
+        PossibleOverload,
+    }
+}
 
 /// The context of one finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +56,7 @@ pub struct FindingContext {
     pub facts: Vec<String>,
     /// The condition keeps recurring, but each occurrence is shorter than the rule's delay for opening a finding.
     pub is_intermittent: bool,
-    steps: Option<&'static EvidenceSpecificSteps>,
+    pub situation: Option<Situation>,
 }
 
 /// An open finding that no other open finding has caused, with its history.
@@ -62,7 +87,7 @@ impl FindingContext {
             key: finding.key.clone(),
             facts: Vec::new(),
             is_intermittent: finding.is_intermittent,
-            steps: None,
+            situation: None,
         };
         etcd::add_context(view, finding, &mut context);
         apiserver::add_context(view, finding, &mut context);
@@ -75,39 +100,8 @@ impl FindingContext {
         }
     }
 
-    /// The first suggestion wins, so callers begin with the most specific evidence.
-    fn suggest_steps_unless_set(&mut self, steps: &'static EvidenceSpecificSteps) {
-        self.steps.get_or_insert(steps);
-    }
-}
-
-impl DiagnosisRule {
-    /// Like [`DiagnosisRule::next_steps`], with the steps from this rule's entry in `contexts`.
-    pub fn situation_specific_next_steps(
-        &self,
-        contexts: &[FindingContext],
-        environment: ClusterEnvironment,
-        vars: &TemplateVars<'_>,
-    ) -> Vec<&'static str> {
-        let mut steps = self.next_steps(environment, vars);
-        let context = contexts.iter().find(|context| {
-            context.key.rule_name == self.name && context.key.subject.node().map(String::as_str) == vars.node
-        });
-        let Some(suggested) = context.and_then(|context| context.steps) else { return steps };
-        let added = suggested.adapt_to_platform(self, environment, vars);
-
-        let index = match suggested.placement {
-            StepPlacement::ReplaceRuleSteps => return added,
-            StepPlacement::First => 0,
-            // Without SSH, defib cannot rule out the kubelet, which the second step checks.
-            StepPlacement::AfterReadLogSteps if environment.platform == Platform::Kubeadm && !environment.uses_ssh => {
-                steps.len().saturating_sub(1)
-            }
-            StepPlacement::Second | StepPlacement::AfterReadLogSteps => steps.len().min(1),
-        };
-        steps.splice(index..index, added);
-        let mut seen = BTreeSet::new();
-        steps.retain(|step| seen.insert(*step));
-        steps
+    /// The first situation wins, so callers begin with the most specific evidence.
+    fn set_situation_unless_set(&mut self, situation: Situation) {
+        self.situation.get_or_insert(situation);
     }
 }

@@ -2,7 +2,7 @@
 //! causal map (the graph of which faults explain which). While its condition holds, a rule has an open *finding*.
 
 use super::causal_map::{Component, FailureMode};
-use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
+
 use crate::finding::threshold::{Threshold, ThresholdOverrides};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, RequiredProbes};
@@ -17,15 +17,10 @@ pub struct DiagnosisRule {
     pub name: &'static str,
     /// One sentence for the reference documentation.
     pub description: &'static str,
-    /// What is wrong, as a plain sentence. Rendered with [`TemplateVars`].
+    /// What is wrong, as a plain sentence. `{node}` stands for the node.
     pub title: &'static str,
-    /// What an operator can do, one action per line, with the command. Rendered with [`TemplateVars`];
-    /// `tests/commands/main.rs` runs each command against its real binary. A step that applies only to some versions
-    /// names them.
-    pub troubleshooting_steps: &'static [&'static str],
-    /// The steps for kubeadm, from which [`DiagnosisRule::next_steps`] derives those for other distributions. Empty if
-    /// `troubleshooting_steps` applies there too, or if the finding cannot open without Talos.
-    pub kubeadm_steps_override: &'static [&'static str],
+    /// The same, for a problem that has ended.
+    pub past_title: &'static str,
     /// The part of the cluster, or of defib, that is faulty.
     pub component: Component,
     /// Decides which findings can be causes or effects of this one.
@@ -78,8 +73,14 @@ pub enum RuleTag {
     /// The rule covers etcd as well as the API server, so it applies to a node that runs either.
     AppliesToAllNodeRoles,
     /// The title for several nodes. Every rule whose title is about the node, or a part that each node has, needs it.
-    /// A title about the nodes' hosts must be true whether or not they share one.
-    PluralTitle(&'static str),
+    /// A title about the nodes' hosts must be true whether or not they share one. The second is in the past tense.
+    PluralTitle(&'static str, &'static str),
+    /// The text in the status grid, if the end of the finding's name does not do.
+    Label(&'static str),
+    /// The findings on the same node that the title or the evidence already states.
+    Implies(&'static [&'static str]),
+    /// The title's subject is defib, although the finding belongs to another layer.
+    AboutDefib,
 }
 
 /// What users cannot do during an outage, with the most noticeable first.
@@ -151,25 +152,39 @@ impl DiagnosisRule {
         self.component.spec().layer
     }
 
-    /// Whether the operator's steps contain VM IDs.
-    pub fn needs_vm_ids(&self) -> bool {
-        self.troubleshooting_steps.iter().any(|step| {
-            ["{vm}", "{neighbour}", CPU_PRIORITY_COMMAND_PLACEHOLDER].iter().any(|token| step.contains(token))
-        })
-    }
-
     /// Renders the title for the first node, or for all nodes if there are several.
     pub fn render_title(&self, nodes: &[&str]) -> String {
-        let render = |node: Option<&str>, title: &str| TemplateVars { node, ..TemplateVars::default() }.render(title);
-        if nodes.len() <= 1 {
-            return render(nodes.first().copied(), self.title);
-        }
-        render(Some(&join_with_and(nodes)), self.plural_title().unwrap_or(self.title))
+        fill_in_nodes(self.titles(nodes.len()).0, nodes)
     }
 
-    /// Returns the title for several nodes, if the rule has a separate one.
-    pub(super) fn plural_title(&self) -> Option<&'static str> {
-        self.tags.iter().find_map(|tag| if let RuleTag::PluralTitle(title) = tag { Some(*title) } else { None })
+    /// Like [`Self::render_title`], in the past tense.
+    pub fn render_past_title(&self, nodes: &[&str]) -> String {
+        fill_in_nodes(self.titles(nodes.len()).1, nodes)
+    }
+
+    /// Returns the present and the past title for this many nodes.
+    pub(super) fn titles(&self, node_count: usize) -> (&'static str, &'static str) {
+        let plural = self
+            .tags
+            .iter()
+            .find_map(|tag| if let RuleTag::PluralTitle(present, past) = tag { Some((*present, *past)) } else { None });
+        plural.filter(|_| node_count > 1).unwrap_or((self.title, self.past_title))
+    }
+
+    pub fn label(&self) -> Option<&'static str> {
+        self.tags.iter().find_map(|tag| if let RuleTag::Label(label) = tag { Some(*label) } else { None })
+    }
+
+    /// Whether this finding's title or evidence already states the named one.
+    pub fn implies(&self, finding: &str) -> bool {
+        self.tags.iter().any(|tag| matches!(tag, RuleTag::Implies(findings) if findings.contains(&finding)))
+    }
+
+    /// Whether the finding only says that the cluster or defib's network is down, without saying why. As a root cause
+    /// it would repeat the headline. `vip-lost` is such a symptom; `etcd-no-space` states its own reason.
+    pub fn only_restates_outage(&self) -> bool {
+        (self.severity == Severity::Outage || self.component == Component::DefibNetwork)
+            && self.failure_mode != FailureMode::AlwaysRootCause
     }
 
     /// Returns the key of this rule's finding for the node, or for the cluster if the rule is cluster-scoped.
@@ -192,4 +207,8 @@ impl DiagnosisRule {
             |&kind: &ProbeKind| kind.targets_in_cluster(nodes).into_iter().map(move |target| (target, kind));
         self.probe_kinds.iter().flat_map(probes_of).collect()
     }
+}
+
+fn fill_in_nodes(title: &str, nodes: &[&str]) -> String {
+    title.replace("{node}", &if nodes.is_empty() { "NODE".to_owned() } else { join_with_and(nodes) })
 }

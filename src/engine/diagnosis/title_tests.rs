@@ -1,6 +1,6 @@
 //! Tests the titles of findings that are open on several nodes.
 
-use crate::diagnosis::{ALL_RULES, etcd, host, machine};
+use crate::diagnosis::{ALL_RULES, RuleTag, etcd, host, machine};
 
 #[test]
 fn titles_name_all_nodes_with_the_matching_verb() {
@@ -22,11 +22,16 @@ fn titles_with_a_singular_subject_have_a_plural() {
     for rule in ALL_RULES {
         let starts_with_node = |title: &str| title.starts_with("{node} ");
         if starts_with_node(rule.title) {
-            assert!(rule.plural_title().is_some_and(starts_with_node), "{} needs a `PluralTitle`", rule.name);
+            assert!(
+                rule.tags.iter().any(|tag| matches!(tag, RuleTag::PluralTitle(title, _) if starts_with_node(title))),
+                "{} needs a `PluralTitle`",
+                rule.name
+            );
         }
         let has_singular_subject = ["the ", "a ", "an ", "{node}'s "].iter().any(|start| rule.title.starts_with(start));
         if has_singular_subject && rule.title.contains("{node}") {
-            let names_nodes = rule.plural_title().is_some_and(|title| title.contains("{node}"));
+            let names_nodes =
+                rule.tags.iter().any(|tag| matches!(tag, RuleTag::PluralTitle(title, _) if title.contains("{node}")));
             assert!(names_nodes, "{} needs a `PluralTitle`", rule.name);
         }
     }

@@ -14,12 +14,6 @@ use crate::observation::ProbeKind;
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 
-pub(super) const READ_TALOS_VIP_LOG_STEP: &str = "Check the kube-vip logs or, for the built-in Talos VIP, run \
-    `talosctl -n {addresses} logs controller-runtime`.";
-pub(super) const INTERPRET_VIP_LOG_STEP: &str = "If the logs show a panic or a startup error, fix the configuration or \
-    roll back the version. If they show election timeouts, look for a slow etcd disk, a slow API server or packet \
-    loss, and increase the lease duration.";
-
 /// Returns the verdict of a rule that saw too few VIP moves to raise a finding. That count means something only if
 /// defib can tell the VIP's holder by the certificate that the VIP presents.
 fn absent_if_vip_holder_known(view: &ClusterView<'_>) -> RuleVerdict {

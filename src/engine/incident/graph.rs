@@ -7,17 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::diagnosis::causal_map::{self, CausalLink, ClusterImpactScope, Component, FailureMode};
-use crate::diagnosis::{self, DiagnosisRule, RuleTag};
+use crate::diagnosis::causal_map::{
+    self, CausalLink, ClusterImpactScope, Component, FailureMode, LinkFacts, ObservedLink,
+};
+use crate::diagnosis::{DiagnosisRule, RuleTag};
 use crate::finding::{CausalLinkModifiers, FindingKey, FindingSubject, Severity, StackLayer};
 use crate::interface::settings::{ControlPlaneTopology, NodeRoles};
 use crate::observation::NodeName;
-use crate::time::{MonotonicTime, SignedMonotonicTime};
+use crate::time::{ClockReading, MonotonicTime, SignedMonotonicTime, UnixMs};
 
 /// A cause may be observed this much later than its effect: the effect triggers the probes that find the cause.
 const DETECTION_LAG: Duration = Duration::from_millis(500);
-/// After a reboot, defib sees a node's closed ports up to this long before SSH reconnects and shows the failed service.
-const SSH_RECONNECT_LAG: Duration = Duration::from_secs(30);
 /// A warning explains what begins within this time after its onset, or after it was last severe. Equals the kubelet's
 /// longest back-off.
 pub(super) const RECENT_CAUSE_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -25,7 +25,7 @@ pub(super) const RECENT_CAUSE_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// A slowdown shows in the metrics within three scrapes.
 const METRICS_LAG: Duration = Duration::from_secs(30);
 /// A failure may be reported this long after it began, because health checks and hypervisors wait before they do.
-const FAILURE_REPORT_LAG: Duration = Duration::from_secs(60);
+pub(super) const FAILURE_REPORT_LAG: Duration = Duration::from_secs(60);
 /// An intermittent fault explains what begins within this time after it last occurred. A liveness probe takes 80 s to
 /// kill an API server.
 const INTERMITTENT_CAUSE_WINDOW: Duration = Duration::from_secs(120);
@@ -76,13 +76,9 @@ impl CausalGraphNode<'_> {
         if self.ended_before(effect) || self.began_after(effect) && !effect.had_cause_in_other_component {
             return false;
         }
-        if self.is_last_alarm_before_exit(effect) {
-            return true;
-        }
-        if self.causal_link_modifiers.prevents_etcd_start
-            && (effect.rule.component, effect.rule.failure_mode) == (Component::EtcdMember, FailureMode::Exited)
-        {
-            return self.onset_at <= effect.onset_at.later_by(SSH_RECONNECT_LAG);
+        let link = causal_map::observed_link(self.link_facts(), effect.link_facts());
+        if let Some(ObservedLink::WithinLag(lag)) = link {
+            return self.onset_at <= effect.onset_at.later_by(lag);
         }
         // Timeouts follow their cause at once, often before an averaged metric shows the cause, so the cause may appear
         // to begin later. A process exit takes longer and gets no such tolerance.
@@ -98,20 +94,21 @@ impl CausalGraphNode<'_> {
         let is_earlier =
             self.onset_at <= effect.onset_at.later_by(lag) && !effect.causal_link_modifiers.evidence_names_own_cause;
         !self.causal_link_modifiers.is_too_minor_to_be_cause
-            && self.link_to(effect).is_some_and(|link| match link {
-                CausalLink::RegardlessOfOrder => true,
-                CausalLink::IfCauseEarlier => is_earlier,
-                CausalLink::IfCauseRecentOrSevere => {
+            && link.is_some_and(|link| match link {
+                ObservedLink::WithinLag(_) | ObservedLink::Mapped(CausalLink::RegardlessOfOrder) => true,
+                ObservedLink::Mapped(CausalLink::IfCauseEarlier) => is_earlier,
+                ObservedLink::Mapped(CausalLink::IfCauseRecentOrSevere) => {
                     is_earlier && effect.onset_at <= self.onset_or_last_severe_at.later_by(RECENT_CAUSE_WINDOW)
                 }
             })
     }
 
-    /// Returns the link in the causal map, or the one that [`CausalLinkModifiers::can_hang_etcd`] adds.
-    fn link_to(&self, effect: &CausalGraphNode<'_>) -> Option<CausalLink> {
-        let blocks_etcd = self.causal_link_modifiers.can_hang_etcd
-            && (effect.rule.component, effect.rule.failure_mode) == (Component::EtcdMember, FailureMode::Unresponsive);
-        if blocks_etcd { Some(CausalLink::IfCauseEarlier) } else { causal_map::causal_link(self.rule, effect.rule) }
+    fn link_facts(&self) -> LinkFacts {
+        LinkFacts {
+            rule: self.rule,
+            modifiers: self.causal_link_modifiers,
+            is_stale: self.presence == FindingPresence::Stale,
+        }
     }
 
     /// Whether this finding was still known to be absent well after `effect` began. Within one component, a later
@@ -131,16 +128,6 @@ impl CausalGraphNode<'_> {
             if last_at.later_by(INTERMITTENT_CAUSE_WINDOW) < effect.onset_at)
     }
 
-    /// Whether this is an etcd alarm that no member is left to report, and `effect` is the later exit of a member or
-    /// of the service that starts it. An alarm is stored in the database, so it outlasts the process.
-    fn is_last_alarm_before_exit(&self, effect: &CausalGraphNode<'_>) -> bool {
-        (self.rule.component, self.rule.failure_mode) == (Component::EtcdData, FailureMode::AlwaysRootCause)
-            && self.presence == FindingPresence::Stale
-            && effect.rule.failure_mode == FailureMode::Exited
-            && (effect.rule.component == Component::EtcdMember || effect.causal_link_modifiers.prevents_etcd_start)
-            && self.onset_at <= effect.onset_at
-    }
-
     /// Whether this is a fault of the etcd leader, and the effect is in one of etcd's clients.
     fn is_leader_fault_affecting(&self, effect: &CausalGraphNode<'_>) -> bool {
         self.causal_link_modifiers.is_etcd_leader_fault && effect.rule.component > Component::EtcdQuorum
@@ -156,20 +143,6 @@ fn has_observable_onset(rule: &DiagnosisRule) -> bool {
             | (Component::Kubelet, FailureMode::Unresponsive)
             | (Component::DefibNetwork, _)
     )
-}
-
-/// Whether a finding that opened `delay` after `effect` must have begun after it. The journal records only when a
-/// finding opened. A later finding for the same failure of the same component is a more precise diagnosis.
-pub fn opened_too_late_to_explain(cause: &DiagnosisRule, effect: &DiagnosisRule, delay: Duration) -> bool {
-    // A process that was still unready or unresponsive had not exited yet.
-    let is_later_exit = cause.component == effect.component && cause.failure_mode == FailureMode::Exited;
-    let lag = if is_later_exit { DETECTION_LAG } else { FAILURE_REPORT_LAG };
-    let opening_delay =
-        if cause.has_tag(RuleTag::OpensWithEffect) { Duration::ZERO } else { cause.debounce_timing.open_after };
-    cause.severity.is_outage_or_degraded()
-        && has_observable_onset(cause)
-        && (cause.component, cause.failure_mode) != (effect.component, effect.failure_mode)
-        && delay > opening_delay + lag
 }
 
 /// The topology that decides whether a node's fault affects the whole cluster.
@@ -212,6 +185,8 @@ pub struct FindingGraph {
     pub(crate) stale_contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
     /// Intermittent findings that are currently absent.
     pub(crate) currently_clear_flapping_findings: BTreeSet<FindingKey>,
+    /// The findings whose evidence states their cause.
+    pub(super) self_explained_findings: BTreeSet<FindingKey>,
     /// Each finding's onset, according to its evidence, and all its causes.
     onset_and_causes: BTreeMap<FindingKey, (SignedMonotonicTime, Vec<FindingKey>)>,
     /// For each finding, the faults that would also cause it but began later. They belong to the same incident.
@@ -219,47 +194,6 @@ pub struct FindingGraph {
 }
 
 impl FindingGraph {
-    /// Builds the graph from journal records, for a cluster of `node_count` nodes. The journal does not record how
-    /// recent or severe a warning was, so each explains whatever it can: pass only findings that belonged together.
-    /// `blamed_vip_holder` is the only node that can be to blame for a lost VIP, if that is known.
-    pub fn from_journal<'a>(
-        since: &'a BTreeMap<FindingKey, MonotonicTime>,
-        node_count: usize,
-        configured: &ControlPlaneTopology,
-        kubelet_starts_etcd: bool,
-        blamed_vip_holder: Option<&NodeName>,
-    ) -> FindingGraph {
-        let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
-            let rule = diagnosis::find_rule(key.rule_name)?;
-            let onset_at = if rule.severity.is_outage_or_degraded() {
-                SignedMonotonicTime::from(*since)
-            } else {
-                SignedMonotonicTime::MIN
-            };
-            Some(CausalGraphNode {
-                key,
-                rule,
-                onset_at,
-                onset_or_last_severe_at: SignedMonotonicTime::MAX,
-                presence: FindingPresence::Observed,
-                last_absent_at: None,
-                had_cause_in_other_component: false,
-                causal_link_modifiers: CausalLinkModifiers {
-                    is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
-                    prevents_etcd_start: kubelet_starts_etcd
-                        && (rule.component, rule.failure_mode) == (Component::Kubelet, FailureMode::Exited),
-                    can_hang_etcd: kubelet_starts_etcd && rule.component == Component::ContainerRuntime,
-                    ..CausalLinkModifiers::default()
-                },
-            })
-        };
-        let findings: Vec<_> = since.iter().filter_map(to_node).collect();
-        FindingGraph { open_since: since.clone(), ..FindingGraph::default() }.with_causal_links(
-            &findings,
-            ClusterTopology { node_count, configured, failed_etcd_check: &|_| true, blamed_vip_holder },
-        )
-    }
-
     /// Creates a graph without edges; [`FindingGraph::with_causal_links`] adds them.
     pub(crate) fn new(
         open_since: BTreeMap<FindingKey, MonotonicTime>,
@@ -270,8 +204,7 @@ impl FindingGraph {
             open_since,
             stale_contradicted_findings,
             currently_clear_flapping_findings,
-            onset_and_causes: BTreeMap::new(),
-            prolonging_faults: BTreeMap::new(),
+            ..FindingGraph::default()
         }
     }
 
@@ -310,6 +243,8 @@ impl FindingGraph {
         };
         let links = findings.iter().zip(&candidates).map(link).collect();
         self.onset_and_causes = links;
+        let self_explained = findings.iter().filter(|finding| finding.causal_link_modifiers.evidence_names_own_cause);
+        self.self_explained_findings = self_explained.map(|finding| finding.key.clone()).collect();
         self
     }
 
@@ -327,6 +262,10 @@ impl FindingGraph {
             .iter()
             .filter(|cause| !self.stale_contradicted_findings.contains_key(cause.key) && explains(cause))
             .collect();
+        // The kernel's record of a kill proves why a process exited. A slow disk only makes an exit likely.
+        if effect.rule.failure_mode == FailureMode::Exited && causes.iter().any(|cause| super::is_oom_kill(cause.key)) {
+            causes.retain(|cause| (cause.rule.component, cause.rule.severity) != (Component::EtcdWal, Severity::Risk));
+        }
         if effect.key.subject == FindingSubject::Cluster {
             retain_cluster_wide_causes(&mut causes, effect, findings, topology);
         }
@@ -379,6 +318,11 @@ impl FindingGraph {
     /// Returns when defib opened the finding, which is later than its onset by the debounce time.
     pub(super) fn finding_opened_at(&self, key: &FindingKey) -> Option<MonotonicTime> {
         self.get(key).copied()
+    }
+
+    /// Like [`Self::onset_at`], on the wall clock.
+    pub(super) fn wall_onset(&self, key: &FindingKey, now: ClockReading) -> UnixMs {
+        now.wall.earlier_by(self.onset_at(key).map_or(Duration::ZERO, |onset| onset.abs_diff(now.monotonic.into())))
     }
 
     /// Returns when an open finding began, according to its evidence.

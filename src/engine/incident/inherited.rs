@@ -1,12 +1,13 @@
 //! Resumes or closes the incidents that an earlier defib process left open.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::messages::{RESOLUTION_UNKNOWN_MESSAGE, closing_record};
-use super::{FindingGraph, FindingHistory, Incident, IncidentTracker, OpenIncident, TrackedIncident};
+use super::{FindingGraph, Incident, IncidentTracker, OpenIncident, TrackedIncident};
 use crate::finding::FindingKey;
 use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord};
-use crate::time::MonotonicTime;
+use crate::time::{ClockReading, UnixMs};
 
 /// What this process knows about a finding of an inherited incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,17 +28,18 @@ impl InheritedFindingState {
 
 impl IncidentTracker {
     /// Continues the incidents of an earlier process under their old IDs, if one of their findings is open again.
-    pub(super) fn resume_inherited(&mut self, graph: &FindingGraph, now: MonotonicTime) {
+    pub(super) fn resume_inherited(&mut self, graph: &FindingGraph, now: ClockReading) {
         let is_open_again = |incident: &OpenIncident| incident.findings.iter().any(|key| graph.contains_key(key));
         let (reopened, unseen): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.inherited_incidents).into_iter().partition(is_open_again);
         self.inherited_incidents = unseen;
-        for OpenIncident { id, root_cause, findings } in reopened {
+        for OpenIncident { id, root_cause, findings, explanation } in reopened {
             let mut tracked = TrackedIncident::new(id, root_cause, None, now);
-            tracked.history = findings
-                .iter()
-                .map(|key| (key.clone(), FindingHistory { last_seen: now, times_joined_incident: 1 }))
-                .collect();
+            tracked.last_seen = findings.iter().map(|key| (key.clone(), now.monotonic)).collect();
+            if let Some(explanation) = explanation {
+                tracked.had_outage = !explanation.outages.is_empty();
+                tracked.current.explanation = Arc::new(explanation);
+            }
             // Forces the repair state to be written again.
             tracked.last_journaled_state =
                 Some(Incident { open_findings: findings, state: IncidentState::Closed, ..tracked.current.clone() });
@@ -52,9 +54,10 @@ impl IncidentTracker {
         &mut self,
         state_of: &impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
         finding_state: impl Fn(&FindingKey) -> InheritedFindingState,
+        now: UnixMs,
         records: &mut Vec<JournalRecord>,
     ) {
-        self.inherited_incidents.retain(|open| {
+        self.inherited_incidents.retain_mut(|open| {
             let any_finding_is = |state| open.findings.iter().any(|key| finding_state(key) == state);
             let persists = any_finding_is(InheritedFindingState::MayBePresent)
                 || any_finding_is(InheritedFindingState::AwaitingOtherProbes);
@@ -64,7 +67,14 @@ impl IncidentTracker {
                 } else {
                     IncidentCloseReason::Resolved
                 };
-                records.push(closing_record(&open.id, reason, "(not seen since defib restarted)"));
+                open.explanation.iter_mut().for_each(|explanation| explanation.end_outage(now));
+                let explanation = open.explanation.take().map(Arc::new);
+                records.push(closing_record(
+                    &open.id,
+                    reason,
+                    explanation.as_ref(),
+                    "(not seen since defib restarted)",
+                ));
             } else if state_of(&open.id, &open.findings) == IncidentState::ResolutionUnknown
                 && self.resolution_unknown_incident_ids.insert(open.id.clone())
             {
@@ -74,6 +84,7 @@ impl IncidentTracker {
                     root_cause: Some(open.root_cause.clone()),
                     open_findings: open.findings.iter().cloned().collect(),
                     close_reason: None,
+                    explanation: open.explanation.clone().map(Arc::new),
                     text: RESOLUTION_UNKNOWN_MESSAGE.to_owned(),
                 });
             }

@@ -3,9 +3,11 @@
 //! An incident groups the findings (detected problems) that share a root cause. A `TrackedIncident` holds the `current`
 //! incident and what was last written about it to the journal.
 
+use std::sync::Arc;
+
 use super::{Incident, TrackedIncident};
 use crate::finding::FindingKey;
-use crate::interface::record::{IncidentCloseReason, IncidentState, JournalRecord};
+use crate::interface::record::{Explanation, IncidentCloseReason, IncidentState, JournalRecord};
 use crate::time::{HumanDuration, MonotonicTime};
 
 /// Explains [`IncidentCloseReason::Unmonitored`].
@@ -32,6 +34,9 @@ impl Incident {
 impl TrackedIncident {
     /// Returns the first message after the incident opened.
     pub(super) fn opening_message(&self) -> String {
+        if let Some(run) = self.run_behind_all_findings() {
+            return format!("expected during repair {run}: {}", join_keys(self.current.open_findings.iter()));
+        }
         let prefix = match (self.current.describe_recurrence(), &self.preceding_playbook_run_id) {
             (Some(recurrence), _) => format!("{recurrence}; "),
             (None, Some(run)) => format!("started after repair {run}; "),
@@ -39,7 +44,8 @@ impl TrackedIncident {
         };
         let others = join_keys(self.current.open_findings.iter().filter(|key| **key != self.current.root_cause));
         let also = if others.is_empty() { others } else { format!("; also detected {others}") };
-        format!("{}root cause is {}{also}", prefix, describe_key(&self.current.root_cause))
+        let outage = if self.current.explanation.ongoing_outage().is_some() { "; outage started" } else { "" };
+        format!("{prefix}root cause is {}{also}{outage}", describe_key(&self.current.root_cause))
     }
 
     /// Returns the record that this incident was merged into incident `id`.
@@ -47,7 +53,13 @@ impl TrackedIncident {
         if !self.is_open() || self.last_journaled_state.is_none() {
             return None;
         }
-        Some(closing_record(&self.current.id, IncidentCloseReason::MergedInto(id.to_owned()), &self.describe_end(now)))
+        // The other incident takes over the outages and the repairs.
+        let explanation = Explanation {
+            findings: self.current.explanation.findings.clone(),
+            ..Explanation::new(self.current.explanation.cause.clone())
+        };
+        let reason = IncidentCloseReason::MergedInto(id.to_owned());
+        Some(closing_record(&self.current.id, reason, Some(&Arc::new(explanation)), &self.describe_end(now)))
     }
 
     /// Returns a text such as `after 20s`.
@@ -67,12 +79,17 @@ pub(super) const RESOLUTION_UNKNOWN_MESSAGE: &str =
 /// Describes what changed since the last record.
 pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> String {
     let mut parts = Vec::new();
-    if previous.root_cause != current.root_cause {
-        parts.push(format!(
-            "root cause changed from {} to {}",
-            describe_key(&previous.root_cause),
-            describe_key(&current.root_cause)
-        ));
+    let old_cause = &previous.explanation.cause;
+    let cause = &current.explanation.cause;
+    if old_cause.rule_name != cause.rule_name {
+        parts.push(format!("root cause changed from {} to {}", describe_key(old_cause), describe_key(cause)));
+    }
+    let root = &current.root_cause;
+    let is_root_named = previous.root_cause.rule_name != root.rule_name;
+    if is_root_named && root.rule_name != cause.rule_name {
+        parts.push(format!("the remaining problem is {}", describe_key(root)));
+    } else if is_root_named && old_cause.rule_name == cause.rule_name {
+        parts.push(format!("the root cause is still {}", describe_key(root)));
     }
     if previous.state != current.state {
         parts.push(
@@ -97,15 +114,34 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
             .to_owned(),
         );
     }
-    // The root was named above.
-    let detected =
-        join_keys(current.open_findings.difference(&previous.open_findings).filter(|key| **key != current.root_cause));
+    let new = current.open_findings.difference(&previous.open_findings).filter(|key| !is_root_named || *key != root);
+    let (effects, faults): (Vec<_>, Vec<_>) =
+        new.partition(|key| current.explanation.repair_that_caused(key).is_some());
+    let detected = join_keys(faults.into_iter());
     let resolved: Vec<&FindingKey> = previous.open_findings.difference(&current.open_findings).collect();
     if !detected.is_empty() {
         parts.push(format!("detected {detected}"));
     }
+    if !effects.is_empty() {
+        parts.push(format!("expected during the repair: {}", join_keys(effects.into_iter())));
+    }
     parts.extend(describe_no_longer_detected(&resolved));
+    parts.extend(describe_outage_change(previous, current));
     parts.join("; ")
+}
+
+pub(super) fn describe_outage_change(previous: &Incident, current: &Incident) -> Option<String> {
+    let before = &previous.explanation;
+    let now = &current.explanation;
+    Some(match (before.ongoing_outage(), now.outages.last()) {
+        _ if before.outages == now.outages => return None,
+        (None, Some(outage)) if outage.ended_at.is_none() => "outage started".to_owned(),
+        (_, Some(outage)) if outage.ended_at.is_none() => "outage continues".to_owned(),
+        _ if now.outage_count() < before.outage_count() => {
+            "there was no outage, because defib's own network is down".to_owned()
+        }
+        (_, last) => format!("outage ended after {}", HumanDuration(last?.duration(last?.started_at))),
+    })
 }
 
 /// The verb precedes a list, which would otherwise read as a list of new findings until its last words.
@@ -136,12 +172,18 @@ pub(super) fn incident_record(incident: &Incident, text: String) -> JournalRecor
         root_cause: Some(incident.root_cause.clone()),
         open_findings: incident.open_findings.iter().cloned().collect(),
         close_reason: None,
+        explanation: Some(Arc::clone(&incident.explanation)),
         text,
     }
 }
 
 /// Returns an incident's last record. `when` describes the time of its end, such as `after 20s`.
-pub(super) fn closing_record(incident_id: &str, reason: IncidentCloseReason, when: &str) -> JournalRecord {
+pub(super) fn closing_record(
+    incident_id: &str,
+    reason: IncidentCloseReason,
+    explanation: Option<&Arc<Explanation>>,
+    when: &str,
+) -> JournalRecord {
     let text = match &reason {
         IncidentCloseReason::Resolved => format!("resolved {when}"),
         IncidentCloseReason::Unmonitored => UNCONFIRMED_RECOVERY_MESSAGE.to_owned(),
@@ -153,6 +195,7 @@ pub(super) fn closing_record(incident_id: &str, reason: IncidentCloseReason, whe
         root_cause: None,
         open_findings: Vec::new(),
         close_reason: Some(reason),
+        explanation: explanation.cloned(),
         text,
     }
 }

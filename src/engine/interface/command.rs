@@ -49,6 +49,8 @@ pub enum OperatorCommandPayload {
     AckPlaybookFailures { cluster: ClusterId, playbook: String, node: NodeName },
     /// Accepts that etcd serves older or other data than before, after a deliberate restore or rebuild.
     AcceptEtcdData { cluster: ClusterId },
+    /// Records the start or the end of a guided repair. Changes nothing else.
+    RecordGuidedRepair { cluster: ClusterId, repair: GuidedRepair },
     /// Shows what a recovery would do, or why it is blocked. Changes nothing and is not written to the journal.
     Preview(RecoveryRequest),
     /// Runs the recovery.
@@ -68,12 +70,48 @@ impl OperatorCommandPayload {
             }
             OperatorCommandPayload::AckPlaybookFailures { cluster, .. }
             | OperatorCommandPayload::AcceptEtcdData { cluster }
+            | OperatorCommandPayload::RecordGuidedRepair { cluster, .. }
             | OperatorCommandPayload::Approve { cluster, .. }
             | OperatorCommandPayload::ApproveWithFollowUps { cluster, .. } => Some(cluster),
             OperatorCommandPayload::Preview(request) | OperatorCommandPayload::Recover(request) => {
                 Some(&request.cluster)
             }
         }
+    }
+}
+
+/// The start or the end of a repair that `defib recover` runs through the operator's own login, outside the daemon.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GuidedRepair {
+    pub kind: GuidedRepairKind,
+    /// `None` if the repair is of the whole cluster.
+    pub node: Option<NodeName>,
+    /// `None` at the start.
+    pub has_succeeded: Option<bool>,
+}
+
+listed_enum! {
+    pub enum GuidedRepairKind {
+        RestoreEtcd,
+        ReplaceEtcdMember,
+        ReissueCertificates,
+        RevertConfig,
+    }
+}
+
+impl GuidedRepairKind {
+    /// Returns the stored name, which is also the flag of `defib recover`.
+    pub fn name(self) -> &'static str {
+        match self {
+            GuidedRepairKind::RestoreEtcd => "restore-etcd",
+            GuidedRepairKind::ReplaceEtcdMember => "replace-etcd-member",
+            GuidedRepairKind::ReissueCertificates => "reissue-certificates",
+            GuidedRepairKind::RevertConfig => "revert-config",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<GuidedRepairKind> {
+        GuidedRepairKind::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 }
 

@@ -5,10 +5,15 @@
 //! A *finding* is a diagnosed problem, and a *run* is one execution of a repair playbook. Before a step executes, it is
 //! *reserved*: written to the journal and counted against the rate limits.
 
+mod explanation;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
-use crate::action::{Action, ActionRiskLevel};
+pub use self::explanation::{ExplainedFinding, Explanation, OutagePeriod, Repair};
+use super::command::GuidedRepair;
+use crate::action::{Action, ActionOnNode, ActionRiskLevel};
 use crate::finding::FindingKey;
 use crate::observation::{ClusterChange, ClusterId, NodeName};
 use crate::safety::blocker::PassedCheck;
@@ -46,6 +51,8 @@ pub enum JournalRecord {
         open_findings: Vec<FindingKey>,
         /// `None` unless the incident is closed.
         close_reason: Option<IncidentCloseReason>,
+        /// `None` if an older version opened the incident, and this one has not seen it.
+        explanation: Option<Arc<Explanation>>,
         /// A description of the change.
         text: String,
     },
@@ -99,13 +106,7 @@ pub enum JournalRecord {
         unresolved_findings: Option<FindingsLeftOpenByPlaybook>,
     },
     /// A step ended.
-    StepEnded {
-        run_id: String,
-        step_id: PlaybookStepId,
-        /// The action and the node.
-        action_description: String,
-        outcome: StepOutcome,
-    },
+    StepEnded { run_id: String, step_id: PlaybookStepId, action: ActionOnNode, outcome: StepOutcome },
     /// An operator command that changes state.
     OperatorCommand { operator: String, command: RecordedCommand },
     /// A regression followed a step. defib takes no further action in the cluster until an operator acknowledges it.
@@ -158,9 +159,13 @@ pub enum RecordedCommand {
     /// Ends the pause.
     Resume,
     /// A playbook that has used up its runs on a node may run there again.
-    Ack { playbook: String, node: NodeName },
+    Ack {
+        playbook: String,
+        node: NodeName,
+    },
     /// The data that etcd serves is right, although it is older or of another cluster.
     AcceptEtcdData,
+    GuidedRepair(GuidedRepair),
     /// An operator started a run.
     Recover {
         run_id: String,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::FindingKey;
-use crate::interface::record::FindingsLeftOpenByPlaybook;
+use crate::interface::record::{Explanation, FindingsLeftOpenByPlaybook};
 use crate::observation::{ClusterId, EtcdDataVersion};
 use crate::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedJournalRow};
 use crate::safety::pause::ClusterPause;
@@ -47,4 +47,6 @@ pub struct OpenIncident {
     pub root_cause: FindingKey,
     /// Never empty.
     pub findings: BTreeSet<FindingKey>,
+    /// `None` if an older version recorded the incident.
+    pub explanation: Option<Explanation>,
 }

@@ -5,11 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::action::Action;
 use crate::action::ActionRiskLevel;
+use crate::diagnosis::ObservedNodeCondition;
+use crate::diagnosis::root_cause_context::Situation;
 use crate::finding::{FindingKey, NodeImpact, Severity, StackLayer};
 use crate::incident::Incident;
 use crate::incident::etcd_restore_plan::EtcdRestorePlan;
 use crate::interface::component_evidence::ComponentEvidence;
+use crate::interface::record::OutagePeriod;
 use crate::interface::settings::{ControlPlaneTopology, OperatingMode};
 use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
 use crate::platform::Platform;
@@ -34,7 +38,7 @@ pub struct ClusterStatus {
     pub detected_platform: Option<Platform>,
     /// The open findings.
     pub findings: Vec<Finding>,
-    /// Related facts and steps for the findings that nothing explains.
+    /// Related facts and the situation, for the findings that nothing explains.
     pub finding_facts_and_steps: Vec<crate::diagnosis::root_cause_context::FindingContext>,
     /// The entries of `findings` that are listed only because they keep returning, and are absent at the moment.
     pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
@@ -92,15 +96,6 @@ pub struct ClusterStatus {
     pub component_evidence: Arc<ComponentEvidence>,
 }
 
-/// The start and the end of an outage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutagePeriod {
-    /// When the first evidence was observed.
-    pub started_at: UnixMs,
-    /// When defib confirmed the end; `None` while the outage lasts.
-    pub ended_at: Option<UnixMs>,
-}
-
 /// A fault that began on most nodes at the same time and that no lower layer explains, so the nodes share its cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultOnSeveralNodes {
@@ -150,8 +145,7 @@ pub struct NodeMetrics {
     pub busiest_guest_id: Option<u64>,
     /// Where defib itself runs on that host, for the same commands.
     pub defib_location_on_host: Option<DefibLocation>,
-    /// The other known placeholders of the operator's steps, by name: see
-    /// [`crate::diagnosis::TemplateVars::extra_placeholder_values`].
+    /// The other known placeholders of the operator's steps, by name: see [`crate::diagnosis::placeholders`].
     pub next_step_placeholder_values: BTreeMap<String, String>,
     /// The conditions that decide which troubleshooting steps can work.
     pub observed_node_conditions: Vec<crate::diagnosis::ObservedNodeCondition>,
@@ -398,12 +392,74 @@ impl ClusterStatus {
         self.open_incidents.iter().rev().max_by_key(|incident| (severity(incident), highest_layer(incident)))
     }
 
-    /// Returns the root cause of the worst incident. If it has closed on its first node, returns the same finding on
-    /// another node.
+    /// Returns the current root cause of the worst incident.
     pub fn root_cause(&self) -> Option<&FindingKey> {
-        let root = &self.worst_incident()?.root_cause;
-        let open_keys = || self.findings.iter().map(|finding| &finding.key);
-        let same_rule = || open_keys().find(|key| key.rule_name == root.rule_name);
-        Some(open_keys().find(|key| *key == root).or_else(same_rule).unwrap_or(root))
+        Some(&self.worst_incident()?.root_cause)
+    }
+
+    /// Returns the situation of a finding on a node, or of one about the cluster.
+    pub fn situation(&self, rule_name: &str, node: Option<&str>) -> Option<Situation> {
+        let is_match = |key: &FindingKey| key.rule_name == rule_name && key.subject.node().map(String::as_str) == node;
+        self.finding_facts_and_steps.iter().find(|context| is_match(&context.key))?.situation
+    }
+
+    /// Returns the actions that have not helped during the open incidents, on this node or on any.
+    pub fn failed_actions<'a>(&'a self, node: Option<&'a str>) -> impl Iterator<Item = &'a Action> {
+        let repairs = self.open_incidents.iter().flat_map(|incident| &incident.explanation.repairs);
+        let failed =
+            repairs.filter(move |repair| repair.has_failed() && node.is_none_or(|node| repair.action.node == node));
+        failed.map(|repair| &repair.action.action)
+    }
+
+    /// Whether the playbook has not helped on this node during the open incidents.
+    pub fn has_repair_failed(&self, playbook: &str, node: &str) -> bool {
+        let mut repairs = self.open_incidents.iter().flat_map(|incident| &incident.explanation.repairs);
+        repairs.any(|repair| repair.has_failed() && repair.playbook == playbook && repair.action.node == node)
+    }
+
+    /// Whether the finding is an expected effect of one of defib's repairs.
+    pub fn is_effect_of_repair(&self, key: &FindingKey) -> bool {
+        let mut incidents = self.open_incidents.iter().filter(|incident| incident.open_findings.contains(key));
+        incidents.any(|incident| incident.explanation.repair_that_caused(key).is_some())
+    }
+
+    pub fn has_condition(&self, node: &str, condition: ObservedNodeCondition) -> bool {
+        self.node_metrics.get(node).is_some_and(|metrics| metrics.observed_node_conditions.contains(&condition))
+    }
+
+    /// Returns the nodes whose API server has failed.
+    pub fn failed_apiserver_nodes(&self) -> BTreeSet<&NodeName> {
+        let failed = self
+            .currently_occurring_findings()
+            .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
+        failed
+            .filter_map(|finding| finding.key.subject.node())
+            .filter(|node| self.topology.runs_apiserver(node))
+            .collect()
+    }
+
+    /// Whether the node's API server must keep running: it is the only ready one of several, or it works while
+    /// another one has failed. The headline warns of these nodes, and no step restarts them.
+    pub fn is_apiserver_needed(&self, node: &NodeName) -> bool {
+        let failed = self.failed_apiserver_nodes();
+        let is_only_ready =
+            self.api_route.ready_apiserver_nodes == std::slice::from_ref(node) && self.apiserver_nodes().count() > 1;
+        is_only_ready || self.topology.runs_apiserver(node) && !failed.is_empty() && !failed.contains(node)
+    }
+
+    /// Whether etcd would lose quorum without this node.
+    pub fn is_needed_for_quorum(&self, node: &NodeName) -> bool {
+        // A status that was rebuilt from the journal has only findings.
+        let has_no_tolerance =
+            self.findings.iter().any(|finding| finding.key.rule_name == crate::diagnosis::ETCD_QUORUM_THIN_FINDING);
+        let has_failed = || {
+            self.currently_occurring_findings().any(|finding| {
+                finding.key.subject.node() == Some(node)
+                    && finding.severity.is_outage_or_degraded()
+                    && finding.layer <= StackLayer::Etcd
+            })
+        };
+        self.has_condition(node, ObservedNodeCondition::NeededForQuorum)
+            || has_no_tolerance && self.topology.runs_etcd(node) && !has_failed()
     }
 }

@@ -84,55 +84,56 @@ pub enum LogLevel {
     Fatal,
 }
 
-/// The kind of problem that the wording of a message suggests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ErrorClass {
-    PortInUse,
-    ResourceLimit,
-    DiskFull,
-    EtcdQuota,
-    FilesystemFailure,
-    Dns,
-    Webhook,
-    CertificateValidity,
-    CertificateName,
-    ImagePull,
-    EncryptionKey,
-    FileAccess,
-    /// The message says only that another program is unavailable or slow.
-    Connection,
-    /// A failed connection to an API server or a kubelet, which defib also probes.
-    ControlPlaneConnection,
-    /// The kubelet has no usable client certificate, and falls back to a bootstrap file that kubeadm has deleted.
-    KubeletCredential,
-    MissingFile,
-    CertificateTrust,
-    InvalidSetting,
-    IncompatibleVersion,
-    EtcdMembership,
-    /// The member has no data, and cannot join a cluster.
-    EtcdDataMissing,
-    DamagedData,
-    BrokenBinary,
-    Authorization,
-    NodeAddress,
-    SlowDisk,
-    OsSetting,
-    Mount,
-    Runtime,
-    PodNetwork,
-    Clock,
-    ContainerMount,
-    OutOfMemory,
-    Proxy,
-    KmsProvider,
-    NodeNameConflict,
-    SqlDatastore,
-    OversizedData,
-    /// A component could not renew its leader election lease.
-    LeaseLost,
-    ProcessCrash,
-    Other,
+listed_enum! {
+    /// The kind of problem that the wording of a message suggests.
+    pub enum ErrorClass {
+        PortInUse,
+        ResourceLimit,
+        DiskFull,
+        EtcdQuota,
+        FilesystemFailure,
+        Dns,
+        Webhook,
+        CertificateValidity,
+        CertificateName,
+        ImagePull,
+        EncryptionKey,
+        FileAccess,
+        /// The message says only that another program is unavailable or slow.
+        Connection,
+        /// A failed connection to an API server or a kubelet, which defib also probes.
+        ControlPlaneConnection,
+        /// The kubelet has no usable client certificate, and falls back to a deleted bootstrap file.
+        KubeletCredential,
+        MissingFile,
+        CertificateTrust,
+        InvalidSetting,
+        IncompatibleVersion,
+        EtcdMembership,
+        /// The member has no data, and cannot join a cluster.
+        EtcdDataMissing,
+        DamagedData,
+        BrokenBinary,
+        Authorization,
+        NodeAddress,
+        SlowDisk,
+        OsSetting,
+        Mount,
+        Runtime,
+        PodNetwork,
+        Clock,
+        ContainerMount,
+        OutOfMemory,
+        Proxy,
+        KmsProvider,
+        NodeNameConflict,
+        SqlDatastore,
+        OversizedData,
+        /// A component could not renew its leader election lease.
+        LeaseLost,
+        ProcessCrash,
+        Other,
+    }
 }
 
 impl ErrorClass {

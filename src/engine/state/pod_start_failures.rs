@@ -14,7 +14,11 @@ use crate::time::MonotonicTime;
 
 /// The last reason of each node's kubelet, and when it was read.
 #[derive(Clone, Debug, Default)]
-pub struct PodStartFailures(NodeMap<(PodStartFailure, MonotonicTime)>);
+pub struct PodStartFailures {
+    latest: NodeMap<(PodStartFailure, MonotonicTime)>,
+    /// The log still has the reasons from before this time.
+    last_running_at: NodeMap<MonotonicTime>,
+}
 
 impl PodStartFailures {
     /// Updates the failures from one observation.
@@ -22,17 +26,29 @@ impl PodStartFailures {
         let Some((node, probe_data)) = observation.node_and_data() else { return };
         match probe_data {
             ProbeData::KubeletLog(KubeletLog { pod_start_failure: Some(failure), .. }) => {
-                self.0.insert(node.clone(), (failure.clone(), observation.sent_at));
+                let has_run_since = |at: &MonotonicTime| observation.sent_at.duration_since(*at) < failure.age;
+                // A pull may begin while the old container runs.
+                if failure.kind == PodStartFailureKind::PullingImage
+                    || !self.last_running_at.get(node).is_some_and(has_run_since)
+                {
+                    self.latest.insert(node.clone(), (failure.clone(), observation.sent_at));
+                }
             }
             // The kubelet waits to start an existing container, so it has made progress.
-            ProbeData::KubeletLog(KubeletLog { apiserver_back_off: Some(_), .. }) => drop(self.0.remove(node)),
+            ProbeData::KubeletLog(KubeletLog { apiserver_back_off: Some(_), .. }) => drop(self.latest.remove(node)),
             // The runtime also logs the end of a pull, so a log without a failure means that the pull is over.
             ProbeData::KubeletLog(_)
-                if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartFailureKind::PullingImage) =>
+                if self
+                    .latest
+                    .get(node)
+                    .is_some_and(|(previous, _)| previous.kind == PodStartFailureKind::PullingImage) =>
             {
-                self.0.remove(node);
+                self.latest.remove(node);
             }
-            ProbeData::NodeContainers(containers) if is_apiserver_running(containers) => drop(self.0.remove(node)),
+            ProbeData::NodeContainers(containers) if is_apiserver_running(containers) => {
+                self.latest.remove(node);
+                *self.last_running_at.get_or_default(node) = observation.sent_at;
+            }
             _ => {}
         }
     }
@@ -40,7 +56,7 @@ impl PodStartFailures {
     /// Why a node's kubelet does not run the pod, and how long ago it last logged the reason. `None`: it logged none,
     /// or too long ago.
     pub fn recent_failure(&self, node: &NodeName, now: MonotonicTime) -> Option<(&PodStartFailure, Duration)> {
-        let (failure, read_at) = self.0.get(node)?;
+        let (failure, read_at) = self.latest.get(node)?;
         let age = failure.age + now.duration_since(*read_at);
         if age <= failure.kind.max_log_line_age() { Some((failure, age)) } else { None }
     }
@@ -98,5 +114,7 @@ mod tests {
         assert_eq!(failure_age(vec![kubelet_log(Some(5), false)], 666), None);
         assert_eq!(failure_age(vec![kubelet_log(Some(5), false), kubelet_log(None, true)], 20), None);
         assert_eq!(failure_age(vec![kubelet_log(Some(5), false), containers(true)], 20), None);
+        assert_eq!(failure_age(vec![containers(true), containers(false), kubelet_log(Some(5), false)], 20), None);
+        assert_eq!(failure_age(vec![containers(true), containers(false), kubelet_log(Some(1), false)], 20), Some(9));
     }
 }

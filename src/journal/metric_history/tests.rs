@@ -22,10 +22,12 @@ fn status_with_cpu(cpu_usage_percent: Option<f64>) -> ClusterStatus {
 }
 
 fn status_during_incident() -> ClusterStatus {
+    let root_cause = FindingKey { rule_name: "vip-lost", subject: FindingSubject::Cluster };
     let incident = Incident {
+        explanation: defib_engine::interface::record::Explanation::new(root_cause.clone()).into(),
         id: "I-1".to_owned(),
         last_opened_at: MonotonicTime(0),
-        root_cause: FindingKey { rule_name: "vip-lost", subject: FindingSubject::Cluster },
+        root_cause,
         open_findings: Default::default(),
         state: IncidentState::Open,
         times_opened: 1,

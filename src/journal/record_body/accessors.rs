@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use defib_engine::action::{Action, VmOperation};
-use defib_engine::interface::record::{IncidentCloseReason, IncidentState, RunOutcome};
+use defib_engine::action::{Action, ActionOnNode, ActionWording, VmOperation};
+use defib_engine::interface::command::{GuidedRepair, GuidedRepairKind};
+use defib_engine::interface::record::{Explanation, IncidentCloseReason, IncidentState, RunOutcome};
 use defib_system::clock::BootRelativeTime;
 
 use super::{IncidentRecordBody, OperatorCommandRecordBody, RunEndBody, StepOutcomeBody};
@@ -13,6 +14,11 @@ impl IncidentRecordBody {
     /// Whether the incident is in `state`.
     pub fn has_state(&self, state: IncidentState) -> bool {
         self.state == state.to_string()
+    }
+
+    /// The recorded explanation; `None` in a record of an older version.
+    pub fn explanation(&self) -> Option<Explanation> {
+        self.explanation.as_ref()?.to_explanation()
     }
 
     /// Why the incident was closed; `None` if it is open. Older versions recorded no reason, which reads as resolved.
@@ -26,6 +32,17 @@ impl IncidentRecordBody {
 }
 
 impl StepOutcomeBody {
+    /// The action; `None` if this version does not know it.
+    pub fn action(&self) -> Option<ActionOnNode> {
+        ActionOnNode::from_name(&self.action)
+    }
+
+    /// The words for the action. An unknown one keeps its stored name.
+    pub fn wording(&self) -> ActionWording {
+        let unknown = || ActionWording { verb: "perform", past_tense: "performed", object: self.action.clone() };
+        self.action().map_or_else(unknown, |action| action.wording())
+    }
+
     /// Whether the step only saved logs.
     pub fn is_log_collection_step(&self) -> bool {
         self.action.starts_with(&Action::CollectDiagnostics.to_string())
@@ -50,6 +67,12 @@ impl RunEndBody {
 }
 
 impl OperatorCommandRecordBody {
+    /// Returns the guided repair that the row records, if this version knows its kind.
+    pub fn guided_repair(&self) -> Option<GuidedRepair> {
+        let kind = GuidedRepairKind::from_name(self.repair.as_ref()?)?;
+        Some(GuidedRepair { kind, node: self.node.clone(), has_succeeded: self.has_succeeded })
+    }
+
     /// When the command was issued, as the machine's uptime, if that was known.
     pub fn issued_at_uptime(&self) -> Option<BootRelativeTime> {
         Some(BootRelativeTime { boot_id: self.boot_id.clone()?, uptime: Duration::from_millis(self.uptime_ms?) })

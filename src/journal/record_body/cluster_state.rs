@@ -70,6 +70,10 @@ pub struct ClusterStateBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "affected")]
     pub impact: Option<String>,
+    /// `affected` says that users noticed nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "unaffected")]
+    pub has_no_impact: bool,
     /// The findings between the root cause and the outage.
     #[serde(rename = "effects")]
     pub findings_between_root_and_outage: Vec<FindingRef>,

@@ -32,7 +32,7 @@ pub struct OperatorCommandRecordBody {
     /// The playbook (ack, recover).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub playbook: Option<String>,
-    /// The node (ack, recover).
+    /// The node (ack, recover, guided-repair).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// The playbook's `for` was skipped (recover).
@@ -43,6 +43,13 @@ pub struct OperatorCommandRecordBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "pass_limits")]
     pub ignore_rate_limits: Option<bool>,
+    /// The flag of `defib recover` that selected the repair, such as `restore-etcd` (guided-repair).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repair: Option<String>,
+    /// Whether the repair was completed and verified. Absent when it starts (guided-repair).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "succeeded")]
+    pub has_succeeded: Option<bool>,
     /// The host's boot ID at that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "boot")]
@@ -66,6 +73,8 @@ pub enum OperatorCommandKind {
     Ack,
     /// An operator accepted that etcd serves older or other data.
     AcceptEtcdData,
+    /// A repair through the operator's own login started or ended.
+    GuidedRepair,
     /// A run was started.
     Recover,
     /// A value that this version does not recognize.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use defib_engine::diagnosis;
 use defib_engine::finding::threshold::{CLOSES_AFTER_KEY, OPENS_AFTER_KEY, ThresholdOverrides};
 use defib_engine::finding::{FindingKey, FindingSubject};
-use defib_engine::interface::record::PlaybookStepId;
+use defib_engine::interface::record::{Explanation, PlaybookStepId};
 use defib_engine::observation::{LifecycleStage, VmStopInitiator};
 use defib_engine::safety::action_ledger::{RepairStatus, TimestampedJournalRow};
 use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, RateLimit};
@@ -14,6 +14,19 @@ use defib_engine::time::debounce::DebounceTiming;
 use serde_json::Value;
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, encode_object};
+use crate::record_body::ExplanationBody;
+
+/// Stored as in the journal.
+impl RecordingCodec for Explanation {
+    fn encode(&self) -> Value {
+        serde_json::to_value(ExplanationBody::from(self)).unwrap_or_default()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let body = serde_json::from_value::<ExplanationBody>(value.clone()).ok();
+        body.and_then(|body| body.to_explanation()).ok_or_else(|| DecodeError::new("expected an explanation"))
+    }
+}
 
 /// Stored as one string. Older versions wrote only a user name. A Proxmox VE user name contains an `@`, and these
 /// keywords do not.

@@ -4,7 +4,7 @@
 //! Each entry is `Variant(field: "stored field key"): "stored variant key"`.
 
 use defib_engine::action::{ActionRiskLevel, RestartableService};
-use defib_engine::interface::command::OperatorCommandPayload;
+use defib_engine::interface::command::{GuidedRepairKind, OperatorCommandPayload};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
@@ -289,11 +289,18 @@ variants! {
         Pause { cluster: "cluster", reason: "reason", duration: "for_" }: "Pause",
         Resume { cluster: "cluster" }: "Resume",
         AcceptEtcdData { cluster: "cluster" }: "AcceptEtcdData",
+        RecordGuidedRepair { cluster: "cluster", repair: "repair" }: "GuidedRepair",
         AckPlaybookFailures { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
         Preview(request: "recover"): "Preview",
         Recover(request: "recover"): "Recover",
         Approve { cluster: "cluster", run_id: "run" }: "Approve",
         ApproveWithFollowUps { cluster: "cluster", run_id: "run" }: "ApproveAll",
+    }
+    GuidedRepairKind {
+        RestoreEtcd: "restore-etcd",
+        ReplaceEtcdMember: "replace-etcd-member",
+        ReissueCertificates: "reissue-certificates",
+        RevertConfig: "revert-config",
     }
     OperatingMode { Observe: "Observe", Ask: "Ask", Act: "Act" }
     Platform { Talos: "talos", Kubeadm: "kubeadm", K3s: "k3s", Rke2: "rke2", K0s: "k0s", Other: "other" }

@@ -4,6 +4,7 @@
 //! Each entry is `field: "key"`. The value after `or` is the default for older recordings. Fields after `;` are not
 //! stored, but derived by the function after `=>`.
 
+use defib_engine::interface::command::GuidedRepair;
 use defib_engine::interface::command::{OperatorCommand, RecoveryRequest};
 use defib_engine::interface::event::DefibProcessHealth;
 use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
@@ -369,6 +370,7 @@ fields! {
     ReceivedLogsSummary { listening_duration: "listening_for", last_line_age: "silent_for", unauthenticated_kernel_logs: "kernel" }
     DefibProcessHealth { timer_lag: "late", pause_reason_from_file: "pause_file" }
     OperatorCommand { request_id: "id", requested_by: "by", action: "ask" }
+    GuidedRepair { kind: "kind", node: "node", has_succeeded: "succeeded" }
     RecoveryRequest {
         cluster: "cluster",
         playbook: "playbook",
@@ -419,7 +421,7 @@ fields! {
         unacknowledged_regressions: "harm",
         etcd_data_versions: "etcd_data" or Default::default(),
     }
-    OpenIncident { id: "id", root_cause: "root", findings: "findings" }
+    OpenIncident { id: "id", root_cause: "root", findings: "findings", explanation: "explanation" or None }
     FindingsLeftOpenByPlaybook { playbook: "playbook", node: "node", findings: "findings" }
     PostRepairRegression { run_id: "run", playbook: "playbook", node: "node", kind: "loss" }
     StepReservation {

@@ -368,6 +368,7 @@ fn incident_batch(at: ClockReading, id: &str, state: IncidentState) -> JournalBa
         root_cause,
         open_findings,
         close_reason: None,
+        explanation: None,
         text: String::new(),
     };
     JournalBatch {

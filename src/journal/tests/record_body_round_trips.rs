@@ -1,5 +1,6 @@
 //! Row bodies round-trip, whichever version of defib wrote them.
 
+use crate::record_body::{ExplainedFindingEntry, ExplanationBody, OutageEntry};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -25,6 +26,7 @@ fn arb_command_kind() -> impl Strategy<Value = OperatorCommandKind> {
         Just(OperatorCommandKind::Resume),
         Just(OperatorCommandKind::Ack),
         Just(OperatorCommandKind::AcceptEtcdData),
+        Just(OperatorCommandKind::GuidedRepair),
         Just(OperatorCommandKind::Recover)
     ];
     prop_oneof![4 => known, 1 => "un-[a-z]{0,4}".prop_map(OperatorCommandKind::Other)]
@@ -74,24 +76,30 @@ fn arb_process_start() -> impl Strategy<Value = ProcessStartBody> {
 fn arb_command() -> impl Strategy<Value = OperatorCommandRecordBody> {
     let args = any::<(Option<String>, Option<i64>, Option<String>, Option<String>, Option<String>)>();
     let flags = any::<(Option<bool>, Option<bool>, Option<bool>, Option<String>, Option<u64>)>();
-    (any::<String>(), arb_command_kind(), args, flags).prop_map(|(operator, command_kind, args, flags)| {
-        let (reason, pause_until_ms, started_run_id, playbook, node) = args;
-        let (applies_to_all_clusters, skip_trigger_wait, ignore_rate_limits, boot_id, uptime_ms) = flags;
-        OperatorCommandRecordBody {
-            operator,
-            command_kind,
-            reason,
-            pause_until_ms,
-            applies_to_all_clusters,
-            started_run_id,
-            playbook,
-            node,
-            skip_trigger_wait,
-            ignore_rate_limits,
-            boot_id,
-            uptime_ms,
-        }
-    })
+    let guided = any::<(Option<String>, Option<bool>)>();
+    (any::<String>(), arb_command_kind(), args, flags, guided).prop_map(
+        |(operator, command_kind, args, flags, guided)| {
+            let (repair, has_succeeded) = guided;
+            let (reason, pause_until_ms, started_run_id, playbook, node) = args;
+            let (applies_to_all_clusters, skip_trigger_wait, ignore_rate_limits, boot_id, uptime_ms) = flags;
+            OperatorCommandRecordBody {
+                operator,
+                command_kind,
+                reason,
+                pause_until_ms,
+                applies_to_all_clusters,
+                started_run_id,
+                playbook,
+                node,
+                skip_trigger_wait,
+                ignore_rate_limits,
+                repair,
+                has_succeeded,
+                boot_id,
+                uptime_ms,
+            }
+        },
+    )
 }
 
 fn arb_notification() -> impl Strategy<Value = NotificationBody> {
@@ -259,21 +267,47 @@ fn arb_regression() -> impl Strategy<Value = RecordBody> {
     })
 }
 
+fn arb_explanation() -> impl Strategy<Value = ExplanationBody> {
+    (arb_finding_refs(), any::<(i64, Option<i64>, u32, Option<String>)>()).prop_map(
+        |(causes, (began_ms, ended_ms, occurrences, effect_of_run))| {
+            let cause = causes.first().cloned().unwrap_or_default();
+            let FindingRef { finding, scope } = cause.clone();
+            ExplanationBody {
+                cause,
+                findings: vec![ExplainedFindingEntry {
+                    finding,
+                    scope,
+                    onset_ms: began_ms,
+                    occurrences,
+                    causes,
+                    effect_of_run,
+                }],
+                outages: vec![OutageEntry { began_ms, ended_ms }],
+                earlier_outages: occurrences,
+                ..ExplanationBody::default()
+            }
+        },
+    )
+}
+
 fn arb_incident() -> impl Strategy<Value = RecordBody> {
     let incident = any::<(Strings3, Option<String>, Option<String>, bool, Option<String>)>();
-    (incident, arb_finding_refs()).prop_map(|(fields, open_findings)| {
-        let ((incident, state, text), root_finding, root_scope, recovery_unconfirmed, merged_into) = fields;
-        RecordBody::Incident(IncidentRecordBody {
-            incident,
-            state,
-            root_finding,
-            root_scope,
-            open_findings,
-            recovery_unconfirmed,
-            merged_into,
-            text,
-        })
-    })
+    (incident, arb_finding_refs(), proptest::option::of(arb_explanation())).prop_map(
+        |(fields, open_findings, explanation)| {
+            let ((incident, state, text), root_finding, root_scope, recovery_unconfirmed, merged_into) = fields;
+            RecordBody::Incident(IncidentRecordBody {
+                incident,
+                state,
+                root_finding,
+                root_scope,
+                open_findings,
+                recovery_unconfirmed,
+                merged_into,
+                explanation: explanation.map(Box::new),
+                text,
+            })
+        },
+    )
 }
 
 /// Returns one strategy per record kind.

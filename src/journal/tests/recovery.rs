@@ -96,6 +96,7 @@ fn incident_row_keeps_the_close_reason() {
             root_cause: None,
             open_findings: Vec::new(),
             close_reason: Some(reason.clone()),
+            explanation: None,
             text: String::new(),
         };
         let row = engine_output_to_rows::to_row(&record, "lab", NOW, None);
@@ -115,6 +116,7 @@ fn restores_open_incidents_and_unresolved_runs() {
         root_cause: keys.first().map(|key| (*key).clone()),
         open_findings: keys.iter().map(|key| (*key).clone()).collect(),
         close_reason: None,
+        explanation: None,
         text: String::new(),
     };
     let failed_run = |playbook: &str, node: &str, key: &FindingKey| JournalRecord::RunEnded {

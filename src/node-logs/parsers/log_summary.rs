@@ -1,6 +1,5 @@
 //! Reduces the end of any component's log to its distinct problems. The engine chooses which of them to quote.
 
-mod error_classes;
 mod line_formats;
 #[cfg(test)]
 mod tests;
@@ -10,6 +9,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
+use defib_advice::classify_log_message;
 use defib_engine::observation::{ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram};
 
 use self::line_formats::{ParsedLine, parse_line, split_timestamp_prefix};
@@ -75,7 +75,7 @@ pub fn summarize_log(program: NodeProgram, log: &str, clock: NodeClock) -> Optio
     }
     let mut messages = Vec::from_iter(messages.into_values());
     for (_, message) in &mut messages {
-        message.class = error_classes::classify(&message.text.to_lowercase());
+        message.class = classify_log_message(&message.text.to_lowercase());
     }
     // Only the last exit explains the current state. One exit may log several fatal lines.
     let fatal_ages = messages.iter().filter(|(_, message)| message.level == LogLevel::Fatal);
@@ -153,7 +153,7 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<(Durati
 fn is_service_failure_with_cause(lowercase_line: &str) -> bool {
     contains_any(lowercase_line, TALOS_SERVICE_FAILURE_PHRASES)
         && !contains_any(lowercase_line, EXIT_NOTICE_PHRASES)
-        && !error_classes::classify(lowercase_line).is_dependency_unavailable()
+        && !classify_log_message(lowercase_line).is_dependency_unavailable()
 }
 
 /// Whether a line belongs to a stack trace, a request trace, a shell trace or a usage text.

@@ -5,12 +5,14 @@
 
 use std::net::SocketAddr;
 
+use super::DisplayText;
 use defib_config::NodeConfig;
+use defib_engine::diagnosis;
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use serde::Serialize;
 
-use super::headline::{finding_title, next_steps_with_templates};
+use super::headline::{finding_title, next_steps_for_finding};
 use super::{ClusterWithOperatingMode, group_by_key};
 
 /// One recommendation.
@@ -28,7 +30,7 @@ pub struct AdviceJson {
     pub evidence: Vec<String>,
     /// What an operator can do, with the commands.
     #[serde(rename = "next")]
-    pub next_steps: Vec<String>,
+    pub next_steps: Vec<DisplayText>,
     /// The command that makes the change, if it is too long for a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
@@ -78,18 +80,18 @@ const MIGRATE_VM: &[IacSnippet] = &[
 /// The changes that such tools would undo, by finding.
 const IAC_SNIPPETS: &[(&str, &[IacSnippet])] = &[
     (
-        "vm-unprioritised",
+        diagnosis::VM_UNPRIORITISED_FINDING,
         &[
             IacSnippet { tool: TERRAFORM, text: "cpu { units = 1024 }" },
             IacSnippet { tool: PULUMI, text: "cpu: { units: 1024 }" },
         ],
     ),
-    ("vm-memory-reclaimed", DISABLE_BALLOONING),
-    ("vm-ballooning", DISABLE_BALLOONING),
-    ("host-headroom-low", MIGRATE_VM),
-    ("voters-share-host", MIGRATE_VM),
+    (diagnosis::VM_MEMORY_RECLAIMED_FINDING, DISABLE_BALLOONING),
+    (diagnosis::VM_BALLOONING_FINDING, DISABLE_BALLOONING),
+    (diagnosis::HOST_HEADROOM_LOW_FINDING, MIGRATE_VM),
+    (diagnosis::VOTERS_SHARE_HOST_FINDING, MIGRATE_VM),
     (
-        "vm-memory-small",
+        diagnosis::VM_MEMORY_SMALL_FINDING,
         &[
             IacSnippet { tool: TERRAFORM, text: "memory { dedicated = 5120 }" },
             IacSnippet { tool: PULUMI, text: "memory: { dedicated: 5120 }" },
@@ -121,9 +123,9 @@ fn advice_for_rule(
     let mut evidence: Vec<String> =
         findings.iter().map(|finding| finding.evidence_with_staleness_note(status.evaluated_at).into_owned()).collect();
     evidence.dedup();
-    let mut next_steps: Vec<String> = Vec::new();
+    let mut next_steps: Vec<DisplayText> = Vec::new();
     // A step that names no node is the same for all nodes.
-    for (_, step) in keys.iter().flat_map(|key| next_steps_with_templates(context, status, key)) {
+    for step in keys.iter().flat_map(|key| next_steps_for_finding(context, status, key)) {
         if !next_steps.contains(&step) {
             next_steps.push(step);
         }
@@ -144,8 +146,6 @@ fn advice_for_rule(
     }
 }
 
-const LOGS_NOT_SHIPPED_FINDING: &str = "logs-not-shipped";
-
 /// Adds the Talos log shipping patch to the advice, for nodes that stopped sending logs and nodes without any received
 /// line (`has_received_logs`). `receiver` is the address at which the nodes reach defib's receiver.
 pub fn add_log_shipping_advice(
@@ -154,7 +154,7 @@ pub fn add_log_shipping_advice(
     has_received_logs: impl Fn(&NodeConfig) -> bool,
     receiver: SocketAddr,
 ) {
-    let existing_advice = advice.extract_if(.., |item| item.rule_name == LOGS_NOT_SHIPPED_FINDING).next();
+    let existing_advice = advice.extract_if(.., |item| item.rule_name == diagnosis::LOGS_NOT_SHIPPED_FINDING).next();
     let stopped_sending = |node: &NodeConfig| {
         existing_advice.as_ref().is_some_and(|existing_advice| existing_advice.nodes.contains(&node.name))
     };
@@ -163,7 +163,7 @@ pub fn add_log_shipping_advice(
     if nodes.is_empty() {
         return;
     }
-    let Some(rule) = defib_engine::diagnosis::find_rule(LOGS_NOT_SHIPPED_FINDING) else { return };
+    let Some(rule) = defib_engine::diagnosis::find_rule(diagnosis::LOGS_NOT_SHIPPED_FINDING) else { return };
     let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
     let services_patch = format!(
         "'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{receiver}/\", format: json_lines}}]}}}}}}'"
@@ -189,14 +189,14 @@ pub fn add_log_shipping_advice(
         "Apply this patch once with your admin talosconfig (no reboot required):".to_owned(),
     ]);
     advice.push(AdviceJson {
-        rule_name: LOGS_NOT_SHIPPED_FINDING,
+        rule_name: diagnosis::LOGS_NOT_SHIPPED_FINDING,
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
         title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
         evidence: match existing_advice {
             Some(existing_advice) => existing_advice.evidence,
             None => vec!["defib has received no logs from these nodes".to_owned()],
         },
-        next_steps,
+        next_steps: next_steps.into_iter().map(DisplayText::from).collect(),
         command: Some(command),
         follow_up_steps: old_destination_steps(&addresses),
         iac_snippets: Vec::new(),

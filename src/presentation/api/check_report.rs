@@ -71,7 +71,7 @@ pub fn build_check_report(
         ..build_cluster_state(state_context, Some(status))
     };
     // Drop the step that suggests `defib recover`, because the check screen ends with its own next command.
-    state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_SUGGESTION_PREFIX));
+    state.headline.take_suggested_repair();
     state.headline.current_activity_text = headline::describe_one_off_check_activity(cluster_and_mode, status);
     state.headline.activity_sentences.clear();
     missing_credentials.retain(|credential| credential.config_key != "etcd" || status.topology.has_etcd());

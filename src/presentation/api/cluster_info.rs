@@ -1,6 +1,7 @@
 //! The configured facts about a cluster that output text depends on.
 
-use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
+use defib_advice::{CustomAdvice, TemplateVars};
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::{ControlPlaneTopology, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 
@@ -33,6 +34,8 @@ pub struct MonitoredClusterInfo {
     pub owner_contact: Option<String>,
     /// The location of the cluster's runbook.
     pub runbook: Option<String>,
+    /// The operator's known log messages and runbook links.
+    pub custom_advice: CustomAdvice,
 }
 
 impl MonitoredClusterInfo {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use defib_engine::interface::command::{GuidedRepair, GuidedRepairKind};
 use serde::{Deserialize, Serialize};
 
 /// The path under which the socket and the listener serve the API.
@@ -34,7 +35,7 @@ pub struct OperatorCommandRequest {
     pub pause_duration_ms: Option<u64>,
     /// The playbook (ack, recover).
     pub playbook: Option<String>,
-    /// The node (ack, recover).
+    /// The node (ack, recover, guided-repair).
     pub node: Option<String>,
     /// Accept that etcd serves older or other data, instead of acknowledging a playbook (ack).
     #[serde(rename = "etcd_data", skip_serializing_if = "std::ops::Not::not")]
@@ -54,9 +55,20 @@ pub struct OperatorCommandRequest {
     /// Only show what would be done (recover).
     #[serde(rename = "preview")]
     pub is_preview: bool,
+    /// The flag of `defib recover` that selected the repair (guided-repair).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repair: Option<String>,
+    /// Whether the repair was completed and verified. `None` when it starts (guided-repair).
+    #[serde(rename = "succeeded", skip_serializing_if = "Option::is_none")]
+    pub has_succeeded: Option<bool>,
 }
 
 impl OperatorCommandRequest {
+    pub(crate) fn guided_repair(&self) -> Result<GuidedRepair, String> {
+        let kind = self.repair.as_deref().and_then(GuidedRepairKind::from_name).ok_or("unknown repair")?;
+        Ok(GuidedRepair { kind, node: self.node.clone(), has_succeeded: self.has_succeeded })
+    }
+
     /// Parses a JSON object. Rejects a JSON array, whose positional values could change meaning in the next version.
     ///
     /// # Errors

@@ -4,16 +4,18 @@
 mod activity;
 mod cause;
 mod component_evidence;
-mod down_ports;
+
 mod impact;
 mod log_quote_step;
 mod next_steps;
 mod state_sentence;
+mod suggested_repair;
 
 pub(crate) use activity::describe_approved_follow_ups;
 use activity::describe_defib_activity;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
+pub(super) use cause::root_cause_keys;
 pub(crate) use cause::{cause_heading_and_detail, is_within_debounce_delay, rule_only_restates_outage};
 use cause::{cause_text, describe_cause, describe_risk, omit_title_named_in_headline};
 use component_evidence::{describe_differences, describe_log_quotes};
@@ -25,15 +27,16 @@ use defib_engine::observation::ProbeKind;
 use defib_journal::{CauseTextParts, HeadlineTextParts};
 pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
-use next_steps::build_next_steps;
-pub use next_steps::{MANUAL_ALTERNATIVE_SUFFIX, RECOVER_SUGGESTION_PREFIX, next_steps_for_finding};
-pub(super) use next_steps::{next_steps_unless_risk_has_cleared, next_steps_with_templates};
+pub use next_steps::next_steps_for_finding;
+pub(super) use next_steps::next_steps_unless_risk_has_cleared;
+use next_steps::{Problems, build_next_steps};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use state_sentence::describe_state;
+pub use suggested_repair::SuggestedRepair;
 
 use super::health_level::{self, HealthLevel};
-use super::{ClusterWithOperatingMode, group_by_key};
+use super::{ClusterWithOperatingMode, DisplayText, group_by_key};
 use crate::changes_before_fault::{describe_suspect_config_change, find_reconfigured_nodes, summarize_changes};
 
 /// The summary at the top of a cluster's status.
@@ -53,7 +56,10 @@ pub struct ClusterHeadline {
     /// The impact on workloads and clients, or null if the cluster is healthy.
     #[serde(default)]
     #[serde(rename = "affected")]
-    pub impact: Option<String>,
+    pub impact: Option<DisplayText>,
+    /// `impact` says that users notice nothing.
+    #[serde(skip)]
+    pub has_no_impact: bool,
     /// When the state began, in Unix milliseconds, or null if no finding is open.
     pub since_ms: Option<i64>,
     /// The current outage or one that ended within the last hour, or null if there was none.
@@ -67,7 +73,7 @@ pub struct ClusterHeadline {
     /// The root cause with the affected nodes and the evidence, or null if the cluster is healthy.
     #[serde(default)]
     #[serde(rename = "cause")]
-    pub cause_description: Option<String>,
+    pub cause_description: Option<DisplayText>,
     /// The parts of `cause`. Absent if there is no cause, and in a state from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "cause_parts")]
@@ -83,6 +89,10 @@ pub struct ClusterHeadline {
     /// Up to three lines from the logs of the failing components, the most relevant first. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log_quotes: Vec<String>,
+    /// The evidence or a quoted line reports a problem with a certificate. Absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "certificate_error")]
+    pub has_certificate_error: bool,
     /// How the failing node differs from its earlier state and from the healthy nodes. Absent if nothing differs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
@@ -104,12 +114,16 @@ pub struct ClusterHeadline {
     /// The next steps for an operator, starting with those for the root cause.
     #[serde(default)]
     #[serde(rename = "next")]
-    pub next_steps: Vec<String>,
+    pub next_steps: Vec<DisplayText>,
+    /// The repair that one of the steps suggests. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "repair")]
+    pub suggested_repair: Option<SuggestedRepair>,
     /// The cluster's owner, from the configuration.
     #[serde(default)]
     #[serde(rename = "owner")]
     pub owner_contact: Option<String>,
-    /// The cluster's runbook, from the configuration.
+    /// The runbook for the problem or else for the cluster, from the configuration.
     #[serde(default)]
     pub runbook: Option<String>,
 }
@@ -146,6 +160,13 @@ impl ClusterHeadline {
     pub fn recent_changes_unless_shown(&self) -> Option<&str> {
         let changes = self.recent_changes.as_deref()?;
         if self.differences.iter().any(|difference| changes.starts_with(difference)) { None } else { Some(changes) }
+    }
+
+    /// Removes and returns the suggested repair, so that only the manual steps remain.
+    pub fn take_suggested_repair(&mut self) -> Option<SuggestedRepair> {
+        let repair = self.suggested_repair.take().filter(|repair| repair.step_index < self.next_steps.len())?;
+        self.next_steps.remove(repair.step_index);
+        Some(repair)
     }
 
     /// Replaces the description of the state.
@@ -202,11 +223,18 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
     let description = describe_state(context, health_level, status, &risks);
     let cause_text_parts = cause_text_parts.map(|cause| omit_title_named_in_headline(cause, &description));
     let (current_activity_text, activity_sentences) = describe_defib_activity(context, status);
+    let problems = Problems { health_level, root_cause: root, others: &other_problems, follows_config_change };
+    let (next_steps, suggested_repair) = build_next_steps(context, status, &problems);
+    let (impact, has_no_impact) = describe_impact(health_level, status).unzip();
+    let quotes = &status.component_evidence.log_quotes;
+    let own_runbook = root.and_then(|root| context.cluster.custom_advice.runbook(root.rule_name, quotes));
     ClusterHeadline {
         health_level,
         state_description: description.sentences().join(" "),
         headline_text_parts: Some(description),
-        impact: describe_impact(health_level, status),
+        impact: impact.map(DisplayText::from),
+        has_no_impact: has_no_impact.unwrap_or_default(),
+        has_certificate_error: component_evidence::has_certificate_error(status),
         since_ms: problem_started_ms
             .map(|started_ms| outage_ended_at.map_or(started_ms, |ended_at| started_ms.max(ended_at.0))),
         recent_outage: status.latest_outage.map(|outage| OutagePeriodJson {
@@ -215,7 +243,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         }),
         unconfirmed_fault: if health_level == HealthLevel::Healthy { describe_unconfirmed_fault(status) } else { None },
         log_quotes: describe_log_quotes(status, cause_description.as_deref().unwrap_or_default()),
-        cause_description,
+        cause_description: cause_description.map(DisplayText::from),
         cause_text_parts,
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: summarize_changes(status, root, problem_started_ms),
@@ -223,17 +251,15 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         reconfigured_nodes: find_reconfigured_nodes(status, root, problem_started_ms),
         current_activity_text,
         activity_sentences,
-        next_steps: build_next_steps(context, health_level, status, root, &other_problems, follows_config_change)
-            .iter()
-            .map(|step| context.add_cluster_flag_to_commands(step))
-            .collect(),
+        next_steps,
+        suggested_repair,
         other_problems: other_problems
             .iter()
             .map(|keys| finding_title_on_platform(keys, status))
             .chain(describe_worker_fault(status, top_risk))
             .collect(),
         owner_contact: context.cluster.owner_contact.clone(),
-        runbook: context.cluster.runbook.clone(),
+        runbook: own_runbook.or(context.cluster.runbook.as_deref()).map(str::to_owned),
     }
 }
 
@@ -257,6 +283,9 @@ fn unevaluated_headline(context: ClusterWithOperatingMode<'_>) -> ClusterHeadlin
         activity_sentences: vec!["defib is monitoring the cluster.".to_owned()],
         other_problems: Vec::new(),
         next_steps: Vec::new(),
+        suggested_repair: None,
+        has_no_impact: false,
+        has_certificate_error: false,
         owner_contact: context.cluster.owner_contact.clone(),
         runbook: context.cluster.runbook.clone(),
     }
@@ -270,6 +299,13 @@ pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
         Some(rule) => rule.render_title(&nodes),
         None => String::new(),
     }
+}
+
+/// Like [`finding_title`], for a problem that has ended.
+fn past_finding_title(keys: &[&FindingKey]) -> String {
+    let nodes: Vec<&str> = keys.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    let rule = keys.first().and_then(|key| diagnosis::find_rule(key.rule_name));
+    rule.map(|rule| rule.render_past_title(&nodes)).unwrap_or_default()
 }
 
 /// Like [`finding_title`], with the names of the cluster's distribution.
@@ -330,7 +366,7 @@ fn risk_findings_by_priority(status: &ClusterStatus) -> Vec<&Finding> {
         let rule_index = worker_rule
             .and_then(|worker_rule| diagnosis::ALL_RULES.iter().position(|rule| rule.name == worker_rule.name));
         // `nodes-flapping` gets no priority, because an unstable control plane also makes healthy workers flap.
-        let affects_pods = worker_rule.is_some_and(|rule| rule.name != "nodes-flapping");
+        let affects_pods = worker_rule.is_some_and(|rule| rule.name != diagnosis::NODES_FLAPPING_FINDING);
         (
             !affects_pods,
             status.currently_clear_flapping_findings.contains(&finding.key),
@@ -358,7 +394,9 @@ fn is_worker_rule(rule: &DiagnosisRule) -> bool {
 /// names.
 fn independent_problems<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
     let causes = status.independent_failures().filter(|finding| {
-        finding.severity != Severity::Outage && !is_explained_by(status, &finding.key, root.rule_name)
+        finding.severity != Severity::Outage
+            && !is_explained_by(status, &finding.key, root.rule_name)
+            && !status.is_effect_of_repair(&finding.key)
     });
     // An OOM kill frees memory, so the memory finding may have closed and no longer explains the dead API server.
     // That API server is still an effect of the root cause.
@@ -403,7 +441,7 @@ fn problem_start_ms(health_level: HealthLevel, status: &ClusterStatus) -> Option
             .or(status.outage_observed_since())
             .map(|began| began.0);
     }
-    // Findings that appear after an action form a separate incident, but the cluster has been unhealthy for longer.
+
     let incident_start = |incident: &Incident| {
         let opened_at_ms = status
             .evaluated_at

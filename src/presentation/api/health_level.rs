@@ -4,13 +4,11 @@
 //!
 //! A *finding* is a problem that a diagnosis rule detected. Its *subject* is a node or the whole cluster.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use defib_engine::diagnosis;
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::observation::NodeName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -129,28 +127,17 @@ pub(super) fn all_apiservers_down(status: &ClusterStatus) -> bool {
 }
 
 /// Returns the number of working API servers, or `None` if none has failed.
-pub(super) fn surviving_apiserver_count(status: &ClusterStatus) -> Option<usize> {
-    let nodes = failed_apiserver_nodes(status);
+fn surviving_apiserver_count(status: &ClusterStatus) -> Option<usize> {
+    let nodes = status.failed_apiserver_nodes();
     if nodes.is_empty() {
         return None;
     }
     Some(status.apiserver_nodes().count().saturating_sub(nodes.len()))
 }
 
-/// Returns the nodes whose API server has failed.
-pub(super) fn failed_apiserver_nodes(status: &ClusterStatus) -> BTreeSet<&NodeName> {
-    let failed = status
-        .currently_occurring_findings()
-        .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
-    failed
-        .filter_map(|finding| finding.key.subject.node())
-        .filter(|node| status.topology.runs_apiserver(node))
-        .collect()
-}
-
 /// Whether an API server is in an unknown state, and so may be down.
 pub(super) fn has_apiserver_in_unknown_state(status: &ClusterStatus) -> bool {
-    let failed = failed_apiserver_nodes(status);
+    let failed = status.failed_apiserver_nodes();
     let unknown = status
         .unevaluated_findings
         .iter()

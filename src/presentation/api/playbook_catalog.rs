@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use defib_engine::action::{Action, action_verb_forms_and_object, action_verb_forms_for_target};
+use defib_engine::action::{Action, ActionOnNode, ActionWording};
 use defib_engine::playbook::Playbook;
 use defib_engine::reason::join_with_and;
 
 use super::group_by_key;
-
-/// Stands for the nodes in an action, whose journaled form has room for only one.
-const NODES_PLACEHOLDER: &str = "{nodes}";
 
 /// The action of each loaded playbook, or `None` for one that changes nothing. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,27 +41,21 @@ impl PlaybookCatalog {
 
     fn known_action(&self, playbook: &str, nodes: &[&str]) -> Option<String> {
         let action = self.0.get(playbook)?.as_ref()?;
-        let (verb, _, object) = action_verb_forms_and_object(&format!("{action} on {NODES_PLACEHOLDER}"));
-        Some(format!("{verb} {}", insert_nodes(&object, nodes)))
+        let ActionWording { verb, object, .. } = action.wording(nodes);
+        Some(format!("{verb} {object}"))
     }
 }
 
-/// Describes journaled actions, each given with its node, in the past tense: `restarted kube-vip on cp1 and cp2`.
-pub(crate) fn describe_completed_actions<'a>(actions: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let by_action =
-        actions.into_iter().map(|(action, node)| (action_verb_forms_for_target(action, NODES_PLACEHOLDER), node));
-    let describe = |((_, past_tense, object), mut nodes): ((&str, &str, String), Vec<&str>)| {
+/// Describes actions in the past tense: `restarted kube-vip on cp1 and cp2`.
+pub(crate) fn describe_completed_actions<'a>(actions: impl IntoIterator<Item = &'a ActionOnNode>) -> String {
+    let by_action = actions.into_iter().map(|ActionOnNode { action, node }| (action, node.as_str()));
+    let describe = |(action, mut nodes): (&Action, Vec<&str>)| {
         nodes.sort_unstable();
         nodes.dedup();
-        format!("{past_tense} {}", insert_nodes(&object, &nodes))
+        let ActionWording { past_tense, object, .. } = action.wording(&nodes);
+        format!("{past_tense} {object}")
     };
     group_by_key(by_action).into_iter().map(describe).collect::<Vec<_>>().join(", and ")
-}
-
-fn insert_nodes(object: &str, nodes: &[&str]) -> String {
-    let names = join_with_and(nodes);
-    let vms = if nodes.len() > 1 { format!("the VMs of {names}") } else { format!("{names}'s VM") };
-    object.replace(&format!("{NODES_PLACEHOLDER}'s VM"), &vms).replace(NODES_PLACEHOLDER, &names)
 }
 
 #[cfg(test)]
@@ -85,10 +76,12 @@ mod tests {
 
     #[test]
     fn describes_each_completed_action_once() {
-        let on_cp2 = ("prioritise-vm on cp2", "cp2");
-        let actions = [on_cp2, ("reset-vm on cp3", "cp3"), ("prioritise-vm on cp1", "cp1"), on_cp2];
+        use defib_engine::action::ActionOnNode;
+        let on_cp2 = "prioritise-vm on cp2";
+        let actions = [on_cp2, "reset-vm on cp3", "prioritise-vm on cp1", on_cp2]
+            .map(|name| ActionOnNode::from_name(name).unwrap());
         assert_eq!(
-            super::describe_completed_actions(actions),
+            super::describe_completed_actions(&actions),
             "raised the CPU priority of the VMs of cp1 and cp2, and reset cp3's VM"
         );
     }

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
+use defib_advice::{RestoreStep, TemplateVars, restore_steps};
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::incident::etcd_restore_plan;
 use defib_engine::incident::etcd_restore_plan::{EtcdCopyKind, EtcdCopyRetrievalMethod, QuorumOutlook};
 use defib_engine::platform::Platform;
@@ -223,6 +224,7 @@ fn non_talos_commands(
     let etcd_responds = source_copy.retrieval_method == EtcdCopyRetrievalMethod::MemberSnapshot;
     let snapshot =
         |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} {backup_file}") };
+    let own_steps = restore_steps(environment, &TemplateVars { node: Some(node), ..TemplateVars::default() });
     match environment.etcd_platform() {
         Platform::Kubeadm => {
             let backup = if etcd_responds {
@@ -234,7 +236,7 @@ fn non_talos_commands(
             let purpose = "Review and confirm the restore. This uses your own SSH login".to_owned();
             vec![backup, RestoreCommand { purpose, command: "defib recover --restore-etcd".to_owned() }]
         }
-        _ if environment.etcd_restore_steps().is_empty() => vec![snapshot(format!(
+        _ if own_steps.is_empty() => vec![snapshot(format!(
             "Back up the etcd data on {node}, or copy its data directory if etcd is down. Then follow the restore \
              procedure of the tool that installed etcd, such as recover-control-plane.yml in kubespray"
         ))],
@@ -243,11 +245,9 @@ fn non_talos_commands(
             if etcd_responds {
                 commands.push(snapshot(format!("On defib's host, back up the etcd data of {node} (read-only)")));
             }
-            let vars = TemplateVars { node: Some(node), ..TemplateVars::default() };
-            for step in environment.etcd_restore_steps() {
-                commands
-                    .push(RestoreCommand { purpose: vars.render(step.purpose), command: vars.render(step.command) });
-            }
+            commands.extend(
+                own_steps.into_iter().map(|RestoreStep { purpose, command }| RestoreCommand { purpose, command }),
+            );
             commands
         }
     }

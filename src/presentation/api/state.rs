@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::runs::{ActiveRunJson, FollowUpRunJson, ProposedRunJson, proposal_to_json, run_to_json};
 use super::{
-    API_VERSION, ClusterHeadline, ClusterTopologyJson, ClusterWithOperatingMode, FindingKeyJson, HealthLevel,
-    MonitoredClusterInfo, NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson, UnevaluatedFindingJson,
+    API_VERSION, ClusterHeadline, ClusterTopologyJson, ClusterWithOperatingMode, DisplayText, FindingKeyJson,
+    HealthLevel, MonitoredClusterInfo, NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson, UnevaluatedFindingJson,
     build_headline, build_restore_plan,
 };
 
@@ -238,6 +238,12 @@ pub struct IncidentJson {
     pub recurrence_text: Option<String>,
     /// All its open findings.
     pub findings: Vec<FindingKeyJson>,
+    /// The nodes that have the root cause, or that have had it if it keeps returning. Absent from an older version.
+    #[serde(default)]
+    pub root_nodes: Vec<String>,
+    /// The overall cause, and all findings, outages and repairs so far. Absent from an older version.
+    #[serde(default)]
+    pub explanation: record_body::ExplanationBody,
 }
 
 /// An open finding with the time at which it opened.
@@ -262,7 +268,7 @@ pub struct OpenFindingJson {
     /// What an operator can do about it, one line per step.
     #[serde(default)]
     #[serde(rename = "next")]
-    pub next_steps: Vec<String>,
+    pub next_steps: Vec<DisplayText>,
     /// The findings that explain it.
     pub explained_by: Vec<FindingKeyJson>,
     /// It is flapping, and currently absent.
@@ -401,7 +407,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         headline.health_level = HealthLevel::Unknown;
         headline
             .set_description(HeadlineTextParts::from_statement("defib's main loop is stalled, so this data is stale"));
-        headline.impact = Some(super::UNKNOWN_IMPACT_TEXT.to_owned());
+        headline.impact = Some(super::UNKNOWN_IMPACT_TEXT.into());
     }
     let open_findings = findings_to_json(context, status);
     let names = state_context.cluster.nodes.iter().map(String::as_str);
@@ -433,7 +439,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
         is_own_network_down: status.is_own_network_down,
         root_cause: status.root_cause().map(FindingKeyJson::from),
-        incidents: status.open_incidents.iter().map(incident_to_json).collect(),
+        incidents: status.open_incidents.iter().map(|incident| incident_to_json(status, incident)).collect(),
         open_findings,
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
@@ -472,8 +478,11 @@ fn findings_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatu
     findings.into_iter().map(to_json).collect()
 }
 
-fn incident_to_json(incident: &Incident) -> IncidentJson {
+fn incident_to_json(status: &ClusterStatus, incident: &Incident) -> IncidentJson {
+    let roots = super::headline::root_cause_keys(status, &incident.root_cause);
     IncidentJson {
+        root_nodes: roots.iter().filter_map(|key| key.subject.node().cloned()).collect(),
+        explanation: (&*incident.explanation).into(),
         incident: incident.id.clone(),
         root_cause: FindingKeyJson::from(&incident.root_cause),
         recurrence_text: incident.describe_recurrence(),

@@ -21,56 +21,6 @@ const NOT_MONITORED: &str = "not monitored";
 const NOT_APPLICABLE: &str = "n/a";
 /// [`NOT_MONITORED`] in older journals.
 const LEGACY_NOT_MONITORED: &str = "not watched";
-/// What to display for a finding's [`short_name`]. Any other name is displayed with spaces instead of hyphens.
-const DISPLAY_LABELS: &[(&str, &str)] = &[
-    ("apiservers-followed-node", "failed together"),
-    ("boot-unfinished", "stuck booting"),
-    ("cannot-use-etcd", "etcd requests fail"),
-    ("certificate-expiring", "certificate renewal due"),
-    ("certificate-refused", "certificate rejected"),
-    ("clock-skewed", "clock skew"),
-    ("controller-manager-crash-looping", "controller-manager crash-looping"),
-    ("controller-manager-down", "controller-manager down"),
-    ("corrupt", "etcd data corrupt"),
-    ("crash-looping", "crash-looping"),
-    ("cut-off", "partitioned"),
-    ("disk-failing", "disk errors"),
-    ("disk-low", "low disk space"),
-    ("ha-error", "HA error"),
-    ("haproxy-down", "HAProxy down"),
-    ("hidden", "unreachable"),
-    ("host-starved", "CPU starved"),
-    ("kubelet-wedged", "kubelet stuck"),
-    ("last-copy", "one copy left"),
-    ("leaving", "being removed"),
-    ("lost", "unreachable"),
-    ("members-disagree", "inconsistent"),
-    ("memory-short", "low memory"),
-    ("network-card-hangs", "NIC hanging"),
-    ("no-apiserver-ready", "etcd requests fail"),
-    ("no-space", "quota exceeded"),
-    ("node-leases-stopped", "stale node leases"),
-    ("node-not-ready", "NotReady"),
-    ("nodes-lost", "workers lost"),
-    ("older-than-etcd", "stale cache"),
-    ("on-sick-node", "API server not ready"),
-    ("oom-killed", "OOM-killed"),
-    ("overcommitted", "over capacity"),
-    ("peers-moved", "stale peer URLs"),
-    ("port-taken", "port in use"),
-    ("quorum-thin", "quorum at risk"),
-    ("refuses", "rejecting requests"),
-    ("scheduler-crash-looping", "scheduler crash-looping"),
-    ("split", "IP conflict"),
-    ("ssh-failing", "SSH failing"),
-    ("static-pods-not-written", "cannot write manifests"),
-    ("talos-certificate-expiring", "Talos certificate expiring"),
-    ("talos-hung", "Talos API hung"),
-    ("unconfigured", "maintenance mode"),
-    ("voter-never-started", "member not started"),
-    ("workers-memory-short", "workers low on memory"),
-    ("workers-vm-ended", "worker VMs stopped"),
-];
 
 /// The state of one layer of one node or cluster, and the finding or the reason behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,8 +40,9 @@ impl StatusCell {
     /// Returns the label in an operator's terms. Only the first word can be a finding's name; the rest may name a node.
     pub(crate) fn display_label(&self) -> String {
         let (name, rest) = self.label.split_at(self.label.find(' ').unwrap_or(self.label.len()));
-        match DISPLAY_LABELS.iter().find(|(known, _)| *known == name) {
-            Some((_, label)) => format!("{label}{rest}"),
+        let mut rules = diagnosis::ALL_RULES.iter().filter(|rule| short_name(rule.layer(), rule.name) == name);
+        match rules.find_map(|rule| rule.label()) {
+            Some(label) => format!("{label}{rest}"),
             None => name.replace('-', " ") + rest,
         }
     }
@@ -275,13 +226,6 @@ mod tests {
             (NOT_MONITORED, NOT_MONITORED),
         ] {
             assert_eq!(StatusCell::new(HealthLevel::Degraded, stored, "").display_label(), displayed);
-        }
-    }
-
-    #[test]
-    fn every_display_label_belongs_to_a_finding() {
-        for (name, _) in DISPLAY_LABELS {
-            assert!(diagnosis::ALL_RULES.iter().any(|rule| rule.name.ends_with(*name)), "{name}");
         }
     }
 }

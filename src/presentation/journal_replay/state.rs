@@ -6,16 +6,14 @@
 //! An incident groups the findings that share a root cause. A regression means that the cluster got worse after a
 //! repair. The legacy health level is a JSON field that is kept for older clients.
 
-use std::collections::BTreeMap;
-
+use crate::api::DisplayText;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
-use defib_engine::incident::{FindingGraph, Incident};
+use defib_engine::incident::Incident;
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, NodeMetrics};
-use defib_engine::observation::NodeName;
 use defib_engine::platform::Platform;
 use defib_engine::safety::pause::{ClusterPause, PauseKind};
 use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
@@ -30,8 +28,6 @@ use crate::api::{
     HealthLevel,
 };
 
-/// defib's own network is down, so failed probes say nothing about the cluster.
-pub(super) const OWN_NETWORK_DOWN_FINDING: &str = "observer-isolated";
 /// This must not say that all is healthy: a condition that defib could not check opens no finding.
 const NO_FINDINGS_NOTE: &str = "Checks that could not run are not recorded, so run `defib check` to confirm.";
 
@@ -62,10 +58,10 @@ impl ClusterHistory {
             .filter(|(_, raised)| raised.is_flapping && !has_non_flapping_outage)
             .map(|(key, _)| key.clone());
         ClusterStatus {
-            findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised, Vec::new())).collect(),
+            findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised)).collect(),
             currently_clear_flapping_findings: intermittent.collect(),
             is_own_network_down: checks_own_connectivity
-                && open.keys().any(|key| key.rule_name == OWN_NETWORK_DOWN_FINDING),
+                && open.keys().any(|key| key.rule_name == diagnosis::OBSERVER_ISOLATED_FINDING),
             ..self.status_without_findings(context, at_ms)
         }
     }
@@ -97,8 +93,13 @@ impl ClusterHistory {
             is_journal_available: true,
             ..self.status_from_findings(context, checks_own_connectivity, at_ms)
         };
-        let causes = causal_graph(&self.open_findings(), context, None);
-        status.findings.iter_mut().for_each(|finding| finding.explained_by = causes.direct_causes(&finding.key));
+        let open = self.open_findings();
+        for finding in &mut status.findings {
+            let explained =
+                status.open_incidents.iter().filter_map(|incident| incident.explanation.findings.get(&finding.key));
+            finding.explained_by =
+                explained.flat_map(|entry| &entry.causes).filter(|cause| open.contains_key(cause)).cloned().collect();
+        }
         for (_, finding) in self.open_finding_rows.values() {
             let Some(metrics) = status.node_metrics.get_mut(&finding.node_or_cluster) else { continue };
             if finding.vm_id.is_some() {
@@ -154,6 +155,7 @@ impl ClusterHistory {
                 last_opened_at: MonotonicTime(0),
                 times_opened: 1,
                 first_opened_at: MonotonicTime(0),
+                explanation: self.explanation(&record.incident)?.into(),
             })
         };
         rows.into_iter().filter_map(to_incident).collect()
@@ -205,17 +207,18 @@ fn apply_recorded_state(state: &mut ClusterStateJson, recorded: ClusterStateBody
     let headline = &mut state.headline;
     // Older versions did not record who is affected. Keep the derived text if the findings yield the same state.
     if recorded.impact.is_some() || headline.health_level.name() != recorded.health_level {
-        headline.impact = recorded.impact;
+        headline.impact = recorded.impact.map(DisplayText::from);
     }
     headline.cause_confidence = recorded.cause_confidence;
     headline.health_level = HealthLevel::from_name(&recorded.health_level).unwrap_or(HealthLevel::Unknown);
     headline.state_description = recorded.summary;
     headline.headline_text_parts = recorded.headline_text_parts;
     headline.since_ms = recorded.since_ms;
-    headline.cause_description = recorded.cause_description;
+    headline.cause_description = recorded.cause_description.map(DisplayText::from);
     headline.cause_text_parts = recorded.cause_text_parts;
     headline.other_problems = recorded.other_problems;
-    headline.next_steps = recorded.next_steps;
+    headline.next_steps = recorded.next_steps.into_iter().map(DisplayText::from).collect();
+    headline.suggested_repair = None;
     headline.recent_changes = recorded.recent_changes;
     headline.log_quotes = recorded.log_quotes;
     headline.differences = recorded.differences;
@@ -226,33 +229,8 @@ fn apply_recorded_state(state: &mut ClusterStateJson, recorded: ClusterStateBody
         .extend(recorded.pauses.into_iter().filter(|pause| pause.expires_at_ms.is_none_or(|until| until > at_ms)));
 }
 
-/// Builds the causal graph of these findings.
-pub(crate) fn causal_graph(
-    findings: &BTreeMap<FindingKey, RaisedFinding>,
-    context: ClusterWithOperatingMode<'_>,
-    blamed_vip_holder: Option<&NodeName>,
-) -> FindingGraph {
-    let raised_times = findings
-        .iter()
-        .map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.raised_at_ms).unwrap_or(0))));
-    let cluster = context.cluster;
-    // The journal does not show whether etcd has its own systemd unit, so only the configuration counts.
-    let kubelet_starts_etcd = cluster.environment.uses_ssh && !cluster.topology.is_etcd_service;
-    FindingGraph::from_journal(
-        &raised_times.collect(),
-        cluster.nodes.len(),
-        &cluster.topology,
-        kubelet_starts_etcd,
-        blamed_vip_holder,
-    )
-}
-
 /// Converts a finding to the engine's type.
-pub(crate) fn to_engine_finding(
-    key: &FindingKey,
-    raised: &RaisedFinding,
-    explained_by: Vec<FindingKey>,
-) -> Option<Finding> {
+fn to_engine_finding(key: &FindingKey, raised: &RaisedFinding) -> Option<Finding> {
     let rule = diagnosis::find_rule(key.rule_name)?;
     Some(Finding {
         key: key.clone(),
@@ -261,7 +239,7 @@ pub(crate) fn to_engine_finding(
         started_at: UnixMs(raised.raised_at_ms),
         last_observed_at_if_stale: None,
         evidence_text: raised.evidence.clone(),
-        explained_by,
+        explained_by: Vec::new(),
     })
 }
 

@@ -18,7 +18,6 @@ use super::sentences::capitalize;
 use super::text::{self, CAUSE_SEPARATOR};
 use crate::api::{ClusterStateJson, HealthLevel, unconfigured_probe};
 use crate::journal_replay::RecordSignificance;
-use crate::report::finding_title_for_scopes;
 
 /// Milliseconds on the monotonic clock. Negative values are before the process started.
 pub(crate) type MonotonicMs = i64;
@@ -71,6 +70,9 @@ pub struct ClusterNotificationState {
     health_level_and_since: Option<(HealthLevel, MonotonicMs)>,
     root_cause: Option<FindingRef>,
     root_cause_since: MonotonicMs,
+    /// The worst incident and its overall cause, now and at the last notification.
+    overall_cause: Option<(String, String)>,
+    reported_cause: Option<(String, String)>,
     /// The root cause and the actions that the final "recovered" notification lists.
     recovery_summary: RecoverySummary,
 }
@@ -103,17 +105,15 @@ impl ClusterNotificationState {
         }
     }
 
-    /// Applies a notification from the journal. After a restart, it is the only source of the root cause.
+    /// Applies a notification from the journal, unless it is the one that was just sent.
     fn replay_notification(&mut self, at: MonotonicMs, notification: &NotificationBody) {
+        let reported_cause = self.reported_cause.take();
         let is_known = self
             .last_notification
             .as_ref()
             .is_some_and(|(_, last)| last.idempotency_key == notification.idempotency_key);
-        if !is_known && let Some(FindingRef { finding, scope }) = &notification.root_cause {
-            let title = finding_title_for_scopes(finding, [scope.as_str()]);
-            self.recovery_summary.note_cause(&notification.outage_id, finding, title, notification.is_outage());
-        }
         self.record_sent(at, notification);
+        self.reported_cause = reported_cause.filter(|_| is_known);
     }
 
     /// Returns the latest notification, unless the thread is resolved.
@@ -176,18 +176,12 @@ impl ClusterNotificationState {
             self.health_level_and_since = Some((level, at));
         }
         let root = state.root_cause.as_ref();
-        if level == HealthLevel::Healthy && self.unresolved_notification().is_none() {
-            self.recovery_summary.forget_cause();
-        } else if let Some(root) = root
-            && let Some(title) = text::root_cause_title(state)
-        {
-            self.recovery_summary.note_cause(
-                root_incident_id(state),
-                &root.finding,
-                title,
-                level == HealthLevel::Outage,
-            );
+        if self.unresolved_notification().is_none() {
+            self.recovery_summary.forget_closed_incidents();
         }
+        let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == root);
+        self.overall_cause =
+            incident.map(|incident| (incident.incident.clone(), incident.explanation.cause.finding.clone()));
         let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
         if self.root_cause != root {
             self.root_cause = root;
@@ -205,6 +199,7 @@ impl ClusterNotificationState {
         };
         let notification = self.build_notification(event, state, at, now.wall);
         self.record_sent(at, &notification);
+        self.reported_cause.clone_from(&self.overall_cause);
         Some(notification)
     }
 
@@ -282,7 +277,10 @@ impl ClusterNotificationState {
 
     fn is_cause_change_due(&self, now: MonotonicMs) -> bool {
         let Some(notification) = self.unresolved_notification() else { return false };
-        let has_changed = self.root_cause.is_some() && notification.root_cause != self.root_cause;
+        // A root that only moves on to an effect or to another node is no news.
+        let has_changed = self.root_cause.is_some()
+            && notification.root_cause != self.root_cause
+            && self.reported_cause != self.overall_cause;
         has_changed && now - self.root_cause_since >= CAUSE_CHANGE_DELAY && self.cause_changes < MAX_CAUSE_CHANGES
     }
 
@@ -321,22 +319,21 @@ impl ClusterNotificationState {
         at: MonotonicMs,
         wall: UnixMs,
     ) -> NotificationBody {
+        let unresolved = self.unresolved_notification();
         let previous = self.previous_in_thread(at);
         let outage_id = previous.map_or_else(|| root_incident_id(state), |last| last.outage_id.as_str()).to_owned();
         let outage_started_at_ms =
             previous.map(|last| last.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
-        let outage = state.headline.recent_outage.as_ref();
-        let ongoing_since_ms = outage.filter(|outage| outage.ended_at_ms.is_none()).map(|outage| outage.began_at_ms);
+        let ongoing = state.headline.recent_outage.as_ref().filter(|outage| outage.ended_at_ms.is_none());
         let api_failed_at_ms =
-            self.unresolved_notification().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
-        let outage_period = api_failed_at_ms.zip(outage.and_then(|outage| outage.ended_at_ms));
+            unresolved.and_then(|open| open.api_failed_at_ms).or(ongoing.map(|outage| outage.began_at_ms));
         let proposed_run = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
         let level_since_ms = wall.0 - self.health_level_and_since.map_or(0, |(_, since)| at - since);
-        let is_severe = state.headline.health_level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator;
-        let is_critical = is_severe || self.unresolved_notification().is_some_and(|open| open.is_critical);
+        let level = state.headline.health_level;
+        let is_critical = is_severe(level, event) || unresolved.is_some_and(|open| open.is_critical);
         // Acknowledging a degraded cluster does not acknowledge its outage.
         let previous_with_token =
-            self.unresolved_notification().filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
+            unresolved.filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
         let ack = previous_with_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
         let is_unconfirmed_recovery = event == NotificationEvent::Recovered
             && (self.recovery_summary.is_recovery_unconfirmed() || self.is_cause_unmonitored(state));
@@ -345,11 +342,12 @@ impl ClusterNotificationState {
                 format!(" for {}", duration_between(state.headline.since_ms.unwrap_or(outage_started_at_ms), wall.0))
             }
             NotificationEvent::Recovered if is_unconfirmed_recovery => ", alert closed".to_owned(),
-            NotificationEvent::Recovered => recovery_suffix(outage_period, outage_started_at_ms, level_since_ms),
+            NotificationEvent::Recovered => {
+                recovery_suffix(self.recovery_summary.downtime(wall), outage_started_at_ms, level_since_ms)
+            }
             _ => event_suffix(event, ack.as_ref(), proposed_run.as_deref()),
         };
         let updates = self.unreported_action_updates.as_ref().map_or(&[][..], |(_, lines)| lines);
-        let level = state.headline.health_level;
         let (title_cause, lines) = if event == NotificationEvent::Recovered {
             let summary = self.recovery_summary.lines(self.reported_level(), is_unconfirmed_recovery);
             (None, text::recovery_lines(state, &summary, updates))
@@ -360,7 +358,7 @@ impl ClusterNotificationState {
         let status = title_status_with_suffix(event, level, &suffix);
         // Replaying a rehearsal gives the same times and incidents, so the key must include the daemon's instance ID.
         let key_prefix = if state.simulated { state.daemon_instance_id.as_str() } else { "" };
-        let renamed_from = self.unresolved_notification().and_then(|open| open.renamed_from.clone());
+        let renamed_from = unresolved.and_then(|open| open.renamed_from.clone());
         let original_name = renamed_from.as_ref().unwrap_or(&state.cluster);
         let new_ack_token = || acknowledge::new_ack_token(wall.0, &status);
         NotificationBody {
@@ -398,7 +396,7 @@ impl ClusterNotificationState {
             self.action_reports = 0;
         }
         if notification.is_recovery_or_test() {
-            self.recovery_summary.forget_cause();
+            self.recovery_summary.forget_closed_incidents();
             self.recovery_summary.forget_actions_before(MonotonicMs::MAX);
         } else if opens_thread {
             self.recovery_summary.forget_actions_before(at - MAX_ACTION_UPDATE_AGE);
@@ -411,6 +409,10 @@ impl ClusterNotificationState {
         self.unreported_action_updates = None;
         self.last_notification = Some((at, notification.clone()));
     }
+}
+
+fn is_severe(level: HealthLevel, event: NotificationEvent) -> bool {
+    level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator
 }
 
 fn root_incident_id(state: &ClusterStateJson) -> &str {
@@ -435,9 +437,10 @@ fn title_status_with_suffix(event: NotificationEvent, level: HealthLevel, suffix
 }
 
 /// Returns what the title of a recovery says after the state.
-fn recovery_suffix(outage_period: Option<(i64, i64)>, since_ms: i64, recovered_at_ms: i64) -> String {
-    match outage_period {
-        Some((began, ended)) => format!(", recovered after an outage of {}", duration_between(began, ended)),
+fn recovery_suffix(downtime: Option<(u32, Duration)>, since_ms: i64, recovered_at_ms: i64) -> String {
+    match downtime {
+        Some((1, total)) => format!(", recovered after an outage of {}", HumanDuration(total)),
+        Some((count, total)) => format!(", recovered after {count} outages of {} in total", HumanDuration(total)),
         // The thread only reported actions.
         None if recovered_at_ms - since_ms < SECOND => ", alert closed".to_owned(),
         None => format!(", recovered after {}", duration_between(since_ms, recovered_at_ms)),

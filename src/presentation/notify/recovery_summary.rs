@@ -1,34 +1,43 @@
 //! Remembers an outage's root cause and repairs for the recovery notification. The cluster's state no longer has them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use defib_engine::action::ActionOnNode;
 use defib_engine::incident::UNCONFIRMED_RECOVERY_MESSAGE;
+use defib_engine::interface::record::Explanation;
 use defib_engine::interface::record::RunOutcome;
 use defib_engine::reason::join_with_and;
+use defib_engine::time::UnixMs;
+use defib_journal::record_body::IncidentRecordBody;
 use defib_journal::{RecordBody, StepIntentOutcome};
 
 use super::notification_thread::MonotonicMs;
 use crate::api::{HealthLevel, describe_completed_actions, rule_only_restates_outage};
-use crate::past_tense::to_past_tense;
+use crate::journal_replay::{RecordSeqAndTime, older_journals};
+use crate::report::journal_record_line::describe_guided_repair;
+use crate::report::overall_cause_title;
 
-/// Only the newest runs are remembered.
+/// Only the newest runs and incidents are remembered.
 const MAX_RUNS: usize = 32;
 
 /// The root cause and the runs since the cluster was last reported healthy.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecoverySummary {
-    cause: Option<RootCause>,
-    /// The root cause's incident, if it was closed without a confirmed recovery.
-    unconfirmed_incident_id: Option<String>,
+    /// The most recently updated last.
+    incidents: Vec<IncidentSummary>,
     runs: Vec<PlaybookRunSummary>,
+    /// What an operator's latest guided repair did.
+    guided_repair: Option<String>,
 }
 
 #[derive(Clone, Debug)]
-struct RootCause {
-    incident_id: String,
-    title: String,
-    during_outage: bool,
-    is_more_than_symptom: bool,
+struct IncidentSummary {
+    id: String,
+    explanation: Explanation,
+    is_open: bool,
+    /// The incident was closed without a confirmed recovery.
+    is_recovery_unconfirmed: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -38,42 +47,51 @@ struct PlaybookRunSummary {
     playbook_and_node: Option<(String, String)>,
     /// When the run last acted or failed. `None` if it has not done so during this outage.
     acted_at: Option<MonotonicMs>,
-    /// The journaled action, once its target has confirmed it.
-    completed_action: Option<String>,
+    /// The action, once its target has confirmed it.
+    completed_action: Option<ActionOnNode>,
     outcome: Option<RunOutcome>,
 }
 
-impl PlaybookRunSummary {
-    fn completed_action_and_node(&self) -> Option<(&str, &str)> {
-        let (_, node) = self.playbook_and_node.as_ref()?;
-        Some((self.completed_action.as_deref()?, node))
-    }
-}
-
 impl RecoverySummary {
-    /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
-    /// symptom. Among equals, the newest wins.
-    pub(super) fn note_cause(&mut self, incident_id: &str, finding: &str, title: String, during_outage: bool) {
-        let is_more_than_symptom = !rule_only_restates_outage(finding);
-        if self.cause.as_ref().is_none_or(|known| {
-            (during_outage, is_more_than_symptom) >= (known.during_outage, known.is_more_than_symptom)
-        }) {
-            self.cause =
-                Some(RootCause { incident_id: incident_id.to_owned(), title, during_outage, is_more_than_symptom });
-        }
+    /// Returns the incident that `defib report` describes by default: the latest with an outage, or else the latest.
+    fn main_incident(&self) -> Option<&IncidentSummary> {
+        self.incidents.iter().rfind(|incident| incident.explanation.outage_count() > 0).or(self.incidents.last())
     }
 
-    pub(super) fn forget_cause(&mut self) {
-        self.cause = None;
-        self.unconfirmed_incident_id = None;
+    /// Returns the number of outages and their total duration, if there was one.
+    pub(super) fn downtime(&self, now: UnixMs) -> Option<(u32, Duration)> {
+        let explanations = || self.incidents.iter().map(|incident| &incident.explanation);
+        let count = explanations().map(Explanation::outage_count).sum();
+        (count > 0).then(|| (count, explanations().map(|explanation| explanation.downtime(now)).sum()))
+    }
+
+    pub(super) fn forget_closed_incidents(&mut self) {
+        self.incidents.retain(|incident| incident.is_open);
+        self.guided_repair = None;
     }
 
     pub(super) fn is_recovery_unconfirmed(&self) -> bool {
-        self.unconfirmed_incident_id.as_deref().is_some_and(|id| self.is_root_incident(id))
+        self.main_incident().is_some_and(|incident| incident.is_recovery_unconfirmed)
     }
 
-    fn is_root_incident(&self, incident_id: &str) -> bool {
-        self.cause.as_ref().is_some_and(|cause| cause.incident_id == incident_id)
+    fn apply_incident(&mut self, record: &IncidentRecordBody) {
+        let earlier = self
+            .incidents
+            .iter()
+            .position(|incident| incident.id == record.incident)
+            .map(|index| self.incidents.remove(index));
+        let flat = || older_journals::flat_explanation(&[(RecordSeqAndTime::default(), record.clone())]);
+        if let Some(explanation) = record.explanation().or_else(flat).or(earlier.map(|earlier| earlier.explanation))
+            && record.merged_into.is_none()
+        {
+            self.incidents.drain(..self.incidents.len().saturating_sub(MAX_RUNS - 1));
+            self.incidents.push(IncidentSummary {
+                id: record.incident.clone(),
+                explanation,
+                is_open: record.close_reason().is_none(),
+                is_recovery_unconfirmed: record.recovery_unconfirmed,
+            });
+        }
     }
 
     /// Applies a journal record. `acted_at` is its time if it reports an action or a failed run.
@@ -84,8 +102,10 @@ impl RecoverySummary {
             }
             RecordBody::StepOutcome(step) => (&step.run_id, None, None),
             RecordBody::RunEnd(run_end) => (&run_end.run_id, None, run_end.outcome()),
-            RecordBody::Incident(record) if self.is_root_incident(&record.incident) => {
-                self.unconfirmed_incident_id = record.recovery_unconfirmed.then(|| record.incident.clone());
+            RecordBody::Incident(record) => return self.apply_incident(record),
+            RecordBody::OperatorCommand(command) => {
+                let text = command.guided_repair().map(|repair| describe_guided_repair(&command.operator, &repair));
+                self.guided_repair = text.or(self.guided_repair.take());
                 return;
             }
             _ => return,
@@ -101,7 +121,7 @@ impl RecoverySummary {
                 && step.outcome() == Some(StepIntentOutcome::Done)
                 && !step.is_log_collection_step()
             {
-                run.completed_action = Some(step.action.clone());
+                run.completed_action = step.action();
             }
         }
     }
@@ -116,11 +136,12 @@ impl RecoverySummary {
     /// Returns one line for the root cause and one for the fix. Omits the first if defib fixed a problem whose cause
     /// was never reported, such as a risk. `reported` is the level that the previous notification gave.
     pub(super) fn lines(&self, reported: HealthLevel, is_recovery_unconfirmed: bool) -> Vec<String> {
-        let cause = match &self.cause {
-            Some(RootCause { title, is_more_than_symptom: true, .. }) => {
-                format!("Root cause: {}.", to_past_tense(title))
+        let explanation = self.main_incident().map(|incident| &incident.explanation);
+        let cause = match explanation {
+            Some(explanation) if rule_only_restates_outage(explanation.cause.rule_name) => {
+                format!("Problem: {}. The root cause is unknown.", overall_cause_title(explanation, true))
             }
-            Some(RootCause { title, .. }) => format!("Problem: {}. The root cause is unknown.", to_past_tense(title)),
+            Some(explanation) => format!("Root cause: {}.", overall_cause_title(explanation, true)),
             None => "Root cause: unknown.".to_owned(),
         };
         let verified = |run: &PlaybookRunSummary| {
@@ -128,6 +149,8 @@ impl RecoverySummary {
         };
         let fix = if is_recovery_unconfirmed {
             format!("Resolution: unknown. {UNCONFIRMED_RECOVERY_MESSAGE}.")
+        } else if let Some(repair) = &self.guided_repair {
+            format!("Resolution: {repair}.")
         } else if let Some(runs) = self.describe_runs(verified) {
             format!("Resolution: defib {runs}, which fixed the problem.")
         } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {
@@ -139,7 +162,7 @@ impl RecoverySummary {
         } else {
             "Resolution: the cluster recovered without any action by defib.".to_owned()
         };
-        if self.cause.is_none() && self.describe_runs(verified).is_some() { vec![fix] } else { vec![cause, fix] }
+        if explanation.is_none() && self.describe_runs(verified).is_some() { vec![fix] } else { vec![cause, fix] }
     }
 
     /// Describes the runs that acted and match `filter`, without a subject: `restarted kube-vip on cp1 and cp2`. Names
@@ -149,7 +172,7 @@ impl RecoverySummary {
         if runs.is_empty() {
             return None;
         }
-        if let Some(actions) = runs.iter().map(|run| run.completed_action_and_node()).collect::<Option<Vec<_>>>() {
+        if let Some(actions) = runs.iter().map(|run| run.completed_action.as_ref()).collect::<Option<Vec<_>>>() {
             return Some(describe_completed_actions(actions));
         }
         let label = |run: &&PlaybookRunSummary| match &run.playbook_and_node {
@@ -170,7 +193,7 @@ mod tests {
             id: "R-1".to_owned(),
             playbook_and_node: Some(("move-leader".to_owned(), "cp1".to_owned())),
             acted_at: Some(0),
-            completed_action: Some("move-leader to cp2 on cp1".to_owned()),
+            completed_action: ActionOnNode::from_name("move-leader to cp2 on cp1"),
             outcome: Some(RunOutcome::Recovered),
         };
         let summary = RecoverySummary { runs: vec![run], ..RecoverySummary::default() };

@@ -20,8 +20,7 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
 use crate::api::{
-    CauseConfidence, ClusterStateJson, HealthLevel, ProposedRunJson, RECOVER_SUGGESTION_PREFIX,
-    rule_only_restates_outage,
+    CauseConfidence, ClusterStateJson, HealthLevel, ProposedRunJson, SuggestedRepair, rule_only_restates_outage,
 };
 use crate::report::journal_record_line::describe_action;
 use crate::report::{finding_title_for_scopes, journal_record_line};
@@ -49,11 +48,8 @@ pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
     {
         return Some(title.clone());
     }
-    let same_rule = state
-        .open_findings
-        .iter()
-        .filter(|finding| finding.key.finding == root.finding && finding.explained_by.is_empty());
-    let mut scopes: Vec<&str> = same_rule.map(|finding| finding.key.scope.as_str()).collect();
+    let incident = state.incidents.iter().find(|incident| incident.root_cause == *root);
+    let mut scopes: Vec<&str> = incident.iter().flat_map(|incident| &incident.root_nodes).map(String::as_str).collect();
     if scopes.is_empty() {
         scopes.push(&root.scope);
     }
@@ -120,10 +116,14 @@ pub(super) fn state_lines(
         let impact = headline.impact.iter().map(|impact| format!("Impact: {impact}"));
         lines.extend(impact.map(|text| trusted_line(NotificationLineKind::Impact, &text)));
         lines.extend(evidence_line(state));
-        let step = headline
-            .next_steps
-            .first()
-            .map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step, state.proposed_run.as_ref()));
+        let step = match (
+            headline.suggested_repair.as_ref().filter(|repair| repair.step_index == 0),
+            headline.next_steps.first(),
+        ) {
+            (Some(repair), _) => repair_line(repair, state.proposed_run.as_ref()),
+            (None, Some(step)) => format!("Next step → {step}"),
+            (None, None) => FALLBACK_NEXT_STEP.to_owned(),
+        };
         lines.push(trusted_line(NotificationLineKind::NextStep, &step));
         lines.push(line_from_untrusted_text(NotificationLineKind::DefibActivity, &headline.activity_sentences));
     }
@@ -195,14 +195,11 @@ fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
     Some(line_from_untrusted_text(NotificationLineKind::Evidence, &facts))
 }
 
-/// Labels a step. The step that starts a playbook is reduced to its command, because its text also refers to the
-/// manual steps, which a notification omits. The approval of a plan names all of its playbooks.
-fn step_line(step: &str, proposal: Option<&ProposedRunJson>) -> String {
-    let Some(command) = step.rsplit('`').nth(1).filter(|_| step.starts_with(RECOVER_SUGGESTION_PREFIX)) else {
-        return format!("Next step → {step}");
-    };
+/// Reduces the step that starts a playbook to its command, because its text also refers to the manual steps, which a
+/// notification omits. The approval of a plan names all of its playbooks.
+fn repair_line(SuggestedRepair { command, .. }: &SuggestedRepair, proposal: Option<&ProposedRunJson>) -> String {
     // The proposal's own command approves only its first run.
-    let Some(proposal) = proposal.filter(|proposal| command != proposal.approve_command) else {
+    let Some(proposal) = proposal.filter(|proposal| *command != proposal.approve_command) else {
         return format!("Next step → Run `{command}` to let defib repair the cluster.");
     };
     let mut playbooks = vec![&proposal.playbook];
@@ -219,7 +216,7 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
     let text = match body {
         RecordBody::StepOutcome(outcome) => {
             // Omits the target's response, because Talos responds `stopped` to a container restart.
-            let action = format!("{} (repair {}).", describe_action(&outcome.action), outcome.run_id);
+            let action = format!("{} (repair {}).", describe_action(outcome), outcome.run_id);
             return Some(if outcome.outcome() == Some(StepIntentOutcome::Done) {
                 line_from_untrusted_text(NotificationLineKind::CompletedAction, &[format!("Action: defib {action}")])
             } else {
@@ -344,10 +341,10 @@ mod tests {
         let headline = ClusterHeadline {
             health_level: HealthLevel::Outage,
             state_description: "The Kubernetes API is down.".to_owned(),
-            impact: Some("Running pods are not affected.".to_owned()),
+            impact: Some("Running pods are not affected.".into()),
             cause_text_parts: Some(CauseTextParts { evidence: vec![evidence.to_owned()], ..CauseTextParts::default() }),
             cause_confidence: Some("likely".to_owned()),
-            next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); step_count],
+            next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".into(); step_count],
             activity_sentences: vec!["defib is monitoring.".to_owned()],
             owner_contact: Some("@platform".to_owned()),
             runbook: Some("https://wiki.example/prod".to_owned()),
@@ -399,11 +396,23 @@ mod tests {
         assert_eq!(evidence_line(&state), None);
     }
 
+    fn approval(command: &str) -> SuggestedRepair {
+        let description = "It restarts `kubelet`.".into();
+        SuggestedRepair {
+            step_index: 0,
+            playbook: "start-haproxy".to_owned(),
+            command: command.to_owned(),
+            needs_approval: true,
+            description,
+        }
+    }
+
     #[test]
     fn playbook_step_is_reduced_to_its_command() {
-        let step =
-            format!("{RECOVER_SUGGESTION_PREFIX} It restarts `kubelet`. Approve it: `defib approve R-3`. Or read on.");
-        assert_eq!(step_line(&step, None), "Next step → Run `defib approve R-3` to let defib repair the cluster.");
+        assert!(
+            repair_line(&approval("defib approve R-3"), None)
+                .ends_with("Run `defib approve R-3` to let defib repair the cluster.")
+        );
     }
 
     #[test]
@@ -412,10 +421,11 @@ mod tests {
             "run": "R-3", "playbook": "start-haproxy", "node": "cp1", "until_ms": 0, "approved_by": "defib approve R-3",
             "follow_ups": [{"playbook": "revive-vip", "node": "cp3"}, {"playbook": "start-haproxy", "node": "cp2"}],
         });
-        let step = format!("{RECOVER_SUGGESTION_PREFIX} Approve it: `defib approve R-3 --all`.");
-        assert_eq!(
-            step_line(&step, Some(&serde_json::from_value(proposal).unwrap())),
-            "Next step → Run `defib approve R-3 --all` to approve start-haproxy and revive-vip on the affected nodes."
+        let line = repair_line(&approval("defib approve R-3 --all"), Some(&serde_json::from_value(proposal).unwrap()));
+        assert!(
+            line.ends_with(
+                "Run `defib approve R-3 --all` to approve start-haproxy and revive-vip on the affected nodes."
+            )
         );
     }
 
@@ -430,6 +440,9 @@ mod tests {
 
     #[test]
     fn describes_actions_in_past_tense() {
+        use defib_journal::record_body::StepOutcomeBody;
+        let describe_action =
+            |name: &str| describe_action(&StepOutcomeBody { action: name.to_owned(), ..StepOutcomeBody::default() });
         assert_eq!(describe_action("restart-container kube-vip on cp1"), "restarted kube-vip on cp1");
         assert_eq!(describe_action("move-leader to cp2 on cp1"), "transferred etcd leadership to cp2");
         assert_eq!(describe_action("adopt on cp1"), "performed adopt on cp1");

@@ -112,7 +112,14 @@ impl ClusterStateRecorder {
 fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
     fn summary(status: &ClusterStatus) -> impl PartialEq {
         let worst = (
-            status.worst_incident().map(|incident| (&incident.id, incident.times_opened)),
+            status.worst_incident().map(|incident| {
+                (
+                    &incident.id,
+                    incident.times_opened,
+                    &incident.explanation.cause,
+                    incident.explanation.cause_occurrences(),
+                )
+            }),
             status.root_cause(),
             status.fault_on_node_majority.is_some(),
         );
@@ -236,16 +243,17 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
         summary: state.headline.state_description,
         headline_text_parts: state.headline.headline_text_parts,
         since_ms: state.headline.since_ms,
-        cause_description: state.headline.cause_description,
+        cause_description: state.headline.cause_description.as_ref().map(ToString::to_string),
         cause_text_parts: state.headline.cause_text_parts,
         recent_changes: state.headline.recent_changes,
         log_quotes: state.headline.log_quotes,
         differences: state.headline.differences,
         reconfigured_nodes: state.headline.reconfigured_nodes,
         cause_confidence: state.headline.cause_confidence,
-        impact: state.headline.impact,
+        impact: state.headline.impact.as_ref().map(ToString::to_string),
+        has_no_impact: state.headline.has_no_impact,
         other_problems: state.headline.other_problems,
-        next_steps: state.headline.next_steps,
+        next_steps: state.headline.next_steps.iter().map(ToString::to_string).collect(),
         vip_holder: state.vip_holder,
         ready_apiservers: state.api_route.ready_apiservers,
         playbook_decision_lines,

@@ -3,10 +3,18 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use super::describe_overall_cause;
+use crate::api::{DisplayText, FindingKeyJson};
 use defib_engine::diagnosis;
 use defib_engine::finding::{NodeImpact, Severity};
+use defib_engine::interface::record::Explanation;
+use defib_engine::time::{HumanDuration, UnixMs};
+use defib_journal::RecordBody;
 use defib_journal::record_body::FindingRef;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow, UnreadableRows};
+use defib_system::wall_clock;
+use serde::Serialize;
+use std::time::Duration;
 
 use super::postmortem::CHANGE_LOOKBACK_MS;
 use crate::api::MonitoredClusterInfo;
@@ -33,8 +41,93 @@ pub struct IncidentListEntry {
     pub first_record_at_ms: i64,
     last_record_at_ms: i64,
     closed: bool,
+    /// Since when it has had no open findings.
+    recovered_at_ms: Option<i64>,
     /// The cluster, or a part of it, was unusable.
     pub had_outage: bool,
+    /// The incident that it became part of.
+    pub merged_into: Option<String>,
+    explanation: Option<Explanation>,
+}
+
+/// An incident in the list that `defib incidents` and the dashboard show.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct IncidentSummary {
+    pub cluster: String,
+    pub incident: String,
+    /// The onset of its first finding, Unix milliseconds.
+    pub began_at_ms: i64,
+    /// When its last finding was resolved. `None` while it is open.
+    pub ended_at_ms: Option<i64>,
+    pub had_outage: bool,
+    /// The total duration of its outages. `None` if there was none, or an older version did not record them.
+    pub downtime_ms: Option<u64>,
+    pub root_cause: Option<FindingKeyJson>,
+    /// The overall cause, for people.
+    pub cause: DisplayText,
+}
+
+impl IncidentSummary {
+    /// Returns the cells of its row, in the order of [`INCIDENT_LIST_HEADINGS`].
+    pub fn cells(&self) -> [String; 5] {
+        let downtime = match self.downtime_ms {
+            Some(ms) => HumanDuration(Duration::from_secs(ms / 1_000)).to_string(),
+            None if self.had_outage => "see report".to_owned(),
+            None => "none".to_owned(),
+        };
+        let state = if self.ended_at_ms.is_some() { "resolved" } else { "open" };
+        let began = wall_clock::format_utc_date_time(self.began_at_ms);
+        [self.incident.clone(), began, state.to_owned(), downtime, self.cause.to_string()]
+    }
+}
+
+pub const INCIDENT_LIST_HEADINGS: [&str; 5] = ["Incident", "Began", "State", "Downtime", "Root cause"];
+
+/// Summarizes the incidents that are not part of another one, the latest first. An outage that has not ended counts up
+/// to `journal_end_ms`.
+pub fn summarize_incidents(entries: &[IncidentListEntry], journal_end_ms: i64) -> Vec<IncidentSummary> {
+    let summarize = |entry: &IncidentListEntry| {
+        let explanation = entry.explanation.as_ref();
+        let onsets =
+            explanation.iter().flat_map(|explanation| explanation.findings.values()).map(|finding| finding.onset.0);
+        let downtime = explanation
+            .filter(|explanation| explanation.outage_count() > 0)
+            .map(|explanation| explanation.downtime(UnixMs(journal_end_ms.max(entry.last_record_at_ms))));
+        IncidentSummary {
+            cluster: entry.cluster.clone(),
+            incident: entry.id.clone(),
+            began_at_ms: onsets.fold(entry.first_record_at_ms, i64::min),
+            ended_at_ms: entry.recovered_at_ms,
+            had_outage: entry.had_outage,
+            downtime_ms: downtime.and_then(|downtime| downtime.as_millis().try_into().ok()),
+            root_cause: explanation.map(|explanation| FindingKeyJson::from(&explanation.cause)),
+            cause: explanation
+                .map_or("not recorded".to_owned(), |explanation| {
+                    describe_overall_cause(explanation, entry.recovered_at_ms.is_some())
+                })
+                .into(),
+        }
+    };
+    let mut summaries = Vec::from_iter(entries.iter().filter(|entry| entry.merged_into.is_none()).map(summarize));
+    summaries.sort_by_key(|summary| Reverse(summary.began_at_ms));
+    summaries
+}
+
+/// Returns the incident that `defib report` shows by default: the latest outage, or else the latest incident.
+pub fn main_incident(latest_first: &[IncidentListEntry]) -> Option<&IncidentListEntry> {
+    latest_first.iter().min_by_key(|entry| (entry.merged_into.is_some(), !entry.had_outage))
+}
+
+/// Returns the explanation of the [`main_incident`] in the records of one cluster, which are oldest first.
+pub fn main_explanation<'a>(bodies: impl DoubleEndedIterator<Item = &'a RecordBody>) -> Option<Explanation> {
+    let mut seen = BTreeSet::new();
+    let latest = bodies.rev().filter_map(|body| match body {
+        RecordBody::Incident(record) if seen.insert(&record.incident) && record.merged_into.is_none() => {
+            record.explanation()
+        }
+        _ => None,
+    });
+    latest.min_by_key(|explanation| explanation.outage_count() == 0)
 }
 
 /// The journal records of an incident and of the time around it.
@@ -68,9 +161,16 @@ pub fn list_incidents(
         let cluster_info = find_cluster_info(&name);
         let name_history = renames.name_history(&name);
         for (id, rows) in &history.incident_rows {
-            let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { continue };
+            let (Some((first, _)), Some((last, last_record))) = (rows.first(), rows.last()) else { continue };
             let during =
                 name_history.iter().rev().filter(|stored| stored.after_seq < last.seq && first.seq < stored.before_seq);
+            let explanation = history.explanation(id);
+            let closed = !history.open_incidents.contains_key(id);
+            let recovered = rows.iter().rev().take_while(|(_, record)| record.open_findings.is_empty()).last();
+            let had_outage = match &explanation {
+                Some(recorded) if history.has_recorded_explanation(id) => recorded.outage_count() > 0,
+                _ => rows.iter().any(|(_, record)| is_outage(&record.open_findings, cluster_info.as_ref())),
+            };
             incidents.push(IncidentListEntry {
                 cluster: name.clone(),
                 cluster_names_during_incident: during.map(|stored| stored.name.clone()).collect(),
@@ -78,8 +178,11 @@ pub fn list_incidents(
                 last_record_seq: last.seq,
                 first_record_at_ms: first.at_ms,
                 last_record_at_ms: last.at_ms,
-                closed: !history.open_incidents.contains_key(id),
-                had_outage: rows.iter().any(|(_, record)| is_outage(&record.open_findings, cluster_info.as_ref())),
+                closed,
+                recovered_at_ms: recovered.map(|(row, _)| row.at_ms).or(closed.then_some(last.at_ms)),
+                had_outage,
+                merged_into: last_record.merged_into.clone(),
+                explanation,
             });
         }
     }
@@ -87,7 +190,8 @@ pub fn list_incidents(
     Ok((incidents, page.unreadable_rows))
 }
 
-/// Returns whether an outage finding is open, or all API servers of a configured cluster are down.
+/// For an incident without an explanation, returns whether an outage finding is open,
+/// or all API servers of a configured cluster are down.
 fn is_outage(open_findings: &[FindingRef], cluster_info: Option<&MonitoredClusterInfo>) -> bool {
     let subjects_with_severity = |severity: Severity| {
         let has_severity = move |finding_ref: &&FindingRef| {

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use crate::journal_replay::older_journals;
+use defib_engine::action::ActionWording;
+use defib_engine::interface::command::{GuidedRepair, GuidedRepairKind};
 use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::reason::join_with_and;
-use defib_engine::safety::blocker::UnblockCondition;
-use defib_engine::time::MonotonicTime;
 use defib_journal::record_body::{
     BlockerRecordBody, ConditionChange, ConfigReloadBody, FindingBody, OperatorCommandKind, OperatorCommandRecordBody,
     PassedCheckEntry, ProcessStartBody, RegressionBody, RunEndBody, RunStartingBody, StepOutcomeBody,
@@ -118,15 +119,15 @@ fn describe_finding(record: &FindingBody) -> String {
     }
 }
 
-/// Describes a journaled action in the past tense: `restarted the kubelet on cp1`.
-pub fn describe_action(action: &str) -> String {
-    let (_, past_tense, object) = defib_engine::action::action_verb_forms_and_object(action);
+/// Describes a step's action in the past tense: `restarted the kubelet on cp1`.
+pub fn describe_action(step: &StepOutcomeBody) -> String {
+    let ActionWording { past_tense, object, .. } = step.wording();
     format!("{past_tense} {object}")
 }
 
 /// Describes a step's action and outcome, without a subject: `failed to restart the kubelet on cp1`.
 pub(crate) fn describe_step_outcome(step: &StepOutcomeBody) -> String {
-    let (verb, past_tense, object) = defib_engine::action::action_verb_forms_and_object(&step.action);
+    let ActionWording { verb, past_tense, object } = step.wording();
     match step.outcome() {
         Some(StepIntentOutcome::Done) => format!("{past_tense} {object}"),
         Some(StepIntentOutcome::Failed) => format!("failed to {verb} {object}"),
@@ -166,10 +167,11 @@ pub(super) fn describe_run_outcome(run: &RunEndBody) -> &str {
 /// Joins a blocker's reason and its unblock clause, unless the clause adds nothing. The journal stores the clause only
 /// as text.
 fn describe_blocker(reason: &str, unblock_clause: &str) -> String {
-    let repeats_reason = [UnblockCondition::ClusterStateChange, UnblockCondition::OperatorIntervention]
-        .iter()
-        .any(|condition| condition.describe(MonotonicTime(0)) == unblock_clause);
-    if repeats_reason { reason.to_owned() } else { format!("{reason}; {unblock_clause}") }
+    if older_journals::is_unblock_clause_redundant(unblock_clause) {
+        reason.to_owned()
+    } else {
+        format!("{reason}; {unblock_clause}")
+    }
 }
 
 /// `defib 0.1.0 started in auto-repair mode`.
@@ -260,7 +262,11 @@ fn describe_run_start(start: &RunStartingBody) -> String {
     } = start;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
     let requester = requested_by.as_ref().map_or(String::new(), |operator| format!(", requested by {operator}"));
-    let caveat = if *is_only_tested_in_simulation { ". This playbook has been tested only in simulation" } else { "" };
+    let caveat = if *is_only_tested_in_simulation {
+        ". On this distribution, this playbook has been tested only in simulation"
+    } else {
+        ""
+    };
     let checks = summarize_checks(passed_checks);
     format!("{run} {playbook} on {node}{incident}: {checks}{requester}{caveat}")
 }
@@ -278,6 +284,10 @@ fn describe_command(command: &OperatorCommandRecordBody) -> String {
         OperatorCommandKind::Resume => format!("{operator} resumed defib"),
         OperatorCommandKind::Ack => format!("{operator} acknowledged {target}"),
         OperatorCommandKind::AcceptEtcdData => format!("{operator} accepted the older or other data in etcd"),
+        OperatorCommandKind::GuidedRepair => match command.guided_repair() {
+            Some(repair) => describe_guided_repair(operator, &repair),
+            None => format!("{operator} ran the repair {}", or_empty(&command.repair)),
+        },
         OperatorCommandKind::Recover => {
             let overrides =
                 match (command.skip_trigger_wait.unwrap_or(false), command.ignore_rate_limits.unwrap_or(false)) {
@@ -289,6 +299,22 @@ fn describe_command(command: &OperatorCommandRecordBody) -> String {
             format!("{operator} requested {} {target}{overrides}", or_empty(&command.started_run_id))
         }
         OperatorCommandKind::Other(name) => format!("{operator}: {name}"),
+    }
+}
+
+/// Says what an operator started, completed or failed to do with `defib recover`.
+pub(crate) fn describe_guided_repair(operator: &str, repair: &GuidedRepair) -> String {
+    let (verb, past, object) = match repair.kind {
+        GuidedRepairKind::RestoreEtcd => ("restore", "restored", "etcd"),
+        GuidedRepairKind::ReplaceEtcdMember => ("replace", "replaced", "the etcd member"),
+        GuidedRepairKind::ReissueCertificates => ("reissue", "reissued", "certificates"),
+        GuidedRepairKind::RevertConfig => ("revert", "reverted", "the configuration"),
+    };
+    let node = repair.node.as_ref().map_or(String::new(), |node| format!(" on {node}"));
+    match repair.has_succeeded {
+        None => format!("{operator} started to {verb} {object}{node} with defib's guided repair"),
+        Some(true) => format!("{operator} {past} {object}{node} with defib's guided repair"),
+        Some(false) => format!("{operator} tried to {verb} {object}{node} with defib's guided repair, which failed"),
     }
 }
 

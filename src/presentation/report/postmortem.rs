@@ -11,7 +11,7 @@ mod changes;
 mod chronology;
 mod logs;
 mod markdown;
-mod root_cause;
+
 mod state_periods;
 mod time_format;
 mod would_have_run;
@@ -19,24 +19,22 @@ mod would_have_run;
 use std::collections::{BTreeMap, BTreeSet};
 
 use actions::IncidentRun;
-use causal_chain::PossibleCauses;
+
 use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::FindingKey;
 use defib_engine::incident::UNCONFIRMED_RECOVERY_MESSAGE;
-use defib_engine::interface::record::{IncidentCloseReason, IncidentState};
-use defib_journal::{CauseTextParts, RecordBody, RecordRow, record_body, restore};
+use defib_engine::interface::record::{Explanation, IncidentCloseReason, IncidentState};
+use defib_journal::{RecordBody, RecordRow, record_body};
 pub use logs::node_log_statements;
 pub use markdown::render_markdown;
 use state_periods::{ClusterStatePeriod, OutageSpan};
 use time_format::{format_duration, format_timestamp};
 
-use super::status_screen::finding_title;
 use crate::api::{
-    self, CLUSTER_SCOPE, ClusterWithOperatingMode, FindingKeyJson, HealthLevel, IncidentKeyFacts, IncidentReport,
-    ReportStatement,
+    self, ClusterWithOperatingMode, FindingKeyJson, HealthLevel, IncidentKeyFacts, IncidentReport, ReportStatement,
 };
-use crate::journal_replay::{ClusterHistory, JournalHistory, RaisedFinding};
-use crate::past_tense::to_past_tense;
+use crate::journal_replay::{ClusterHistory, JournalHistory, RaisedFinding, RecordSeqAndTime, older_journals};
+
 use crate::plural::pluralize;
 
 /// How long before the incident the report looks for changes.
@@ -46,8 +44,6 @@ const MAX_CITED_ROWS: usize = 4;
 /// Maximum number of outages that are listed individually.
 const MAX_LISTED_OUTAGES: usize = 10;
 const AVAILABILITY_UNKNOWN: &str = "defib could not determine whether the cluster was available";
-/// How the recorded impact begins if nothing is affected.
-const NO_IMPACT_PREFIX: &str = "none";
 
 #[derive(Clone, Copy, Debug)]
 pub struct PostmortemInput<'a> {
@@ -79,10 +75,10 @@ struct PostmortemBuilder<'a> {
     incident_began_at_ms: i64,
     /// `None` while the incident is open.
     ended_at_ms: Option<i64>,
-    root_cause: Option<FindingKeyJson>,
+    /// `None` if the journal no longer has it.
+    explanation: Option<Explanation>,
     /// The incident's findings, each with the row that first raised it.
     findings: BTreeMap<FindingKey, RaisedFinding>,
-    possible_causes: PossibleCauses,
 }
 
 /// Builds the postmortem. `None` if no record mentions the incident.
@@ -90,20 +86,23 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let replayed = JournalHistory::from_rows(input.rows);
     let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.cluster_and_mode.cluster.name))?;
     let periods = state_periods::build_state_periods(input);
+    let recorded = builder.explanation.clone().filter(|_| builder.history.has_recorded_explanation(input.incident));
     // An outage begins with its first evidence, before any finding opens.
     let first_period = periods.iter().rfind(|period| period.from_ms <= builder.incident_began_at_ms);
-    if let Some(outage) = first_period
-        && outage.level == Some(HealthLevel::Outage)
-    {
-        builder.incident_began_at_ms = outage.from_ms;
-    }
+    let first_outage_ms = match &recorded {
+        Some(explanation) => explanation.outages.first().map(|outage| outage.started_at.0),
+        None => first_period.filter(|period| period.level == Some(HealthLevel::Outage)).map(|period| period.from_ms),
+    };
+    builder.incident_began_at_ms = first_outage_ms.unwrap_or(i64::MAX).min(builder.incident_began_at_ms);
     let periods = state_periods::clip_periods(&periods, builder.incident_began_at_ms, builder.report_end_ms());
-    let outages = state_periods::find_outages(&periods);
+    let outages = builder.outages(recorded.as_ref(), &periods);
     let playbooks = &input.cluster_and_mode.cluster.playbooks;
-    let runs = actions::runs_since(builder.history, builder.first_relevant_run_ms(), playbooks);
+    let runs = builder.runs();
     let action_items = builder.action_items();
     let key_facts = builder.key_facts(&periods, &outages, &runs);
     let worst = periods.iter().map(|period| period.level.unwrap_or(HealthLevel::Unknown)).max();
+    // An outage at the same time may belong to another incident.
+    let worst = if outages.is_empty() { worst.min(Some(HealthLevel::Degraded)) } else { Some(HealthLevel::Outage) };
     Some(IncidentReport {
         api_version: api::API_VERSION,
         simulated: input.simulated,
@@ -114,7 +113,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
         ended_at_ms: builder.ended_at_ms,
         close_reason: builder.ended_at_ms.and(builder.last_incident_record.close_reason()),
         outage_duration_ms: u64::try_from(outages.iter().map(|outage| outage.downtime_ms).sum::<i64>()).unwrap_or(0),
-        root_cause: builder.root_cause.clone(),
+        root_cause: builder.explanation.as_ref().map(|explanation| FindingKeyJson::from(&explanation.cause)),
         summary: summary(&key_facts, &action_items),
         key_facts,
         impact: builder.impact(&periods, &outages),
@@ -123,7 +122,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
         preceding_changes: builder.preceding_events(),
         timeline: builder.timeline(&periods, &outages),
         node_logs: Vec::new(),
-        actions_taken: actions::run_statements(&runs, input.incident, builder.first_and_last_row_seq),
+        actions_taken: builder.action_statements(&runs, &periods),
         playbooks_lacking_permission: would_have_run::would_have_run_statements(
             builder.history,
             (builder.incident_began_at_ms, builder.report_end_ms()),
@@ -174,78 +173,54 @@ impl<'a> PostmortemBuilder<'a> {
         let records = history.incident_rows.get(input.incident)?;
         let (first_position, _) = records.first()?;
         let (last_position, last_incident_record) = records.last()?;
-        let mut replayed = JournalHistory::default();
-        let mut findings: BTreeMap<FindingKey, RaisedFinding> = BTreeMap::new();
-        let mut possible_causes = PossibleCauses::default();
-        let mut began_ms = None;
-        for row in input.rows {
-            replayed.apply_row(row);
-            let open = || replayed.cluster(&input.cluster_and_mode.cluster.name).open_findings();
-            match &row.body {
-                RecordBody::Finding(record) if record.change == record_body::ConditionChange::Raised => {
-                    let Some(key) = restore::parse_finding_key(&record.finding, &record.node_or_cluster) else {
-                        continue;
-                    };
-                    possible_causes.record_opening(&key, row.at_ms, &open());
-                }
-                RecordBody::Incident(record) if record.incident == input.incident => {
-                    let keys = record
-                        .open_findings
-                        .iter()
-                        .filter_map(|finding_ref| restore::parse_finding_key(&finding_ref.finding, &finding_ref.scope));
-                    let keys: Vec<FindingKey> = keys.collect();
-                    let open = open();
-                    // For a finding that was raised before the journal begins, this row is the earliest evidence.
-                    let fallback =
-                        RaisedFinding { journal_row_seq: row.seq, raised_at_ms: row.at_ms, ..RaisedFinding::default() };
-                    for key in &keys {
-                        if !open.contains_key(key) {
-                            possible_causes.record_unknown_order(key, &keys);
-                        }
-                        findings.entry(key.clone()).or_insert(open.get(key).unwrap_or(&fallback).clone());
-                    }
-                    // The incident's first row is written seconds after its first finding. A risk that explains it may
-                    // be years older.
-                    began_ms = began_ms.or_else(|| Some(earliest_failure_ms(&findings, row.at_ms)));
-                }
-                _ => {}
-            }
-        }
+        let explanation = history.explanation(input.incident);
+        let findings = explanation.iter().flat_map(|explanation| &explanation.findings);
+        let findings = findings
+            .map(|(key, finding)| (key.clone(), find_raising_row(input.rows, key, finding.onset.0, *first_position)))
+            .collect();
         // An incident that has just opened again has no row for that yet.
-        let is_over = last_incident_record.has_state(IncidentState::Closed)
-            && history.root_cause_and_level(input.incident).is_none();
-        let mut builder = PostmortemBuilder {
+        let is_worst = history
+            .last_recorded_state
+            .as_ref()
+            .is_some_and(|(_, state)| state.worst_incident.as_deref() == Some(input.incident));
+        let is_over = last_incident_record.has_state(IncidentState::Closed) && !is_worst;
+        Some(PostmortemBuilder {
             input,
             history,
             first_and_last_row_seq: [first_position.seq, last_position.seq],
             last_incident_record,
-            incident_began_at_ms: began_ms.unwrap_or(first_position.at_ms),
+            // The incident's first row is written seconds after its first finding. A risk may be years older.
+            incident_began_at_ms: earliest_failure_ms(&findings, first_position.at_ms),
             ended_at_ms: if is_over { Some(last_position.at_ms) } else { None },
-            root_cause: None,
+            explanation,
             findings,
-            possible_causes,
+        })
+    }
+
+    /// Returns the recorded outages. For an older journal, derives them from the cluster's states.
+    fn outages(&self, recorded: Option<&Explanation>, periods: &[ClusterStatePeriod]) -> Vec<OutageSpan> {
+        let derive = || {
+            state_periods::outages_in_periods(periods, self.ended_at_ms.is_none().then_some(self.input.journal_end_ms))
         };
-        builder.root_cause = builder.pick_root_cause();
-        // `status` names a new root at once, and the incident's row follows five seconds later.
-        for (key, raised) in history.open_findings() {
-            if builder.root_cause == Some(FindingKeyJson::from(&key)) {
-                builder.findings.entry(key).or_insert(raised);
-            }
+        let outages = recorded.map_or_else(derive, |explanation| explanation.outages.clone());
+        let mut spans = state_periods::group_outages(&outages, periods, self.report_end_ms());
+        spans
+            .iter_mut()
+            .filter(|span| span.cited_row_seqs.is_empty())
+            .for_each(|span| span.cited_row_seqs.extend(self.first_and_last_row_seq));
+        if let Some((first, explanation)) =
+            spans.first_mut().zip(recorded.filter(|explanation| explanation.earlier_outage_count > 0))
+        {
+            first.from_ms = self.incident_began_at_ms;
+            first.outage_count += explanation.earlier_outage_count;
+            first.downtime_ms += i64::try_from(explanation.earlier_downtime.as_millis()).unwrap_or_default();
         }
-        Some(builder)
+        spans
     }
 
     fn last_row_seq(&self) -> i64 {
         let [_, last] = self.first_and_last_row_seq;
         last
-    }
-
-    /// The start of the incident, or of the repair that was changing the root cause's node when the incident began.
-    fn first_relevant_run_ms(&self) -> i64 {
-        let runs = self.root_cause.iter().flat_map(|root| self.runs_at_onset(root));
-        let playbooks = &self.input.cluster_and_mode.cluster.playbooks;
-        let repairs = runs.filter(|run| !playbooks.is_read_only(&run.start().playbook));
-        repairs.map(|run| run.start_position().at_ms).fold(self.incident_began_at_ms, i64::min)
     }
 
     /// The end of the incident, or of the journal if the incident is still open.
@@ -266,19 +241,6 @@ impl<'a> PostmortemBuilder<'a> {
             .map(|(_, raised)| raised.journal_row_seq)
             .collect();
         if rows.is_empty() { self.first_and_last_row_seq.to_vec() } else { rows }
-    }
-
-    /// Describes the root cause, with every node that had it.
-    fn root_cause_title(&self, root: &FindingKeyJson) -> String {
-        let matching = self.findings.keys().filter(|key| key.rule_name == root.finding);
-        let nodes: Vec<&str> = matching.map(|key| node_name(key).unwrap_or("")).collect();
-        let root_node = if root.scope == CLUSTER_SCOPE { "" } else { root.scope.as_str() };
-        finding_title(&root.finding, &if nodes.is_empty() { vec![root_node] } else { nodes })
-    }
-
-    /// Puts a finding's title into the past tense if the incident has ended.
-    fn in_report_tense(&self, title: String) -> String {
-        if self.ended_at_ms.is_some() { to_past_tense(&title) } else { title }
     }
 
     fn key_facts(
@@ -308,21 +270,13 @@ impl<'a> PostmortemBuilder<'a> {
                 None => cited_statement(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_row_seq),
             },
         };
-        let cause =
-            |root: &FindingKeyJson| super::cause_text(&root.finding, self.in_report_tense(self.root_cause_title(root)));
         IncidentKeyFacts {
             what_happened,
             outage_count: OutageSpan::merge(outages).outage_count,
             impact: self.impact_summary(periods),
-            cause: self
-                .root_cause
-                .as_ref()
-                .map(|root| cited_statement(cause(root), self.row_seqs_that_raised_finding(&root.finding))),
+            cause: self.cause_summary(),
             suspect_change: self.suspect_change_statement(),
-            resolution: vec![
-                actions::summarize_runs(runs, self.first_and_last_row_seq),
-                self.closing_statement(periods),
-            ],
+            resolution: vec![self.summarize_actions(runs, periods), self.closing_statement(periods)],
         }
     }
 
@@ -333,7 +287,7 @@ impl<'a> PostmortemBuilder<'a> {
         if !was_observed(periods) || impact == api::UNKNOWN_IMPACT_TEXT {
             return Some(cited_statement(api::UNKNOWN_IMPACT_TEXT.to_owned(), self.first_and_last_row_seq));
         }
-        if impact.starts_with(NO_IMPACT_PREFIX) {
+        if matches!(&row.body, RecordBody::ClusterState(state) if older_journals::has_no_impact(state)) {
             return None;
         }
         let text = format!("{} (as reported at {} UTC)", quoted(impact), self.format_time(row.at_ms));
@@ -383,9 +337,9 @@ impl<'a> PostmortemBuilder<'a> {
     fn describe_outage(&self, outage: &OutageSpan) -> String {
         let from = self.format_time(outage.from_ms);
         let duration = format_duration(outage.downtime_ms);
-        let ongoing = self.ended_at_ms.is_none() && outage.until_ms >= self.input.journal_end_ms;
+
         let until = self.format_time(outage.until_ms);
-        match (outage.outage_count, ongoing) {
+        match (outage.outage_count, outage.is_ongoing) {
             (1, false) => format!("Outage of {duration}, from {from} to {until} UTC"),
             (1, true) => format!("Outage ongoing since {from} UTC ({duration} so far)"),
             (count, _) => format!("{count} outages from {from} to {until} UTC, {duration} in total"),
@@ -443,37 +397,6 @@ impl<'a> PostmortemBuilder<'a> {
         lines
     }
 
-    /// Describes the root cause with its evidence.
-    fn cause(&self) -> ReportStatement {
-        let Some(root) = &self.root_cause else {
-            return cited_statement(
-                "The root cause is no longer in defib's journal".to_owned(),
-                self.first_and_last_row_seq,
-            );
-        };
-        // Without the root's finding, the headline has no evidence and says that the cluster is still recovering.
-        let has_root_finding = self.findings.keys().any(|key| key.rule_name == root.finding);
-        let headline = has_root_finding.then(|| self.state_with_all_findings().headline);
-        let cause = headline.and_then(|headline| match headline.cause_text_parts {
-            Some(parts) if parts.is_only_symptom => Some(self.describe_unidentified_cause(root, parts)),
-            _ => headline.cause_description,
-        });
-        let mut cause = cause.unwrap_or_else(|| super::cause_text(&root.finding, self.root_cause_title(root)));
-        if self.reboot_at_onset(root).is_some() {
-            cause = format!("{}. defib was rebooting {} at the time", cause.trim_end_matches('.'), root.scope);
-        }
-        cited_statement(capitalize_plain_word(cause), self.row_seqs_that_raised_finding(&root.finding))
-    }
-
-    /// Describes a root finding that is only a symptom. The text follows the heading "Root cause".
-    fn describe_unidentified_cause(&self, root: &FindingKeyJson, mut parts: CauseTextParts) -> String {
-        let title = parts.title.get_or_insert_with(|| self.root_cause_title(root)).clone();
-        let symptom = [vec![title], std::mem::take(&mut parts.evidence)].concat().join("; ");
-        let (_, notes_and_hint) = api::cause_heading_and_detail(&CauseTextParts { is_only_symptom: false, ..parts });
-        let yet = if self.ended_at_ms.is_none() { " yet" } else { "" };
-        format!("Not identified{yet}. Symptom: {symptom}. {notes_and_hint}").trim_end().to_owned()
-    }
-
     /// The times and rows that are missing in the journal.
     fn journal_gap_statements(&self, periods: &[ClusterStatePeriod]) -> Vec<ReportStatement> {
         let mut lines = Vec::new();
@@ -490,6 +413,32 @@ impl<'a> PostmortemBuilder<'a> {
         }
         lines
     }
+}
+
+/// Returns the row that raised a finding that was open at `at_ms` or opened next. For a finding that was raised before
+/// the journal begins, `fallback` is the earliest evidence.
+fn find_raising_row(rows: &[RecordRow], key: &FindingKey, at_ms: i64, fallback: RecordSeqAndTime) -> RaisedFinding {
+    let mut raised = None;
+    for row in rows {
+        let RecordBody::Finding(record) = &row.body else { continue };
+        if record.finding != key.rule_name || record.node_or_cluster != key.subject.to_string() {
+            continue;
+        }
+        if raised.is_some() && row.at_ms > at_ms {
+            break;
+        }
+        raised = (record.change == record_body::ConditionChange::Raised).then(|| RaisedFinding {
+            journal_row_seq: row.seq,
+            raised_at_ms: row.at_ms,
+            evidence: record.evidence.clone(),
+            is_flapping: record.flapping,
+        });
+    }
+    raised.unwrap_or(RaisedFinding {
+        journal_row_seq: fallback.seq,
+        raised_at_ms: fallback.at_ms,
+        ..RaisedFinding::default()
+    })
 }
 
 /// Returns when the first finding that degrades the cluster was raised, or `latest_ms` if that is earlier.

@@ -16,7 +16,9 @@ mod summary;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-pub(crate) use cause_tree::CauseTree;
+use super::finding_title;
+use crate::api::DisplayText;
+pub(crate) use cause_tree::{CauseTree, cause_trees};
 use check_footer::{
     NextCommand, lacks_credential, next_command, probe_summary, push_missing_credentials, push_unchecked_risks,
 };
@@ -31,7 +33,6 @@ use crate::api::{
     CLUSTER_SCOPE, CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson,
     PlaybookDecisionJson, RestorePlanJson, SIMULATION_NOTICE, UnevaluatedFindingJson, UnknownReasonJson, group_by_key,
 };
-use crate::report::journal_record_line;
 
 const MAX_CHECK_SCREEN_LINES: usize = 30;
 /// The column at which the text after a label begins.
@@ -231,7 +232,7 @@ impl ClusterStateJson {
             if !intermittent {
                 for step in self.further_steps(&group) {
                     list.push_with_hanging_indent(
-                        &format!("      → {}", substitute_cli_invocation(step, invocation)),
+                        &format!("      → {}", substitute_cli_invocation(&step.to_string(), invocation)),
                         8,
                     );
                 }
@@ -241,7 +242,7 @@ impl ClusterStateJson {
     }
 
     /// Returns the operator's steps for one finding on several nodes, without those that the header shows.
-    fn further_steps<'a>(&self, group: &[&'a OpenFindingJson]) -> Vec<&'a String> {
+    fn further_steps<'a>(&self, group: &[&'a OpenFindingJson]) -> Vec<&'a DisplayText> {
         let Some(first) = group.first() else { return Vec::new() };
         // A fault with a cause in a lower layer is repaired there.
         let is_in_other_layer = |cause: &FindingKeyJson| {
@@ -257,8 +258,11 @@ impl ClusterStateJson {
         let Some(unrepaired) = group.iter().copied().find(|finding| !is_being_repaired(finding)) else {
             return Vec::new();
         };
-        let is_shown = |step: &str| self.headline.next_steps.iter().any(|shown| shown.ends_with(step));
-        unrepaired.next_steps.iter().filter(|step| !is_shown(step)).collect()
+        unrepaired
+            .next_steps
+            .iter()
+            .filter(|step| !self.headline.next_steps.iter().any(|shown| shown.repeats(step)))
+            .collect()
     }
 
     /// The direct causes of these findings, without the causes of those causes.
@@ -550,30 +554,13 @@ fn severity_symbol(severity: &str) -> &'static str {
 }
 
 /// Prefixes `text` with `label`, in the label column.
-fn with_label(label: &str, text: &str, invocation: &str) -> String {
-    format!("  {label:<8}{}", substitute_cli_invocation(text, invocation))
+fn with_label(label: &str, text: &(impl ToString + ?Sized), invocation: &str) -> String {
+    format!("  {label:<8}{}", substitute_cli_invocation(&text.to_string(), invocation))
 }
 
 /// The node; empty for a finding about the cluster.
 fn node_name_or_empty(key: &FindingKeyJson) -> &str {
     if key.scope == CLUSTER_SCOPE { "" } else { &key.scope }
-}
-
-/// Returns a finding's title for these nodes, or only its name if this version does not know the rule.
-pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
-    let nodes: Vec<&str> = nodes.iter().copied().filter(|node| !node.is_empty()).collect();
-    match diagnosis::find_rule(finding) {
-        Some(rule) => rule.render_title(&nodes),
-        None => journal_record_line::finding_name_with_scope(
-            finding,
-            if nodes.is_empty() { CLUSTER_SCOPE.to_owned() } else { nodes.join(" ") }.as_str(),
-        ),
-    }
-}
-
-/// Like [`finding_title`], for scopes: node names, or [`CLUSTER_SCOPE`] for a finding about the whole cluster.
-pub(crate) fn finding_title_for_scopes<'a>(finding: &str, scopes: impl IntoIterator<Item = &'a str>) -> String {
-    finding_title(finding, &scopes.into_iter().filter(|scope| *scope != CLUSTER_SCOPE).collect::<Vec<_>>())
 }
 
 /// Replaces `defib ` in backticked commands with the actual invocation, so that they run as printed.

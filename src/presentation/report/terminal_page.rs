@@ -359,14 +359,15 @@ mod tests {
 
     #[test]
     fn every_suggested_command_is_unchanged_once_a_shell_joins_its_lines() {
-        use defib_engine::diagnosis::{ALL_RULES, ClusterEnvironment, TemplateVars};
+        use defib_advice::{TemplateVars, all_steps_of_rule};
+        use defib_engine::diagnosis::{ALL_RULES, ClusterEnvironment};
         let vars = TemplateVars::default();
         let mut steps = std::collections::BTreeSet::new();
         for environment in ClusterEnvironment::all() {
-            steps.extend(ALL_RULES.iter().flat_map(|rule| rule.next_steps(environment, &vars)));
+            steps.extend(ALL_RULES.iter().flat_map(|rule| all_steps_of_rule(rule, environment, &vars)));
         }
         let words = |command: &str| Vec::from_iter(command.split_whitespace().map(str::to_owned));
-        for step in steps.into_iter().map(|step| vars.render(step)) {
+        for step in steps {
             let screen = wrap_words(&step, 10, TERMINAL_COLUMNS).join("\n");
             for (command, shown) in step.split('`').zip(screen.split('`')).skip(1).step_by(2) {
                 let joined = shown.replace("\\\n", "");

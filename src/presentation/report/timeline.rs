@@ -5,20 +5,20 @@
 //! that the supposed cause has a cause itself. Each entry is therefore buffered for [`SETTLE_DELAY`] of cluster time.
 //! Repetitions are omitted, because the journal has them all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, RuleTag};
 use defib_engine::finding::{Severity, StackLayer};
-use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_engine::interface::record::RunOutcome;
 use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_engine::time::{HumanDuration, UnixMs};
-use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunStartingBody};
+use defib_journal::record_body::{BlockerRecordBody, ConditionChange, IncidentRecordBody, RunEndBody, RunStartingBody};
 use defib_journal::{NewRecord, RecordBody, RecordRow};
 
 use crate::api::{CLUSTER_SCOPE, PlaybookCatalog, rule_only_restates_outage};
-use crate::journal_replay::{JournalHistory, RecordSeqAndTime, RecordSignificance};
+use crate::journal_replay::{JournalHistory, RecordSeqAndTime, RecordSignificance, older_journals};
 use crate::report::{finding_title, journal_record_line};
 
 /// How long an entry stays pending, so that later facts can amend it.
@@ -28,8 +28,6 @@ const BACKOFF_REPORT_FACTOR: u32 = 4;
 /// Safety checks whose first failure explains why defib does nothing. Failures of other checks follow from facts that
 /// the timeline already shows.
 const EXPLANATORY_SAFETY_CHECKS: [&str; 3] = ["quorum", "no-ready-apiserver", "vm-hangs"];
-/// Starts an entry about defib itself. The rest of that entry has its own subject.
-pub(super) const WARNING_PREFIX: &str = "warning: ";
 
 /// A finished timeline entry.
 #[derive(Debug)]
@@ -43,6 +41,10 @@ pub struct TimelineEntry {
     pub(crate) cited_row_seqs: Vec<i64>,
     /// The entry names a root cause or the start of a repair.
     pub(crate) is_milestone: bool,
+    /// The text is a warning about defib itself, and has its own subject.
+    pub is_warning: bool,
+    /// The finding that the entry names as a root cause.
+    pub root_cause: Option<String>,
 }
 
 /// Builds a timeline from journal records and rehearsal events.
@@ -57,10 +59,8 @@ pub struct TimelineBuilder {
     reported: BTreeSet<String>,
     /// The longest back-off reported so far.
     longest_backoff: Duration,
-    /// The layer (such as host, machine or etcd) of the last cause. A later cause in a higher layer is not reported.
-    cause_layer: Option<StackLayer>,
-    /// The layer of the last cause that was printed. `Some(None)` if this version does not know its rule.
-    emitted_cause_layer: Option<Option<StackLayer>>,
+    /// The last cause that was printed for each incident.
+    emitted_causes: BTreeMap<String, String>,
     /// Number of entries about defib starting or ceasing to bypass the VIP.
     route_entry_count: u8,
     /// The loaded playbooks. The timeline mentions a read-only one only once.
@@ -97,6 +97,7 @@ enum TimelineEvent {
     /// The root cause of an incident. `phrase` relates it to the previous root cause.
     RootCause {
         phrase: &'static str,
+        incident: String,
         finding: String,
         nodes: Vec<String>,
     },
@@ -129,11 +130,11 @@ impl TimelineBuilder {
 
     fn drain(&mut self, count: usize) -> Vec<TimelineEntry> {
         let entries: Vec<_> = self.pending.drain(..count).collect();
-        let layer = |entry: &PendingEntry| match &entry.event {
-            TimelineEvent::RootCause { finding, .. } => Some(diagnosis::find_rule(finding).map(|rule| rule.layer())),
-            _ => None,
-        };
-        self.emitted_cause_layer = entries.iter().rev().find_map(layer).or(self.emitted_cause_layer);
+        for entry in &entries {
+            if let TimelineEvent::RootCause { incident, finding, .. } = &entry.event {
+                self.emitted_causes.insert(incident.clone(), finding.clone());
+            }
+        }
         entries.into_iter().map(|entry| render_entry(entry, &self.playbooks)).collect()
     }
 
@@ -141,9 +142,7 @@ impl TimelineBuilder {
     /// before.
     pub fn on_scenario_event(&mut self, at: UnixMs, injects_fault: bool, text: &str) {
         self.reported_since_scenario_event.clear();
-        if injects_fault {
-            self.cause_layer = None;
-        }
+
         let sign = if injects_fault { "!" } else { "✓" };
         self.push(at, TimelineEvent::Text("cluster", format!("{sign} {text}")));
     }
@@ -154,17 +153,14 @@ impl TimelineBuilder {
         match self.retract(&TimelineEvent::ApiLost) {
             None => self.push(
                 at,
-                TimelineEvent::Text("cluster", format!("✓ the API is reachable through the VIP (held by {node})")),
+                TimelineEvent::Text("cluster", format!("✓ the API accepts writes through the VIP (held by {node})")),
             ),
             Some(since) if self.reported_since_scenario_event.insert("brief outage".to_owned()) => {
-                let text = format!(
-                    "✗ the API was unreachable through the VIP for {}",
-                    HumanDuration(at.duration_since(since))
-                );
+                let text = format!("✗ writes through the VIP failed for {}", HumanDuration(at.duration_since(since)));
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(since) if self.reported_since_scenario_event.insert("intermittent outages".to_owned()) => {
-                let text = "✗ the API is intermittently unreachable through the VIP".to_owned();
+                let text = "✗ writes through the VIP fail intermittently".to_owned();
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(_) => self.omitted_event_count += 1,
@@ -223,15 +219,7 @@ impl TimelineBuilder {
             RecordBody::Finding(finding) if matches!(significance, Some(RecordSignificance::FindingRaised { .. })) => {
                 self.on_finding(at, &finding.finding, &finding.node_or_cluster, finding.flapping)
             }
-            RecordBody::Incident(incident) if !incident.has_state(IncidentState::Closed) => {
-                // A root cause that is only a symptom, or explains no other finding, is shown as a plain finding.
-                if let (Some(root), Some(node_or_cluster)) = (&incident.root_finding, &incident.root_scope)
-                    && incident.open_findings.iter().any(|named| named.finding != *root)
-                    && !rule_only_restates_outage(root)
-                {
-                    self.on_root_cause(at, root, node_or_cluster);
-                }
-            }
+            RecordBody::Incident(incident) => self.on_incident(at, incident),
             RecordBody::ProcessStart(_) => {}
             // Only for a rehearsal, whose records are unsaved. An incident report lists changes in its own section.
             RecordBody::ClusterChange(change) if change.kind == "workloads" && self.current_seq.is_none() => {
@@ -261,7 +249,7 @@ impl TimelineBuilder {
             RecordBody::ApiserverRouteChange(route) => {
                 let text = match route.ready_apiservers.first() {
                     Some(node) if route.bypasses_vip => {
-                        format!("bypassed the VIP and connected directly to the API server on {node}")
+                        format!("sent its own requests directly to the API server on {node}, instead of the VIP")
                     }
                     _ => "switched back to the VIP, which had been healthy for 30s".to_owned(),
                 };
@@ -308,38 +296,56 @@ impl TimelineBuilder {
         }
     }
 
-    /// The newest root cause replaces pending earlier causes, and the entry about its own finding.
-    fn on_root_cause(&mut self, at: UnixMs, finding: &str, node_or_cluster: &str) {
-        let layer = diagnosis::find_rule(finding).map(|rule| rule.layer());
-        let deeper = self.cause_layer.is_none() || layer <= self.cause_layer;
-        if !deeper || !self.reported.insert(format!("cause {finding}")) {
+    /// Reports the incident's overall cause. It replaces a pending earlier cause, and the entry about its own finding.
+    fn on_incident(&mut self, at: UnixMs, record: &IncidentRecordBody) {
+        let id = &record.incident;
+        let is_own_cause =
+            |entry: &PendingEntry| matches!(&entry.event, TimelineEvent::RootCause { incident, .. } if incident == id);
+        if record.merged_into.is_some() {
+            return self.pending.retain(|entry| !is_own_cause(entry));
+        }
+        let position = RecordSeqAndTime::unsaved(at.0);
+        let Some(explanation) =
+            record.explanation().or_else(|| older_journals::flat_explanation(&[(position, record.clone())]))
+        else {
+            return;
+        };
+        let finding = explanation.cause.rule_name;
+        let names_cause = |entry: &PendingEntry| match &entry.event {
+            TimelineEvent::RootCause { finding: name, .. } => name == finding,
+            _ => false,
+        };
+        if self.pending.iter().any(|entry| is_own_cause(entry) && names_cause(entry)) {
             return;
         }
-        self.cause_layer = layer;
-        let mut nodes = if node_or_cluster == CLUSTER_SCOPE { Vec::new() } else { vec![node_or_cluster.to_owned()] };
+        self.pending.retain(|entry| !is_own_cause(entry));
+        let phrase = match self.emitted_causes.get(id) {
+            Some(earlier) if earlier == finding => return,
+            Some(_) => "updated the root cause",
+            // A root cause that is only a symptom, or explains no other finding, is shown as a plain finding.
+            None if rule_only_restates_outage(finding)
+                || explanation.findings.keys().all(|key| key.rule_name == finding) =>
+            {
+                return;
+            }
+            None if self.emitted_causes.is_empty() => "found the root cause",
+            None => "found another problem",
+        };
+        let mut nodes = Vec::from_iter(explanation.cause_nodes().into_iter().map(str::to_owned));
         let mut cited_row_seqs: Vec<i64> = Vec::new();
         self.pending.retain(|entry| match &entry.event {
-            TimelineEvent::RootCause { .. } => false,
             TimelineEvent::Finding(name, finding_nodes) | TimelineEvent::IntermittentFinding(name, finding_nodes)
                 if name == finding =>
             {
-                nodes.clone_from(finding_nodes);
+                nodes.extend(finding_nodes.iter().cloned());
                 cited_row_seqs.extend(&entry.cited_row_seqs);
                 false
             }
             _ => true,
         });
         cited_row_seqs.extend(self.current_seq);
-        let phrase = match self.emitted_cause_layer {
-            None => "found the root cause",
-            Some(before) if layer < before => "updated the root cause",
-            Some(_) => "found another problem",
-        };
-        self.pending.push(PendingEntry {
-            at,
-            event: TimelineEvent::RootCause { phrase, finding: finding.to_owned(), nodes },
-            cited_row_seqs,
-        });
+        let event = TimelineEvent::RootCause { phrase, incident: id.clone(), finding: finding.to_owned(), nodes };
+        self.pending.push(PendingEntry { at, event, cited_row_seqs });
     }
 
     fn on_run_start(&mut self, at: UnixMs, record: &RunStartingBody) {
@@ -435,8 +441,8 @@ impl TimelineBuilder {
 
 /// Returns whether the finding is about defib itself, so that "defib detected that" would double the subject.
 fn is_about_defib(finding: &str) -> bool {
-    ["vip-hidden", "etcd-metrics-closed", "host-runs-defib"].contains(&finding)
-        || diagnosis::find_rule(finding).is_some_and(|rule| rule.layer() == StackLayer::Defib)
+    diagnosis::find_rule(finding)
+        .is_some_and(|rule| rule.layer() == StackLayer::Defib || rule.has_tag(RuleTag::AboutDefib))
 }
 
 /// Renders a pending entry.
@@ -449,19 +455,19 @@ fn render_entry(
         finding_title(finding, &Vec::from_iter(nodes))
     };
     let is_milestone = matches!(event, TimelineEvent::RootCause { .. } | TimelineEvent::RepairStarted(_));
+    let is_warning = matches!(&event, TimelineEvent::Finding(finding, _) if is_about_defib(finding));
+    let root_cause = if let TimelineEvent::RootCause { finding, .. } = &event { Some(finding.clone()) } else { None };
     let (actor, text) = match event {
         TimelineEvent::Text(actor, text) => (actor, text),
         TimelineEvent::RepairStarted(text) => ("defib", text),
-        TimelineEvent::ApiLost => ("cluster", "✗ the API is unreachable through the VIP".to_owned()),
+        TimelineEvent::ApiLost => ("cluster", "✗ writes through the VIP fail".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
-        TimelineEvent::Finding(finding, nodes) if is_about_defib(&finding) => {
-            ("defib", format!("{WARNING_PREFIX}{}", title(&finding, &nodes)))
-        }
+        TimelineEvent::Finding(finding, nodes) if is_warning => ("defib", title(&finding, &nodes)),
         TimelineEvent::Finding(finding, nodes) => ("defib", format!("detected that {}", title(&finding, &nodes))),
         TimelineEvent::IntermittentFinding(finding, nodes) => {
             ("defib", format!("detected an intermittent problem: {}", title(&finding, &nodes)))
         }
-        TimelineEvent::RootCause { phrase, finding, nodes } => {
+        TimelineEvent::RootCause { phrase, finding, nodes, .. } => {
             ("defib", format!("{phrase}: {}", title(&finding, &nodes)))
         }
         TimelineEvent::WouldRun { playbook, node, reason } => (
@@ -479,7 +485,7 @@ fn render_entry(
             )
         }
     };
-    TimelineEntry { at, actor, text, cited_row_seqs, is_milestone }
+    TimelineEntry { at, actor, text, cited_row_seqs, is_milestone, is_warning, root_cause }
 }
 
 #[cfg(test)]
@@ -507,11 +513,7 @@ mod tests {
         }
         timeline.on_vip_availability_change(UnixMs(30_000), None);
         let lines = texts(timeline.drain_all());
-        assert_eq!(
-            lines.last().map(String::as_str),
-            Some("cluster ✗ the API is unreachable through the VIP"),
-            "{lines:?}"
-        );
+        assert_eq!(lines.last().map(String::as_str), Some("cluster ✗ writes through the VIP fail"), "{lines:?}");
         assert_eq!(timeline.omitted_event_count, 1);
     }
 

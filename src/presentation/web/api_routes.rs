@@ -134,9 +134,7 @@ fn parse_command(
     }
     let settings = hub.settings();
     let clusters = &settings.clusters;
-    if let Some(cluster) = &request.cluster
-        && !clusters.iter().any(|known| known.name == *cluster)
-    {
+    if let Some(cluster) = request.cluster.as_ref().filter(|name| !clusters.iter().any(|known| known.name == **name)) {
         return Err(format!("unknown cluster \"{cluster}\""));
     }
     let resolve_cluster = |cluster: Option<String>| match (cluster, clusters.as_slice()) {
@@ -162,6 +160,10 @@ fn parse_command(
             cluster: resolve_cluster(request.cluster)?,
             playbook: required("a playbook", request.playbook)?,
             node: required("a node", request.node)?,
+        },
+        "guided-repair" => OperatorCommandPayload::RecordGuidedRepair {
+            repair: request.guided_repair()?,
+            cluster: resolve_cluster(request.cluster)?,
         },
         "approve" => match request.run {
             None if request.includes_follow_ups => approve_only_proposal(hub, request.cluster.as_deref())?,

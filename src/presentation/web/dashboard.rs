@@ -7,6 +7,7 @@
 //! | `/findings#NAME` | what each finding means, and how to fix it: alerts link to it |
 //! | `/clusters/NAME?window=15m` | one cluster |
 //! | `/clusters/NAME/logs/NODE?grep=oom` | the newest lines that a node has sent |
+//! | `/clusters/NAME/incidents` | the list of incidents |
 //! | `/clusters/NAME/incidents/ID?as=markdown` | the report of an incident, as a page or as text |
 //! | `/api/v1/…` | the API's GETs, see `api`; its events and commands are served only over the socket |
 //! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `server_sent_events` |
@@ -24,6 +25,7 @@ mod graphs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::report::incidents::summarize_incidents;
 use defib_formats::sanitize;
 use defib_journal::metric_history::MetricHistory;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow};
@@ -180,6 +182,10 @@ impl DashboardSite {
             ["", "clusters", name, "logs", node] => {
                 self.logs_page(url_decode(name), url_decode(node), query.get_or_empty("grep").to_owned()).await
             }
+            ["", "clusters", name, "incidents"] => {
+                let name = url_decode(name);
+                self.render_on_blocking_pool(move |site| site.incident_list_page(&name)).await
+            }
             ["", "clusters", name, "incidents", id] => {
                 let name = url_decode(name);
                 let id = url_decode(id);
@@ -242,6 +248,28 @@ impl DashboardSite {
         days_by_cluster
     }
 
+    fn incident_list_page(&self, name: &str) -> HttpResponse {
+        let settings = self.hub.settings();
+        let timestamps = self.page_timestamps();
+        let Some(cluster) = settings.clusters.iter().find(|cluster| cluster.name == name) else {
+            return self.not_found();
+        };
+        match JournalReader::open(&self.journal_dir)
+            .and_then(|reader| long_term_history::read_incidents(&reader, cluster))
+        {
+            Ok(entries) => {
+                let incidents = summarize_incidents(&entries, timestamps.evaluated_at_ms);
+                let clusters = self.cluster_summaries();
+                let page = page::render_incident_list_page(cluster, settings.mode, &clusters, timestamps, &incidents);
+                self.html_response(StatusCode::OK, page)
+            }
+            Err(error) => self.html_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                self.message_page("Cannot read the journal", &error.to_string(), "/"),
+            ),
+        }
+    }
+
     fn incident_page(&self, name: &str, id: &str, as_markdown: bool) -> HttpResponse {
         let settings = self.hub.settings();
         let timestamps = self.page_timestamps();
@@ -275,7 +303,7 @@ impl DashboardSite {
                     &self.cluster_summaries(),
                     timestamps,
                     &report,
-                    &incidents,
+                    &summarize_incidents(&incidents, timestamps.evaluated_at_ms),
                     self.incident_graphs(&reader, &report).as_ref(),
                 ),
             ),

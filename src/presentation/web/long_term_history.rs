@@ -94,7 +94,7 @@ impl LastOutageReportCache {
         {
             return Ok(cached.report);
         }
-        let report = match read_incidents(reader, cluster)?.iter().find(|incident| incident.had_outage) {
+        let report = match incidents::main_incident(&read_incidents(reader, cluster)?).filter(|main| main.had_outage) {
             Some(incident) => build_incident_report(reader, cluster, daemon_settings, incident, now_ms)?.map(Arc::new),
             None => None,
         };

@@ -36,6 +36,7 @@ mod urls;
 
 use std::time::Duration;
 
+use crate::api::DisplayText;
 pub(super) use components::substitute_cli_invocation;
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::OperatingMode;
@@ -44,7 +45,7 @@ use defib_engine::time::MonotonicTime;
 use defib_journal::{DailyUptime, RecordRow};
 pub(super) use findings_reference::render_findings_reference;
 pub(super) use forms::FormToken;
-pub(super) use incident::render_incident_page;
+pub(super) use incident::{render_incident_list_page, render_incident_page};
 pub(super) use layout::render_message_page;
 use maud::{Markup, html};
 pub(super) use metric_graphs::{LegendStatistic, MetricGraphs, MetricGraphsResult};
@@ -62,7 +63,7 @@ pub(super) struct ClusterSummary {
     pub(super) level: HealthLevel,
     /// What is wrong, in a sentence.
     pub(super) state_description: String,
-    pub(super) cause: Option<String>,
+    pub(super) cause: Option<DisplayText>,
     /// When the cluster entered this state, in Unix milliseconds.
     pub(super) since_ms: Option<i64>,
     pub(super) environment: ClusterEnvironment,

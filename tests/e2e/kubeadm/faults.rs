@@ -53,13 +53,14 @@ pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
 /// cp2 must have been restarted.
 pub(super) fn suggested_pod_commands_work(cluster: &KubeadmCluster) {
     let rules = defib_engine::diagnosis::ALL_RULES.iter();
-    let steps = rules.flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_steps_override));
-    let quoted = steps.flat_map(|step| step.split('`').skip(1).step_by(2));
+    let vars = defib_advice::TemplateVars { node: Some("cp2"), ..Default::default() };
+    let steps = Vec::from_iter(rules.flat_map(|rule| defib_advice::steps_of_rule(rule, Default::default(), &vars)));
+    let quoted = steps.iter().flat_map(|step| step.split('`').skip(1).step_by(2));
     let lines: BTreeSet<&str> = quoted.filter(|line| needs_mirror_pod(line)).collect();
     assert!(lines.len() >= 2, "{lines:?}");
     for line in lines {
         // The kubelet reports the restart a few seconds later.
-        cluster.retry_on_node(Cp1, &line.replace("{node}", "cp2").replace(" POD", " kube-apiserver-cp2"));
+        cluster.retry_on_node(Cp1, &line.replace(" POD", " kube-apiserver-cp2"));
     }
 }
 

@@ -22,6 +22,7 @@ mod runner;
 mod script;
 mod scripted_repairs;
 mod systemd_units;
+mod view_checker;
 mod workers;
 mod world;
 mod wrong_machine_at_address;
@@ -31,6 +32,7 @@ use std::sync::Mutex;
 pub use explanation_checker::{ExplanationChecker, ExplanationViolation};
 pub use runner::ScenarioRunner;
 pub use scripted_repairs::{RepairFailure, RepairStartMode, has_scripted_repair, play_scripted_repairs};
+pub use view_checker::{check_incident_views, check_steps_against_warnings};
 
 /// Plays the scenario `name`, and returns its text with the actual output filled in.
 pub fn run_scenario_file(name: &str, text: &str) -> Result<String, String> {
@@ -97,6 +99,7 @@ fn run_script(
         }
         output.push(runner.execute_line(&command).map_err(|error| at_line(input, error))?);
     }
+    runner.check_incident_views().map_err(|error| format!("the views of an incident disagree: {error}"))?;
     Ok((runner, output))
 }
 

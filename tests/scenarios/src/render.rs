@@ -169,7 +169,7 @@ fn record_lines(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFind
         JournalRecord::RunEnded { run_id, outcome, text, .. } => {
             single_line("run", format!("{run_id} {outcome}: {text}"))
         }
-        JournalRecord::StepEnded { step_id, action_description: action, outcome, .. } => {
+        JournalRecord::StepEnded { step_id, action, outcome, .. } => {
             single_line("outcome", format!("{step_id} {action} {}: {}", outcome.name(), outcome.detail()))
         }
     }
@@ -180,6 +180,7 @@ fn operator_command_text(command: &RecordedCommand) -> String {
         RecordedCommand::Pause { reason, expires_at, .. } => format!("pause until {}: {reason}", expires_at.0),
         RecordedCommand::Resume => "resume".to_owned(),
         RecordedCommand::AcceptEtcdData => "ack etcd-data".to_owned(),
+        RecordedCommand::GuidedRepair(repair) => format!("guided-repair {}", repair.kind.name()),
         RecordedCommand::Ack { playbook, node } => format!("ack {playbook} {node}"),
         RecordedCommand::Recover { run_id, playbook, node, .. } => format!("recover {run_id} {playbook} {node}"),
     }

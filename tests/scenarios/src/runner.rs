@@ -176,6 +176,9 @@ impl ScenarioRunner {
     /// Executes one input line and returns its output.
     pub(crate) fn execute_line(&mut self, text: &str) -> Result<Vec<String>, String> {
         self.execute(text)?;
+        if text.starts_with("run ") {
+            self.check_steps()?;
+        }
         Ok(std::mem::take(&mut self.output_lines))
     }
 

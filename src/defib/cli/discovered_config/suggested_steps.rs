@@ -2,6 +2,8 @@
 //!
 //! It reads only the commands in backticks, which are a public interface, and does not depend on a step's wording.
 
+use defib_presentation::api::DisplayText;
+
 /// The commands that need neither a configuration file nor a daemon.
 const STANDALONE_COMMANDS: [&str; 4] = ["check", "audit", "top", "init"];
 /// Replaces a step that renews or replaces defib's own credential.
@@ -10,11 +12,13 @@ const CREDENTIAL_STEP: &str =
 
 /// Rewrites the steps, and removes those that cannot work. `kubectl_flags` selects the cluster in `kubectl`, and
 /// `init_command` replaces `init`.
-pub(super) fn adapt_steps_to_kubeconfig(steps: &mut Vec<String>, kubectl_flags: &str, init_command: &str) {
+pub(super) fn adapt_steps_to_kubeconfig(steps: &mut Vec<DisplayText>, kubectl_flags: &str, init_command: &str) {
     for step in steps.iter_mut() {
-        *step = adapt_step(step, kubectl_flags).replace("`defib init`", &format!("`defib {init_command}`"));
+        *step = adapt_step(&step.to_string(), kubectl_flags)
+            .replace("`defib init`", &format!("`defib {init_command}`"))
+            .into();
     }
-    steps.retain(|step| !step.is_empty());
+    steps.retain(|step| *step != DisplayText::default());
     steps.dedup();
 }
 
@@ -82,7 +86,7 @@ mod tests {
                 "Issue new certificates: `defib credentials issue --out pki`.",
                 "Renew them: `defib credentials renew`.",
             ]
-            .map(str::to_owned),
+            .map(DisplayText::from),
         );
         adapt_steps_to_kubeconfig(&mut steps, " --context prod", "init --no-talos");
         let expected = [
@@ -91,6 +95,6 @@ mod tests {
             "Run `kubectl --context prod get nodes`, or on the node `kubectl --kubeconfig admin.conf get nodes`.",
             "defib uses the credential in your kubeconfig. To create a dedicated one, run `defib init --no-talos`.",
         ];
-        assert_eq!(steps, expected);
+        assert_eq!(steps, expected.map(DisplayText::from));
     }
 }

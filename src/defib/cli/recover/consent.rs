@@ -305,6 +305,8 @@ mod tests {
                 root_cause: open.key.clone(),
                 recurrence_text: None,
                 findings: Vec::new(),
+                root_nodes: Vec::new(),
+                explanation: Default::default(),
             });
             state.open_findings.push(open);
         }
@@ -388,6 +390,28 @@ mod tests {
         let warning = "    ! undisturbed: overridden";
         assert_eq!(plan_display::render_plan(&plan)[2..4], [warning, "    ✓ fresh: recent"]);
         assert_eq!(render_follow_up_plans(&[plan])[1], warning);
+    }
+
+    #[test]
+    fn failed_reboot_and_fault_on_another_node_end_consent() {
+        for (file, finding, scope) in [
+            ("failed-reboot", "etcd-member-down", "cp3"),
+            ("fault-on-another-node-during-reboot", "kubelet-down", "cp2"),
+        ] {
+            let path = format!("{}/tests/scenarios/incident/{file}.txt", env!("CARGO_MANIFEST_DIR"));
+            let text = std::fs::read_to_string(path).unwrap();
+            let state_after =
+                |text| defib_scenarios::run_scenario_with_extra_cluster_options(text, "").unwrap().cluster_state();
+            let before_reboot = state_after(text.split("> cp3 machine: restarts").next().unwrap());
+            let consent = OperatorConsent::new(Vec::new(), &before_reboot);
+            let cause = FindingKeyJson { finding: finding.to_owned(), scope: scope.to_owned() };
+            let state = state_after(&text);
+            assert_eq!(
+                state.incidents.last().map(|incident| (&*incident.incident, &incident.root_cause)),
+                Some(("I-2", &cause))
+            );
+            assert!(matches!(consent.revocation_reason(&state), Some(ConsentRevocation::NewCause(_))), "{file}");
+        }
     }
 
     #[test]

@@ -7,9 +7,14 @@ mod etcd_plan_text;
 
 use std::time::Duration;
 
+use crate::cli::build_tokio_runtime;
+use crate::cli::daemon_client::DaemonClient;
 use defib_config::{ClusterConfig, Config};
+use defib_engine::interface::command::GuidedRepairKind;
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::platform::Platform;
+use defib_presentation::api::OperatorCommandRequest;
+use tokio::time::timeout;
 
 use super::args::{RecoverArgs, is_interactive};
 use crate::cli::confirmation::confirm_by_typing;
@@ -19,6 +24,9 @@ use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 /// Longer than the kubelet's longest restart backoff.
 const DEFAULT_STEP_TIMEOUT: Duration = Duration::from_secs(360);
 
+/// A daemon that hangs delays a repair by this long.
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(5);
+
 pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig, config: &Config) -> CliExit {
     if let Err(message) = validate(args, cluster) {
         return report_usage_error(&message);
@@ -26,8 +34,8 @@ pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig, config: &Config) 
     let timeout = args.wait.unwrap_or(DEFAULT_STEP_TIMEOUT);
     let access = AdminSshAccess { cluster, login: args.login.admin_login(cluster), timeout };
     let result = match cluster.nodes.iter().find(|node| args.revert_config.as_ref() == Some(&node.name)) {
-        Some(node) => config_revert::run(args, &access, node),
-        None if args.reissue_certificates => certificates::run(args, &access),
+        Some(node) => config_revert::run(args, &access, node, config),
+        None if args.reissue_certificates => certificates::run(args, &access, config),
         None => etcd::run(args, &access, config),
     };
     result.unwrap_or_else(|error| report_error(&error))
@@ -59,6 +67,33 @@ fn validate(args: &RecoverArgs, cluster: &ClusterConfig) -> Result<(), String> {
 
 fn confirm(description: &str, name: &str) -> Result<(), RecoveryError> {
     if confirm_by_typing(description, name) { Ok(()) } else { Err(RecoveryError::NotConfirmed) }
+}
+
+/// Sends a command to the daemon, if one is running. A guided repair needs neither the daemon nor its journal.
+fn tell_daemon(config: &Config, command: &str, request: &OperatorCommandRequest) {
+    if let Ok(runtime) = build_tokio_runtime() {
+        let client = DaemonClient::new(&config.journal_dir);
+        let _ = runtime.block_on(async { timeout(DAEMON_TIMEOUT, client.send_command(command, request)).await });
+    }
+}
+
+/// Runs a confirmed repair, and has the daemon record its start and its end for the incident's report.
+fn run_recorded(
+    (kind, node): (GuidedRepairKind, Option<&String>),
+    cluster: &ClusterConfig,
+    config: &Config,
+    repair: impl FnOnce() -> Result<(), RecoveryError>,
+) -> Result<(), RecoveryError> {
+    let start = OperatorCommandRequest {
+        cluster: Some(cluster.name.clone()),
+        node: node.cloned(),
+        repair: Some(kind.name().to_owned()),
+        ..OperatorCommandRequest::default()
+    };
+    tell_daemon(config, "guided-repair", &start);
+    let result = repair();
+    tell_daemon(config, "guided-repair", &OperatorCommandRequest { has_succeeded: Some(result.is_ok()), ..start });
+    result
 }
 
 fn report_error(error: &RecoveryError) -> CliExit {

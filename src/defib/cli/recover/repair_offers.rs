@@ -1,6 +1,7 @@
 //! Offers the repairs that `defib recover` runs only if the operator names them. Each repair makes its own checks on
 //! the nodes, so an offer only says that it may apply.
 
+use defib_engine::diagnosis;
 use defib_engine::platform::Platform;
 use defib_presentation::api::ClusterStateJson;
 
@@ -16,13 +17,13 @@ pub struct RepairOffer {
 pub fn applicable_guided_repairs(state: &ClusterStateJson) -> Vec<RepairOffer> {
     let findings = state.open_findings.iter().filter(|finding| !finding.is_flapping_and_currently_clear);
     let headline = &state.headline;
-    let mut evidence = headline.log_quotes.iter().chain(&headline.cause_description);
+
     Symptoms {
         distribution: &state.topology.distribution,
         is_stacked: !state.topology.etcd_service && state.topology.roles.values().all(|roles| roles.len() == 2),
         findings: findings.map(|finding| (finding.key.finding.as_str(), finding.key.scope.as_str())).collect(),
         reconfigured_node: state.root_cause.as_ref().and(headline.reconfigured_nodes.first()).map(String::as_str),
-        has_certificate_error: state.root_cause.is_some() && evidence.any(|text| text.contains("certificate")),
+        has_certificate_error: headline.has_certificate_error,
         is_majority_missing: state.etcd_restore_plan.is_some(),
     }
     .offers()
@@ -60,9 +61,10 @@ impl Symptoms<'_> {
     }
 
     fn reissue(&self) -> Option<(&'static str, String)> {
-        let members_cannot_connect = self.scope_of("etcd-quorum-lost").is_some() && !self.is_majority_missing;
-        let is_kubelet_affected =
-            self.scope_of("kubelet-certificate-expiring").is_some() && self.scope_of("kubelet-down").is_some();
+        let members_cannot_connect =
+            self.scope_of(diagnosis::ETCD_QUORUM_LOST_FINDING).is_some() && !self.is_majority_missing;
+        let is_kubelet_affected = self.scope_of(diagnosis::KUBELET_CERTIFICATE_EXPIRING_FINDING).is_some()
+            && self.scope_of(diagnosis::KUBELET_DOWN_FINDING).is_some();
         let condition = "a certificate has incorrect SANs, or a kubelet certificate has expired";
         (self.is_on(&[Platform::Kubeadm])
             && (self.has_certificate_error || members_cannot_connect || is_kubelet_affected))
@@ -73,20 +75,21 @@ impl Symptoms<'_> {
         if !self.is_stacked || !self.is_on(&[Platform::Kubeadm, Platform::Talos]) {
             return None;
         }
-        if self.scope_of("etcd-data-lost").is_some() {
+        if self.scope_of(diagnosis::ETCD_DATA_LOST_FINDING).is_some() {
             return Some(("the data was not lost on purpose", "--restore-etcd".to_owned()));
         }
-        if self.scope_of("etcd-quorum-lost").is_some() {
-            let is_needed = self.is_majority_missing || self.scope_of("etcd-voter-never-started").is_some();
+        if self.scope_of(diagnosis::ETCD_QUORUM_LOST_FINDING).is_some() {
+            let is_needed =
+                self.is_majority_missing || self.scope_of(diagnosis::ETCD_VOTER_NEVER_STARTED_FINDING).is_some();
             let condition = "the missing members cannot return and you accept losing any newer data";
             return is_needed.then(|| (condition, "--restore-etcd".to_owned()));
         }
-        let (condition, node, talos_playbook) = if self.scope_of("etcd-corrupt").is_some() {
+        let (condition, node, talos_playbook) = if self.scope_of(diagnosis::ETCD_CORRUPT_FINDING).is_some() {
             ("NODE has the corrupt etcd member", "NODE", Some("replace-corrupt-member"))
-        } else if let Some(node) = self.scope_of("etcd-member-removed") {
+        } else if let Some(node) = self.scope_of(diagnosis::ETCD_MEMBER_REMOVED_FINDING) {
             ("the removed etcd member should rejoin", node, Some("replace-removed-member"))
         } else {
-            ("the etcd member's data is damaged or lost", self.scope_of("etcd-member-down")?, None)
+            ("the etcd member's data is damaged or lost", self.scope_of(diagnosis::ETCD_MEMBER_DOWN_FINDING)?, None)
         };
         if self.is_on(&[Platform::Kubeadm]) {
             return Some((condition, format!("--replace-etcd-member {node}")));

@@ -6,7 +6,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use defib_engine::action::ActionWording;
 use defib_engine::interface::record::RunOutcome;
+use defib_journal::record_body::StepOutcomeBody;
 use defib_journal::{JournalReader, RecordBody, StepIntentOutcome};
 use defib_presentation::api::{EventRecordJson, RecoverPlanJson};
 use defib_presentation::report::journal_record_line;
@@ -147,8 +149,9 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
         let text = format!("defib restarted before {run} started any action; no changes were made");
         return RecoverOutcome::blocked(text);
     };
-    let (verb, past_tense, object) =
-        defib_engine::action::action_verb_forms_and_object(&format!("{} on {}", intent.action, intent.node));
+    let step =
+        StepOutcomeBody { action: format!("{} on {}", intent.action, intent.node), ..StepOutcomeBody::default() };
+    let ActionWording { verb, past_tense, object } = step.wording();
     RecoverOutcome::unknown(match intent.outcome {
         Some(StepIntentOutcome::Done) => {
             format!(

@@ -4,16 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::action::action_verb_forms_and_object;
+use defib_engine::action::ActionWording;
+use defib_engine::diagnosis;
 use defib_engine::finding::Severity;
+use defib_engine::interface::record::Explanation;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::time::UnixMs;
+use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::record_body::{ConditionChange, IncidentRecordBody, StepOutcomeBody};
 use defib_journal::{NewRecord, RecordBody};
 use defib_presentation::api::{ClusterHeadline, HealthLevel};
 use defib_presentation::plural::pluralize;
 use defib_presentation::report::{
-    TERMINAL_COLUMNS, cause_text, finding_title, is_underlying_cause, substitute_cli_invocation, wrap_words,
+    TERMINAL_COLUMNS, cause_text, describe_overall_cause, finding_title, incidents, substitute_cli_invocation,
+    wrap_words,
 };
 use defib_simulator::scenario::Scenario;
 use serde::Serialize;
@@ -39,6 +42,9 @@ pub(super) struct RehearsalVerdict {
     /// The root causes of all incidents, in order, without duplicates.
     #[serde(rename = "roots")]
     root_causes: Vec<RehearsalRootCause>,
+    /// The explanation of the incident that `defib report` describes.
+    #[serde(skip)]
+    explanation: Option<Explanation>,
     /// The playbooks that ran, with their nodes, by run.
     #[serde(skip)]
     playbook_by_run: BTreeMap<String, String>,
@@ -60,9 +66,6 @@ pub(super) struct RehearsalVerdict {
     /// defib announced or proposed a run.
     #[serde(skip)]
     was_run_announced: bool,
-    /// The findings that the scenario should raise.
-    #[serde(skip)]
-    expected_findings: &'static [&'static str],
     /// The expected findings that defib did not raise.
     #[serde(rename = "not_named")]
     missed_findings: Vec<&'static str>,
@@ -129,6 +132,8 @@ struct RehearsalAction {
     /// The playbook with its node.
     playbook: String,
     action: String,
+    #[serde(skip)]
+    wording: ActionWording,
     outcome: String,
     #[serde(skip)]
     started_ms: u64,
@@ -169,6 +174,7 @@ impl RehearsalVerdict {
             time_to_first_finding_ms: None,
             time_to_failure_detection_ms: None,
             root_causes: Vec::new(),
+            explanation: incidents::main_explanation(result.records.iter().map(|record| &record.body)),
             playbook_by_run: BTreeMap::new(),
             step_start_ms_by_run: BTreeMap::new(),
             nodes_by_finding: BTreeMap::new(),
@@ -176,7 +182,7 @@ impl RehearsalVerdict {
             first_monitoring_gap: result.first_monitoring_gap.clone(),
             simulation_only_playbooks: BTreeSet::new(),
             was_run_announced: false,
-            expected_findings: scenario.expected_findings,
+
             missed_findings: scenario.expected_findings.to_vec(),
             actions: Vec::new(),
             blocker_counts: BTreeMap::new(),
@@ -207,7 +213,7 @@ impl RehearsalVerdict {
         }
         // If defib's actions end the outage within the VIP's lease, the VIP is never lost.
         if !verdict.actions.is_empty() && downtime < defib_simulator::vip::KUBE_VIP_LEASE_DURATION {
-            verdict.missed_findings.retain(|expected| *expected != "vip-lost");
+            verdict.missed_findings.retain(|expected| *expected != diagnosis::VIP_LOST_FINDING);
         }
         verdict.has_passed = result.end_reason == RehearsalEndReason::Recovered && verdict.missed_findings.is_empty();
         verdict
@@ -263,6 +269,7 @@ impl RehearsalVerdict {
                 self.actions.push(RehearsalAction {
                     playbook,
                     action: action.clone(),
+                    wording: step_outcome.wording(),
                     outcome: outcome.clone(),
                     started_ms: started_ms.unwrap_or(since_first_fault_ms),
                     since_first_fault_ms,
@@ -287,10 +294,10 @@ impl RehearsalVerdict {
     /// Renders the closing summary. `command_prefix` is the prefix for suggested commands.
     pub(super) fn render(&self, command_prefix: &str) -> Vec<String> {
         let mut rows: Vec<(&str, String)> = vec![("root cause", self.describe_cause())];
-        let describe_action = |RehearsalAction { playbook, action, outcome, started_ms, .. }: &RehearsalAction| {
+        let describe_action = |RehearsalAction { playbook, wording, outcome, started_ms, .. }: &RehearsalAction| {
             let is_unproven = self.simulation_only_playbooks.contains(playbook);
             let unproven = if is_unproven { "; this playbook has been tested only in simulation" } else { "" };
-            let (verb, past_tense, object) = action_verb_forms_and_object(action);
+            let ActionWording { verb, past_tense, object } = wording;
             let at = format_seconds(*started_ms);
             match outcome.as_str() {
                 "done" => format!("{past_tense} {object} at {at}{unproven}"),
@@ -301,9 +308,9 @@ impl RehearsalVerdict {
         rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
         if let Some(after_ms) = self.time_to_vip_bypass_ms {
             let after = format_seconds(after_ms);
-            rows.push(("defib", format!("bypassed the VIP at {after} and connected directly to an API server")));
+            rows.push(("defib", format!("sent its own requests directly to an API server from {after}")));
         }
-        if self.actions.is_empty() && self.time_to_vip_bypass_ms.is_none() {
+        if self.actions.is_empty() {
             let reason = match self.mode.as_str() {
                 "observe" => "took no action because automatic repairs are disabled",
                 "ask" if self.was_run_announced => "took no action because the repair was not approved",
@@ -311,6 +318,7 @@ impl RehearsalVerdict {
             };
             rows.push(("defib", reason.to_owned()));
         }
+        rows.extend(self.outage_row());
         rows.extend(self.availability_rows());
         if let Some(headline) = &self.final_state {
             rows.push((
@@ -327,7 +335,7 @@ impl RehearsalVerdict {
                 || headline.health_level.urgency_rank() > HealthLevel::Risk.urgency_rank())
             && let Some(step) = headline.next_steps.first()
         {
-            rows.push(("next", substitute_cli_invocation(step, command_prefix)));
+            rows.push(("next", substitute_cli_invocation(&step.to_string(), command_prefix)));
         }
         if let Some(step) = &self.prevention_advice {
             rows.push(("prevention", substitute_cli_invocation(step, command_prefix)));
@@ -341,31 +349,12 @@ impl RehearsalVerdict {
         lines
     }
 
-    /// Prefers a root cause that the scenario expects, unless that is only the outage itself. Otherwise returns the
-    /// underlying cause of the first root cause, or else the first one in the lowest layer, as the timeline does.
-    fn main_root_cause(&self) -> Option<&RehearsalRootCause> {
-        let is_expected = |root: &&RehearsalRootCause| {
-            let is_outage =
-                defib_engine::diagnosis::find_rule(&root.finding).is_some_and(|rule| rule.severity == Severity::Outage);
-            self.expected_findings.contains(&root.finding.as_str()) && !is_outage
-        };
-        let first = self.root_causes.first();
-        let underlies_first =
-            |root: &&RehearsalRootCause| first.is_some_and(|first| is_underlying_cause(&root.finding, &first.finding));
-        let layer =
-            |root: &&RehearsalRootCause| defib_engine::diagnosis::find_rule(&root.finding).map(|rule| rule.layer());
-        let roots = || self.root_causes.iter();
-        roots().find(is_expected).or_else(|| roots().find(underlies_first)).or_else(|| roots().min_by_key(layer))
-    }
-
     fn describe_cause(&self) -> String {
+        if let Some(explanation) = &self.explanation {
+            return describe_overall_cause(explanation, false);
+        }
         // A finding without service impact opens no incident and has no root.
-        let fallback = self
-            .raised_findings
-            .iter()
-            .find(|name| self.expected_findings.contains(&name.as_str()))
-            .or(self.raised_findings.first());
-        let Some(finding) = self.main_root_cause().map(|root| &root.finding).or(fallback) else {
+        let Some(finding) = self.raised_findings.first() else {
             return match &self.first_monitoring_gap {
                 Some(gap) => format!("none found; {gap}"),
                 None => "defib detected no problem".to_owned(),
@@ -378,13 +367,28 @@ impl RehearsalVerdict {
         cause_text(finding, finding_title(finding, &nodes))
     }
 
+    /// Returns the outages that defib recorded, which also cover failures that the simulated VIP does not show.
+    fn outage_row(&self) -> Option<(&'static str, String)> {
+        let explanation = self.explanation.as_ref().filter(|explanation| explanation.ongoing_outage().is_none())?;
+        let total = HumanDuration(explanation.downtime(explanation.outages.last()?.started_at));
+        let count = explanation.outage_count();
+        Some((
+            "outage",
+            if count == 1 {
+                format!("{total}, as defib recorded it")
+            } else {
+                format!("{total} in {count} outages, as defib recorded them")
+            },
+        ))
+    }
+
     /// Returns the rows for the API's recovery time and total downtime.
     fn availability_rows(&self) -> Vec<(&'static str, String)> {
         if !self.completed {
             return vec![("API", "unknown because the rehearsal was interrupted".to_owned())];
         }
         if !self.api_failed {
-            return vec![("API", "available for reads and writes throughout".to_owned())];
+            return vec![("API", "reachable through the VIP throughout".to_owned())];
         }
         let mut rows = Vec::new();
         // The recovery time is meaningless if the API already worked at the reference event.
@@ -399,7 +403,7 @@ impl RehearsalVerdict {
                 Some(0) => format!("recovered immediately after {since}"),
                 // "Recovered" would read as one outage of this length.
                 Some(ms) if self.outage_count > 1 && self.downtime_ms < ms => {
-                    format!("last outage ended {} after {since}", format_seconds(ms))
+                    format!("the last failed request was {} after {since}", format_seconds(ms))
                 }
                 Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
@@ -436,7 +440,12 @@ impl RehearsalVerdict {
     fn summary(&self) -> String {
         match (self.completed, self.has_passed, self.missed_findings.as_slice()) {
             (false, ..) => "The rehearsal was interrupted, so there is no result".to_owned(),
-            (_, true, _) if !self.api_failed => "The API stayed up".to_owned(),
+            (_, true, _)
+                if !self.api_failed
+                    && self.explanation.as_ref().is_none_or(|explanation| explanation.outage_count() == 0) =>
+            {
+                "The API stayed up".to_owned()
+            }
             (_, true, _) => {
                 let activity = match self.actions.len() {
                     0 => "; defib made no repairs".to_owned(),
@@ -547,10 +556,11 @@ mod tests {
     fn recovery_time_starts_at_reference_event() {
         let scenario = scenario::find_scenario("back-off").unwrap();
         let raised = |finding: &str| json!({"finding": finding, "scope": "cluster", "change": "raised"});
+        let explanation = json!({"cause": {"finding": "vip-lost", "scope": "cluster"}});
         let records = vec![
             record(1, "finding", raised("etcd-quorum-lost")),
             record(2, "finding", raised("vip-lost")),
-            record(3, "incident", json!({"root": "vip-lost", "root_scope": "cluster", "state": "open"})),
+            record(3, "incident", json!({"root": "vip-lost", "root_scope": "cluster", "explanation": explanation})),
             record(350, "outcome", json!({"action": "restart-service kubelet on cp1", "outcome": "done"})),
         ];
         let baseline = (vec![(SECOND, false), (SECOND * 445, true)], SECOND * 500);
@@ -587,19 +597,20 @@ mod tests {
         let result = rehearsal_result(RehearsalEndReason::Recovered, &changes, Vec::new());
         let baseline = (result.api_availability_changes.clone(), result.duration);
         let rows = RehearsalVerdict::new(&scenario, OperatingMode::Act, &result, &baseline).availability_rows();
-        assert_eq!(rows[0].1, "last outage ended 122.0 s after the first fault (same as without defib)");
+        assert_eq!(rows[0].1, "the last failed request was 122.0 s after the first fault (same as without defib)");
     }
 
     #[test]
-    fn root_cause_is_the_one_in_the_lowest_layer() {
+    fn summary_names_the_recorded_cause_and_not_the_expected_one() {
         let scenario = scenario::find_scenario("overcommit").unwrap();
-        let root = |after_s, finding: &str| {
-            record(after_s, "incident", json!({"root": finding, "root_scope": "cp1", "state": "open"}))
+        let cause = |after_s, finding: &str| {
+            let explanation = json!({"cause": {"finding": finding, "scope": "cp1"}});
+            record(after_s, "incident", json!({"incident": "I-1", "state": "open", "explanation": explanation}))
         };
-        let records = vec![root(10, "etcd-slow-disk"), root(17, "host-starved"), root(30, "apiserver-down")];
+        let records = vec![cause(10, "host-starved"), cause(30, "kubelet-down")];
         let result = rehearsal_result(RehearsalEndReason::Recovered, &[], records);
         let verdict = RehearsalVerdict::new(&scenario, OperatingMode::Act, &result, &(Vec::new(), SECOND));
-        assert_eq!(verdict.main_root_cause().unwrap().finding, "host-starved");
+        assert_eq!(verdict.describe_cause(), finding_title("kubelet-down", &["cp1"]));
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl ClusterRenderer<'_> {
             ..
         } = &self.cluster_state.headline;
         let mut lines = Vec::new();
-        lines.extend(impact.iter().flat_map(|text| self.labeled_text("impact", text)));
+        lines.extend(impact.iter().flat_map(|text| self.labeled_text("impact", &text.to_string())));
         for (index, text) in cause.iter().enumerate() {
             lines.extend(self.labeled_text(if index == 0 { "why" } else { "" }, text));
         }
@@ -159,7 +159,7 @@ impl ClusterRenderer<'_> {
                 vec![label],
                 LABEL_WIDTH,
                 wrap_paragraph(
-                    &substitute_cli_invocation(step, self.command_prefix),
+                    &substitute_cli_invocation(&step.to_string(), self.command_prefix),
                     PLAIN_STYLE,
                     self.width - LABEL_WIDTH,
                 ),

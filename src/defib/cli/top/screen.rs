@@ -388,8 +388,8 @@ fn clusters_view(daemon_data: &TopDaemonData, selected: usize, now: Instant, wid
             styled_line(daemon_data.time_in_current_state(state, now).map(format_seconds).unwrap_or_default(), BOLD);
         // For a risk, the cause alone would not say what is at risk, so show the state description.
         let cause = match &state.headline.cause_description {
-            Some(cause) if state.headline.health_level != HealthLevel::Risk => cause,
-            _ => &state.headline.state_description,
+            Some(cause) if state.headline.health_level != HealthLevel::Risk => cause.to_string(),
+            _ => state.headline.state_description.clone(),
         };
         let cause =
             styled_line(cause, if state.headline.health_level == HealthLevel::Healthy { DIM } else { PLAIN_STYLE });

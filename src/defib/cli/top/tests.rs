@@ -49,14 +49,11 @@ fn outage(name: &str) -> ClusterStateJson {
     (headline.health_level, headline.since_ms, headline.state_description) =
         (HealthLevel::Outage, Some(36_000), "Nothing can be written.".to_owned());
     (headline.impact, headline.cause_description, headline.cause_confidence) =
-        (some("Running pods go on."), some("the disk is slow"), some("likely"));
+        (Some("Running pods go on.".into()), Some("the disk is slow".into()), some("likely"));
     (headline.recent_changes, headline.owner_contact, headline.runbook) =
         (some("cp1 rebooted"), some("Ann"), some("https://wiki.example/prod"));
-    headline.next_steps = vec![
-        "Stop the scrub: `zpool scrub -p tank`.".to_owned(),
-        "Then `defib recover`.".to_owned(),
-        "Wait.".to_owned(),
-    ];
+    headline.next_steps =
+        vec!["Stop the scrub: `zpool scrub -p tank`.".into(), "Then `defib recover`.".into(), "Wait.".into()];
     headline.current_activity_text = "about to run restart-kubelet on cp1.".to_owned();
     let hung = json!({"finding": "etcd-member-hung", "scope": "cp1", "layer": "etcd", "class": "degraded",
         "since_ms": 36_000, "text": "no answer for a minute", "explained_by": []});
@@ -177,8 +174,8 @@ fn stale_data_freezes_duration_and_removes_color() {
 #[test]
 fn long_steps_scroll_while_the_next_action_and_the_nodes_stay() {
     let mut state = outage("prod");
-    state.headline.next_steps = (1..=20).map(|number| format!("step number {number}.")).collect();
-    state.headline.next_steps[0] = format!("`talosctl {}end`", "--flag ".repeat(12));
+    state.headline.next_steps = (1..=20).map(|number| format!("step number {number}.").into()).collect();
+    state.headline.next_steps[0] = format!("`talosctl {}end`", "--flag ".repeat(12)).into();
     let mut harness = TopHarness::new(vec![state]);
     assert_in_order(
         &harness.render_text(80, 24),
@@ -217,7 +214,7 @@ fn worst_cluster_is_first_and_selection_persists() {
 fn every_view_fits_every_size_and_escapes_control_characters() {
     let mut state = outage(&"\x1b[2J名".repeat(9));
     state.nodes = (1..=9).map(|number| format!("{number}\u{202e}{}", "節".repeat(30))).collect();
-    state.headline.cause_description = Some("a\x07b".to_owned());
+    state.headline.cause_description = Some("a\x07b".into());
     let mut harness = TopHarness::new(vec![state, outage("prod")]);
     assert!(harness.render_text(200, 60).contains("a\\u0007b"));
     for keys in ["1", "2", "3", "4", "?", "l1"] {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, join_with_and};
@@ -19,20 +19,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "one node became unreachable and all other API servers failed within 2 minutes, although etcd on \
                   their nodes is healthy",
     title: "the remaining API servers failed after the loss of a node",
-    troubleshooting_steps: &[
-        "Bring the unreachable node back online.",
-        "If the node cannot be recovered, find the container ID of a failing API server: `talosctl -n {any} containers \
-         -k`. Then check its logs: `talosctl -n {any} logs -k ID`.",
-    ],
-    kubeadm_steps_override: &[
-        "Bring the unreachable node back online.",
-        "If the node cannot be recovered, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes \
-         and list a healthy etcd member first in `--etcd-servers`.",
-    ],
+    past_title: "the remaining API servers failed after the loss of a node",
     component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("failed together")],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],

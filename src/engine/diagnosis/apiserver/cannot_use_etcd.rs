@@ -3,7 +3,6 @@
 //! If most API servers are affected, that is `no-apiserver-ready`.
 
 use super::apiserver_failed_etcd_check;
-use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
@@ -17,21 +16,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server has been failing its etcd readiness check for 30 s (or was until it exited), while \
                   etcd on the same node responds to defib",
     title: "the API server on {node} cannot use etcd",
-    troubleshooting_steps: &[
-        "On {node}, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules \
-         for the etcd client port.",
-        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
-         `talosctl -n {address} logs -k ID`.",
-    ],
-    kubeadm_steps_override: &[
-        "On {node}, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its \
-         `--etcd-servers` flag and the firewall rules for the etcd client port.",
-        READ_APISERVER_LOG_STEP,
-    ],
+    past_title: "the API server on {node} could not use etcd",
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} cannot use etcd")],
+    tags: &[
+        RuleTag::Label("etcd requests fail"),
+        RuleTag::PluralTitle(
+            "the API servers on {node} cannot use etcd",
+            "the API servers on {node} could not use etcd",
+        ),
+    ],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],

@@ -1,6 +1,5 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_CERTS_ON_ALL_NODES_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, tls_endpoints};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
@@ -13,18 +12,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Kubernetes CA has expired, or the certificates of all reachable API servers have expired. \
                   Clients reject the TLS handshake",
     title: "the API server certificates have expired",
-    troubleshooting_steps: &[
-        "If only the API server certificates have expired, reboot one node at a time so that Talos issues new \
-         certificates: `talosctl -n {address} reboot`.",
-        "If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the \
-         `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an \
-         expired CA.",
-    ],
-    kubeadm_steps_override: &[
-        "On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.",
-        RENEW_CERTS_ON_ALL_NODES_STEP,
-        RESTART_STATIC_PODS_STEP,
-    ],
+    past_title: "the API server certificates had expired",
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,

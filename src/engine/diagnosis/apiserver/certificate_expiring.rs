@@ -6,7 +6,6 @@
 //! `talos-certificate-expiring`.
 
 use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
@@ -22,15 +21,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's API server or etcd certificate has expired, or expires within 7 days (or a quarter of \
                   its lifetime, if that is shorter)",
     title: "a certificate on {node} has expired or expires soon",
-    troubleshooting_steps: &[
-        "If the CA has expired, replace it first. Reboot {node} so that Talos issues a new certificate: `talosctl -n \
-         {address} reboot`. Reboot only one node at a time.",
-    ],
-    kubeadm_steps_override: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
+    past_title: "a certificate on {node} had expired or was about to expire",
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::AppliesToAllNodeRoles, RuleTag::PluralTitle("certificates on {node} have expired or expire soon")],
+    tags: &[
+        RuleTag::Label("certificate renewal due"),
+        RuleTag::AppliesToAllNodeRoles,
+        RuleTag::PluralTitle(
+            "certificates on {node} have expired or expire soon",
+            "certificates on {node} had expired or were about to expire",
+        ),
+    ],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000),

@@ -3,7 +3,6 @@
 //! The clock may be correct again by now (k0sproject/k0s 3732). The symptom is the same if defib's own clock is behind,
 //! so the rule also requires a successful TLS connection to some other server in the cluster.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, TlsFault};
@@ -16,20 +15,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server certificate's validity period starts in the future because the node's clock was \
                   ahead when it was issued. Clients reject the TLS handshake",
     title: "the API server certificate on {node} is not yet valid",
-    troubleshooting_steps: &[
-        "Check the clock on {node}: `talosctl -n {address} time`.",
-        "If the clock is correct, reboot {node} so that Talos issues a new certificate: `talosctl -n {address} \
-         reboot`.",
-    ],
-    kubeadm_steps_override: &[
-        "Correct the system clock and the hardware clock on {node}.",
-        RENEW_NODE_CERTS_STEP,
-        RESTART_STATIC_PODS_STEP,
-    ],
+    past_title: "the API server certificate on {node} was not yet valid",
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API server certificates on {node} are not yet valid")],
+    tags: &[RuleTag::PluralTitle(
+        "the API server certificates on {node} are not yet valid",
+        "the API server certificates on {node} were not yet valid",
+    )],
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],

@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use super::mirror_pods::{MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
-use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF_STEP;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
@@ -21,17 +20,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "kube-controller-manager on this node started at least 3 times in 10 minutes and has not stayed up \
                   for 2 minutes since. There is no impact while it runs on another node",
     title: "kube-controller-manager on {node} is crash-looping",
-    troubleshooting_steps: &["Check the kube-controller-manager logs on {node}: `talosctl -n {address} logs -k \
-         kube-system/kube-controller-manager-{node}:kube-controller-manager`."],
-    kubeadm_steps_override: &[
-        "Check the kube-controller-manager logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name \
-         '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system)`.",
-        END_CRASH_LOOP_BACK_OFF_STEP,
-    ],
+    past_title: "kube-controller-manager on {node} was crash-looping",
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::Label("controller-manager crash-looping")],
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_pod};
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, ProbeKind};
@@ -25,22 +24,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   minute. Deployments do not roll out, failed pods are not replaced and Services are not updated. \
                   Running pods are not affected",
     title: "kube-controller-manager is down on all nodes",
-    troubleshooting_steps: &[
-        "Find the kube-controller-manager container ID: `talosctl -n {any} containers -k`. Then check its logs: \
-         `talosctl -n {any} logs -k ID`.",
-    ],
-    kubeadm_steps_override: &[
-        "On each control plane node, as root, look for exited containers: `crictl ps -a --name \
-         '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl \
-         logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$' --label \
-         io.kubernetes.pod.namespace=kube-system)`.",
-        READ_KUBELET_LOG_STEP,
-        END_CRASH_LOOP_BACK_OFF_STEP,
-    ],
+    past_title: "kube-controller-manager was down on all nodes",
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
     tags: &[
+        RuleTag::Label("controller-manager down"),
         RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"),
         RuleTag::MayFlap,
         RuleTag::NeedsLeaseToDetectHang,

@@ -9,7 +9,6 @@
 use std::time::Duration;
 
 use super::down::{describe_exit_cause, has_cause_besides_cpu_or_memory};
-use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -22,29 +21,22 @@ use crate::time::debounce::DebounceTiming;
 /// How long a restarted API server may take to respond before its crash loop counts as ended.
 const STARTUP_ALLOWANCE: Duration = Duration::from_secs(30);
 
-pub(crate) const FIND_RBAC_BLOCKING_WEBHOOK_STEP: &str = "If `poststarthook/rbac/bootstrap-roles` fails on every \
-    start, look for an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-crash-looping",
     description: "the API server is not running and is in CrashLoopBackOff (a restart backoff of up to 5 minutes), \
                   or it started at least 3 times in 10 minutes and is not responding",
     title: "the API server on {node} is in CrashLoopBackOff",
-    troubleshooting_steps: &[
-        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
-         `talosctl -n {address} logs -k ID`.",
-        FIND_RBAC_BLOCKING_WEBHOOK_STEP,
-        "Fix the cause, then restart the kubelet on {node} to reset the backoff: `talosctl -n {address} service \
-         kubelet restart`.",
-    ],
-    kubeadm_steps_override: &[
-        READ_APISERVER_LOG_STEP,
-        "Fix the cause, then restart the kubelet on {node} to reset the backoff: `systemctl restart kubelet`.",
-    ],
+    past_title: "the API server on {node} was in CrashLoopBackOff",
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} are in CrashLoopBackOff")],
+    tags: &[
+        RuleTag::Label("crash-looping"),
+        RuleTag::PluralTitle(
+            "the API servers on {node} are in CrashLoopBackOff",
+            "the API servers on {node} were in CrashLoopBackOff",
+        ),
+    ],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(3_000),
     thresholds: &[&START_COUNT_THRESHOLD, &START_COUNT_WINDOW],

@@ -1,6 +1,5 @@
 //! An API server whose process is proven absent.
 
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_APISERVER_LOG_STEP};
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -9,23 +8,18 @@ use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const CHECK_KUBELET_AND_RUNTIME_STEP: &str = "If there is no container or the logs show no cause, check the \
-    services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: \
-    `journalctl -u kubelet -u containerd -n 100 --no-pager`.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-down",
     description: "the node is reachable, but the API server's port is closed or its container is not running",
     title: "the API server on {node} is not running",
-    troubleshooting_steps: &[
-        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
-         `talosctl -n {address} logs -k ID`.",
-    ],
-    kubeadm_steps_override: &[READ_APISERVER_LOG_STEP, CHECK_KUBELET_AND_RUNTIME_STEP, END_CRASH_LOOP_BACK_OFF_STEP],
+    past_title: "the API server on {node} was not running",
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} are not running")],
+    tags: &[RuleTag::PluralTitle(
+        "the API servers on {node} are not running",
+        "the API servers on {node} were not running",
+    )],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers],
     // A crash-looping API server runs briefly. It counts as down until it has run for 3 s.
     debounce_timing: DebounceTiming::open_after_ms(300).close_after_ms(3_000),

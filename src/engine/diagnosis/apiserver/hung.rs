@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, TimeoutStage};
@@ -17,21 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server accepts connections, but `/livez?exclude=etcd` times out. A newly started API server \
                   has 20 s to complete its first TLS handshake",
     title: "the API server on {node} is unresponsive",
-    troubleshooting_steps: &[
-        "Check the API server logs on {node}: `talosctl -n {address} logs -k \
-         kube-system/kube-apiserver-{node}:kube-apiserver`.",
-        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then restart the \
-         container: `talosctl -n {address} restart -k ID`.",
-    ],
-    kubeadm_steps_override: &[
-        READ_APISERVER_LOG_STEP,
-        "Restart the API server container on {node}: `crictl stop --timeout 10 $(crictl ps -q --name \
-         '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.",
-    ],
+    past_title: "the API server on {node} was unresponsive",
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} are unresponsive")],
+    tags: &[RuleTag::PluralTitle(
+        "the API servers on {node} are unresponsive",
+        "the API servers on {node} were unresponsive",
+    )],
     probe_kinds: &[ProbeKind::Apiserver],
     // By then defib has probed twice, because the first timeout starts a burst of more frequent probes.
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),

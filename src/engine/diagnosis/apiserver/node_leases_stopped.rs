@@ -23,21 +23,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   time, at least 45 s ago. Kubernetes marks these nodes NotReady and removes their pods from Service \
                   endpoints",
     title: "most nodes stopped sending heartbeats to the API server",
-    troubleshooting_steps: &[
-        "Check the kubelet logs on an affected node: `talosctl -n {address} logs kubelet`.",
-        "Look for expired kubelet certificates, a wrong API server address or an admission webhook that rejects \
-         writes.",
-    ],
-    kubeadm_steps_override: &[
-        "Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.",
-        "Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in \
-         /var/lib/kubelet/pki/kubelet-client-current.pem`.",
-        "Look for a wrong API server address or an admission webhook that rejects writes.",
-    ],
+    past_title: "most nodes stopped sending heartbeats to the API server",
     component: Component::NodeLeases,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot renew their node leases")],
+    tags: &[
+        RuleTag::Label("stale node leases"),
+        RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot renew their node leases"),
+    ],
     probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // No delay is needed, because a lease counts as stale only after 45 s.
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),

@@ -4,8 +4,6 @@
 //! of them and is one cluster outage. A running API server lists etcd among its failing checks. After it has crashed
 //! for that reason, defib remembers its last report. API servers are also not ready after quorum returns, because their
 //! kubelets are in back-off. Those did not fail while etcd was serving, so they do not count here.
-//!
-//! In the steps, `{any}` is the address of any node.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -20,15 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd has quorum and responds to defib, but no API server is ready and most of them fail their etcd \
                   readiness check. The cause is their etcd client certificate or the network path to port 2379",
     title: "API server requests to etcd fail although etcd has quorum",
-    troubleshooting_steps: &[
-        "Check the API servers' etcd client certificate and the firewall rules for the etcd client port.",
-        "List the failing readiness checks: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "API server requests to etcd failed although etcd had quorum",
     component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoApiServer, "API server requests to etcd fail although etcd has quorum")],
+    tags: &[
+        RuleTag::Label("etcd requests fail"),
+        RuleTag::Outage(OutageImpact::NoApiServer, "API server requests to etcd fail although etcd has quorum"),
+    ],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     // Same as `apiserver-not-ready`, so that both open together and form one incident.
     debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),

@@ -15,15 +15,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-not-ready",
     description: "the API server responds to `/readyz` but reports that it is not ready",
     title: "the API server on {node} is not ready",
-    troubleshooting_steps: &[
-        "List the failing readiness checks on {node}: `kubectl -s https://{address}:{port} get --raw \
-         '/readyz?verbose'`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the API server on {node} was not ready",
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} are not ready"), RuleTag::MayFlap],
+    tags: &[
+        RuleTag::PluralTitle("the API servers on {node} are not ready", "the API servers on {node} were not ready"),
+        RuleTag::MayFlap,
+    ],
     probe_kinds: &[ProbeKind::Apiserver],
     // An API server that starts is not ready for about 3 s.
     debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),

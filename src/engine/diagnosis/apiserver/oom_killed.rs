@@ -5,9 +5,6 @@
 //! server on a 3 GiB machine, each start used 1.5 GiB within a minute, and nobody checked the log. Ages use the
 //! machine's clock. A clock that is off by minutes has its own finding. Without Talos, the mirror pod shows the last
 //! exit only.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host and `{memory-figures}` is the current and recommended memory
-//! size.
 
 use std::time::Duration;
 
@@ -24,38 +21,19 @@ use crate::time::debounce::DebounceTiming;
 /// The container runtime's code for such an exit.
 const OOM_KILLED_REASON: &str = "OOMKilled";
 
-/// The first next step for every memory shortage.
-pub(crate) const RESIZE_VM_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
-    --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first, and wait until `defib \
-    check` shows `✓ ok`.";
-/// Replaces [`RESIZE_VM_STEP`] if defib does not know the node's memory size.
-pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize one node at a time, failed nodes first.";
-/// Talos requests 512 MiB for the API server, which gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Raise the API server's memory request on {node} (this restarts the \
-    pod): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: {request}}}}}}'`. \
-    Do not exceed its limit. On Talos 1.14+, patch `KubeAPIServerConfig`.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-oom-killed",
     description: "the kernel or Talos OOM-killed the API server in the last 10 minutes. The finding resolves earlier \
                   if the node gets more memory",
     title: "the API server on {node} was OOM-killed",
-    troubleshooting_steps: &[
-        RESIZE_VM_STEP,
-        RAISE_MEMORY_REQUEST_STEP,
-        "If the API server on {node} hit its memory limit, raise the limit: `talosctl -n {address} patch mc -p \
-         '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use `KubeAPIServerConfig` (Talos \
-         1.14+), set the limit there instead.",
-    ],
-    kubeadm_steps_override: &[
-        ADD_NODE_MEMORY_STEP,
-        "Check whether the API server reached its own memory limit: `kubectl -n kube-system describe pod \
-         kube-apiserver-{node}`.",
-    ],
+    past_title: "the API server on {node} was OOM-killed",
     component: Component::ApiserverMemory,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the API servers on {node} were OOM-killed")],
+    tags: &[
+        RuleTag::Label("OOM-killed"),
+        RuleTag::PluralTitle("the API servers on {node} were OOM-killed", "the API servers on {node} were OOM-killed"),
+    ],
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&OOM_KILL_WINDOW],

@@ -16,20 +16,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the latest API server container exited with `address already in use`. An old API server or another \
                   process is still listening on the port",
     title: "the API server port on {node} is in use by another process",
-    troubleshooting_steps: &[
-        "Find the process that is using the API server port on {node}: `talosctl -n {address} netstat -lp`.",
-        "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers -k`. \
-         Then stop the container: `talosctl -n {address} restart -k ID` (despite its name, this command only stops \
-         it).",
-    ],
-    kubeadm_steps_override: &[
-        "Find the process that is using the API server port on {node}, as root: `ss -ltnp`.",
-        "If the process is an old API server, terminate it.",
-    ],
+    past_title: "the API server port on {node} was in use by another process",
     component: Component::Apiserver,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the API server ports on {node} are in use by other processes")],
+    tags: &[
+        RuleTag::Label("port in use"),
+        RuleTag::PluralTitle(
+            "the API server ports on {node} are in use by other processes",
+            "the API server ports on {node} were in use by other processes",
+        ),
+    ],
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     // An old API server may take a few seconds to exit.
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),

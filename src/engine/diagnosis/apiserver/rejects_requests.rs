@@ -13,16 +13,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server, or a proxy in front of it, responds to `/readyz` with an error such as 429, 503 or \
                   504",
     title: "the API server on {node} is rejecting requests",
-    troubleshooting_steps: &[
-        "Check whether the API server on {node} is overloaded (rejected or queued requests): `kubectl -s \
-         https://{address}:{port} get --raw /metrics | grep flowcontrol`.",
-        "If a proxy is in front of the API server, check the proxy and its backends.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the API server on {node} was rejecting requests",
     component: Component::Apiserver,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} are rejecting requests")],
+    tags: &[
+        RuleTag::Label("rejecting requests"),
+        RuleTag::PluralTitle(
+            "the API servers on {node} are rejecting requests",
+            "the API servers on {node} were rejecting requests",
+        ),
+    ],
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],

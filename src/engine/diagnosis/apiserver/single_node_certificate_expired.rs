@@ -1,6 +1,5 @@
 //! One API server whose certificate has expired, while others still serve.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, TlsServer};
@@ -11,12 +10,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-certificate-expired",
     description: "this API server's certificate has expired. Clients reject the TLS handshake",
     title: "the API server certificate on {node} has expired",
-    troubleshooting_steps: &["Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`."],
-    kubeadm_steps_override: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
+    past_title: "the API server certificate on {node} had expired",
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the API server certificates on {node} have expired")],
+    tags: &[RuleTag::PluralTitle(
+        "the API server certificates on {node} have expired",
+        "the API server certificates on {node} had expired",
+    )],
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),

@@ -4,7 +4,6 @@
 //! Kubernetes SLO for a single-object request (SIG Scalability, API call latency). A healthy server answers
 //! `/readyz` within milliseconds.
 
-use super::FIND_BUSIEST_CLIENT_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{RuleVerdict, Severity};
@@ -17,16 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-slow",
     description: "the API server is ready, but `/readyz` takes 1 s or more (resolves below 500 ms)",
     title: "the API server on {node} is responding slowly",
-    troubleshooting_steps: &[
-        FIND_BUSIEST_CLIENT_STEP,
-        "If no client stands out, check for a slow datastore, a slow disk or an overloaded host: `defib check`. Do \
-         not restart the API servers, because that adds load.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the API server on {node} was responding slowly",
     component: Component::Apiserver,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the API servers on {node} are responding slowly")],
+    tags: &[RuleTag::PluralTitle(
+        "the API servers on {node} are responding slowly",
+        "the API servers on {node} were responding slowly",
+    )],
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(10_000),
     thresholds: &[&READYZ_LATENCY_THRESHOLD, &READYZ_LATENCY_CLEAR_THRESHOLD],

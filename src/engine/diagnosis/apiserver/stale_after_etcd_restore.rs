@@ -15,22 +15,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd was rolled back on most members (for example by a snapshot restore), and this API server has \
                   not restarted since",
     title: "the API server on {node} has a stale cache because etcd was rolled back",
-    troubleshooting_steps: &[
-        "Restart the API servers one at a time. Find the container ID on {node}: `talosctl -n {address} containers \
-         -k`. Then restart the container: `talosctl -n {address} restart -k ID`.",
-        "After you restart the API servers, restart kube-controller-manager, kube-scheduler and any custom \
-         controllers.",
-    ],
-    kubeadm_steps_override: &[
-        "Restart the API servers one at a time. On {node}, run `crictl stop --timeout 30 $(crictl ps -q --name \
-         '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`.",
-        "After you restart the API servers, restart kube-controller-manager, kube-scheduler and any custom \
-         controllers.",
-    ],
+    past_title: "the API server on {node} had a stale cache because etcd was rolled back",
     component: Component::Apiserver,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the API servers on {node} have stale caches because etcd was rolled back")],
+    tags: &[
+        RuleTag::Label("stale cache"),
+        RuleTag::PluralTitle(
+            "the API servers on {node} have stale caches because etcd was rolled back",
+            "the API servers on {node} had stale caches because etcd was rolled back",
+        ),
+    ],
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(10_000),
     thresholds: &[],

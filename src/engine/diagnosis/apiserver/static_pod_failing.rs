@@ -20,17 +20,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   crash-looping, or kube-controller-manager or kube-scheduler cannot start or has not become ready \
                   for 2 minutes. Evaluated only without Talos",
     title: "a control plane pod on {node} is failing",
-    troubleshooting_steps: &[
-        "Check the state and events of the pods: `kubectl -n kube-system describe pods -l tier=control-plane`.",
-        "Check the logs of the container that exited (replace POD with the pod name): `kubectl -n kube-system logs \
-         --previous POD`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "a control plane pod on {node} was failing",
     // The rule covers several pods, so it is filed under the kubelet that runs them.
     component: Component::Kubelet,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("control plane pods on {node} are failing")],
+    tags: &[RuleTag::PluralTitle(
+        "control plane pods on {node} are failing",
+        "control plane pods on {node} were failing",
+    )],
     probe_kinds: &[ProbeKind::ControlPlaneObjects, ProbeKind::Apiserver],
     // Two probes in a row must agree.
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(5_000),

@@ -18,11 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   notification or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or defib \
                   cannot receive node logs",
     title: "defib has a problem with its notifications, metrics, log receiver or API fallback",
-    troubleshooting_steps: &[
-        "Check the files referenced in defib.yaml: `defib config check`.",
-        "Send a test notification to each receiver: `defib notify test`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib had a problem with its notifications, metrics, log receiver or API fallback",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

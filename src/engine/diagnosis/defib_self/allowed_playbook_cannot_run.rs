@@ -14,11 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   playbook is unproven but listed under `arm`, is overridden by a custom playbook, or needs an API \
                   token that can manage VMs",
     title: "defib.yaml lists a playbook that will not run automatically",
-    troubleshooting_steps: &[
-        "See what to change in defib.yaml: `defib config check`.",
-        "After editing defib.yaml, reload it: `defib reload`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib.yaml listed a playbook that would not run automatically",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

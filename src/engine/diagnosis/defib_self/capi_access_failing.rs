@@ -14,12 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   defib uses the last response for up to an hour. After that, defib may repair a node that Cluster \
                   API has paused or is about to replace",
     title: "defib cannot read the Cluster API state",
-    troubleshooting_steps: &[
-        "If the management cluster is healthy, check `cluster-api` in defib.yaml and the RBAC role of its user \
-         (docs/cluster-api.md).",
-        "If a node has no matching Machine, set the node's name or address in defib.yaml to that of its Machine.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib could not read the Cluster API state",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS_STEP, RENEW_KUBERNETES_CREDENTIAL_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
@@ -20,20 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "one of defib's client certificates or trusted CAs expires within 7 days or a quarter of its \
                   lifetime, has expired, or is unreadable",
     title: "a certificate used by defib is expiring, expired or unreadable",
-    troubleshooting_steps: &[
-        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
-         If repairs are allowed, use `--roles=os:operator`.",
-        "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
-         --force`.",
-        "Replace the old credential files with the new ones. If defib runs as a service, restart it: `sudo systemctl \
-         restart defib`. If a CA is expiring, rotate the CA and then reissue defib's certificates.",
-    ],
-    kubeadm_steps_override: &[
-        RENEW_KUBERNETES_CREDENTIAL_STEP,
-        ISSUE_CREDENTIALS_STEP,
-        "If defib runs as a service, restart it: `sudo systemctl restart defib`. If a CA is expiring, rotate the CA \
-         and then reissue defib's certificates.",
-    ],
+    past_title: "a certificate used by defib was expiring, expired or unreadable",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -17,15 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib's certificate has the os:admin role in Talos or the system:masters group in Kubernetes. \
                   Automatic repairs need neither, and a stolen certificate would give full control of the cluster",
     title: "defib's certificate has more privileges than it needs",
-    troubleshooting_steps: &[
-        "Switch to a certificate with fewer privileges.",
-        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
-        "Issue a new Kubernetes certificate: `defib credentials issue --from controlplane.yaml --out pki --force`.",
-    ],
-    kubeadm_steps_override: &[
-        "Create a credential with fewer privileges: `defib init --no-talos`. If you already have a defib.yaml, run \
-         that command in an empty directory, and copy the credential and its `kubernetes` entry.",
-    ],
+    past_title: "defib's certificate had more privileges than it needs",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,

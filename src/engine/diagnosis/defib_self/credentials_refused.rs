@@ -1,7 +1,6 @@
 //! Servers that reject defib's client certificate: their CA changed, the certificate has expired by their clock, or a
 //! role was revoked. The servers run, but report nothing to defib.
 
-use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS_STEP, RENEW_KUBERNETES_CREDENTIAL_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{RuleVerdict, Severity};
 use crate::reason::join_with_and;
@@ -12,20 +11,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "credentials-refused",
     description: "the API servers, etcd or Talos reject defib's client certificate, so defib cannot check their health",
     title: "defib's client certificate is being rejected",
-    troubleshooting_steps: &[
-        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
-         Use `--roles=os:operator` if defib runs repairs, or if the nodes run Talos 1.9.0-1.9.5 or 1.10.0.",
-        "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
-         --force`.",
-        "Replace the old credential files with the new ones. If defib runs as a service, restart it: `sudo systemctl \
-         restart defib`.",
-    ],
-    kubeadm_steps_override: &[
-        RENEW_KUBERNETES_CREDENTIAL_STEP,
-        ISSUE_CREDENTIALS_STEP,
-        "If defib runs as a service, restart it: `sudo systemctl restart defib`. If the new certificate is also \
-         rejected, check the clock on defib's host: `date`.",
-    ],
+    past_title: "defib's client certificate was being rejected",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

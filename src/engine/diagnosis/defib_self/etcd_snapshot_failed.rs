@@ -11,8 +11,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the last scheduled etcd snapshot could not be taken or saved. Checked only if `snapshots` is \
                   configured",
     title: "the last etcd snapshot failed",
-    troubleshooting_steps: &["Take a snapshot manually to see the error: `defib snapshot`."],
-    kubeadm_steps_override: &[],
+    past_title: "the last etcd snapshot failed",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -16,11 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the latest etcd snapshot on defib's host is more than two snapshot intervals old, or no snapshot \
                   exists. Checked only if `snapshots` is configured",
     title: "there is no recent etcd snapshot",
-    troubleshooting_steps: &[
-        "Take a snapshot now: `defib snapshot`.",
-        "Check why the scheduled snapshots failed: `defib history`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "there was no recent etcd snapshot",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -19,15 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   responds, or a node's VM is not found. As a result, defib cannot monitor or cannot repair the \
                   nodes' VMs and hosts",
     title: "defib cannot use the Proxmox API",
-    troubleshooting_steps: &[
-        "If Proxmox rejects a token, check the secret in the token file. If the secret is lost or a privilege is \
-         missing, run the commands printed by `defib credentials proxmox`.",
-        "If the certificate is not trusted, add its CA or fingerprint under `hypervisors:` in defib.yaml. If no \
-         endpoint responds, allow TCP port 8006 from defib's host.",
-        "If a VM is not found, set the node's VM ID in defib.yaml, for example `vm: 101`. To find the ID, run `qm \
-         list` on the host.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib could not use the Proxmox API",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -15,11 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib cannot reach the cluster or any of the outside addresses listed under `canaries`. \
                   The network on defib's host is probably down, and the cluster may be healthy",
     title: "defib has lost network connectivity",
-    troubleshooting_steps: &[
-        "Check the network on defib's host: `ip route`, then `ping` the gateway. Diagnosis resumes as soon as any \
-         target responds.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib lost network connectivity",
     component: Component::DefibNetwork,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

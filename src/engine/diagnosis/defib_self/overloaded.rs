@@ -16,11 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   clusters less often, and treats a timeout that its own delay may have caused as unknown. This \
                   affects all clusters, and is reported only for the first cluster in alphabetical order",
     title: "defib is overloaded, so it may detect faults late",
-    troubleshooting_steps: &[
-        "Check the load on defib's host: `top`. Add CPU capacity, raise defib's CPU limit, or move other \
-         workloads off the host.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib was overloaded, so it could detect faults late",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -21,12 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server, etcd or Talos certificates are not signed by the configured CA or do not match the \
                   server name. defib cannot check the health of these servers",
     title: "some server certificates fail TLS verification",
-    troubleshooting_steps: &[
-        "If the cluster was rebuilt or its CA was rotated, give defib the new credentials and CA file. If only one \
-         node is affected, check whether another machine has taken its address.",
-        "Check the clock on defib's host: `date`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "some server certificates failed TLS verification",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

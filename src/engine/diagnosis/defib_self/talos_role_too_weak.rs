@@ -3,8 +3,6 @@
 //!
 //! Talos lets `os:operator` (and `os:admin`) restart services and machines; `os:reader` may see everything and change
 //! nothing. If no playbook is allowed, that is enough.
-//!
-//! In the steps, `{any}` is the address of any node.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -18,11 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "playbooks are allowed (`arm`), but defib's Talos certificate has neither the os:operator nor the \
                   os:admin role. Talos would reject every repair",
     title: "defib's Talos certificate lacks the role needed for repairs",
-    troubleshooting_steps: &[
-        "Issue a new certificate and replace the old one: `talosctl -n {any} config new new-config \
-         --roles=os:operator --crt-ttl 8760h`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib's Talos certificate lacked the role needed for repairs",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

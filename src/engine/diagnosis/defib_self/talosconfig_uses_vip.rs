@@ -14,10 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talosconfig-uses-vip",
     description: "the talosconfig uses the VIP as an endpoint. If the VIP goes down, `talosctl` also stops working",
     title: "the talosconfig uses the VIP as an endpoint",
-    troubleshooting_steps: &[
-        "Use the node addresses as endpoints: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the talosconfig used the VIP as an endpoint",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,

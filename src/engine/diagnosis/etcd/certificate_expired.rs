@@ -13,21 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd CA has expired, or the certificates of most etcd members have expired. API servers cannot \
                   open new connections to etcd",
     title: "the etcd certificates have expired",
-    troubleshooting_steps: &[
-        "If the etcd CA has expired, do not reboot any node. Replace the CA first (`cluster.etcd.ca` in the Talos \
-         machine configuration).",
-        "If only the member certificates have expired, reboot one node at a time: `talosctl -n {address} reboot`.",
-        "Do not restore from a snapshot; no data was lost.",
-    ],
-    kubeadm_steps_override: &[
-        "If the etcd CA has expired, do not restart anything. Replace the CA first \
-         (`/etc/kubernetes/pki/etcd/ca.crt`).",
-        "If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart the static \
-         pods on every node: `crictl stop $(crictl ps -q --name \
-         '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label \
-         io.kubernetes.pod.namespace=kube-system)`.",
-        "Do not restore from a snapshot; no data was lost.",
-    ],
+    past_title: "the etcd certificates had expired",
     component: Component::EtcdCerts,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,

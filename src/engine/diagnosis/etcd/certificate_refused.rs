@@ -4,7 +4,6 @@
 //! The node's certificates were reissued by another CA or were not renewed.
 
 use crate::diagnosis::apiserver::apiserver_failed_etcd_check;
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsFault};
@@ -17,20 +16,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd on this node presents a certificate that has expired or is signed by an unknown CA, and the \
                   API server on the same node fails its etcd readiness check",
     title: "the API server on {node} rejects the local etcd certificate",
-    troubleshooting_steps: &[
-        "Make sure that `cluster.etcd.ca` in {node}'s machine configuration matches the other nodes.",
-        "Reboot {node} so that Talos issues new certificates: `talosctl -n {address} reboot`.",
-    ],
-    kubeadm_steps_override: &[
-        "If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a \
-         healthy node to {node}.",
-        RENEW_NODE_CERTS_STEP,
-        RESTART_STATIC_PODS_STEP,
-    ],
+    past_title: "the API server on {node} rejected the local etcd certificate",
     component: Component::EtcdCerts,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::PluralTitle("the API servers on {node} reject the local etcd certificate")],
+    tags: &[
+        RuleTag::Label("certificate rejected"),
+        RuleTag::PluralTitle(
+            "the API servers on {node} reject the local etcd certificate",
+            "the API servers on {node} rejected the local etcd certificate",
+        ),
+    ],
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::Certificates],
     // Same as `apiserver-not-ready`.
     debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),

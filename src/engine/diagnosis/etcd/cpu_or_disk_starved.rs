@@ -20,11 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd leader sent at least 5 late heartbeats in 1 minute, with no peer send failures. This \
                   points to a slow CPU or disk rather than the network",
     title: "etcd on {node} is starved of CPU or disk I/O",
-    troubleshooting_steps: &["Find and limit the workloads with high CPU or disk usage on {node} and its host."],
-    kubeadm_steps_override: &[
-        "Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5` (package \
-         sysstat).",
-    ],
+    past_title: "etcd on {node} was starved of CPU or disk I/O",
     // Too little CPU time delays etcd's writes as a slow disk does.
     component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,

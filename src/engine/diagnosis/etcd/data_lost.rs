@@ -12,19 +12,12 @@ use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-const ACCEPT_STEP: &str = "Only if you restored or rebuilt etcd on purpose, confirm that: `defib ack --etcd-data`.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-data-lost",
     description: "a member with quorum serves a lower revision than the cluster had reached, or another cluster's \
                   data. Requires an etcd credential",
     title: "etcd has lost data",
-    troubleshooting_steps: &[
-        "Do not erase, reset or replace any node yet. To see who has the data and how to restore it, run `defib \
-         explain`.",
-        ACCEPT_STEP,
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "etcd lost data",
     component: Component::EtcdData,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
@@ -34,13 +27,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     thresholds: &[],
     assessor: Assessor::Cluster(assess),
 };
-
-/// For kubeadm with stacked etcd, where one command finds the right repair.
-pub(crate) const GUIDED_REPAIR_STEPS: &[&str] = &[
-    "Do not erase any data. Review and confirm the repair, which backs up every side first: `defib recover \
-     --restore-etcd`.",
-    ACCEPT_STEP,
-];
 
 /// Returns the nodes whose members have quorum, but have lost data.
 pub(crate) fn nodes_serving_lost_data<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {

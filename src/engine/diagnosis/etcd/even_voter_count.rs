@@ -2,10 +2,7 @@
 //!
 //! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
 //! number"). defib uses the member list that etcd reports, which may contain a voter that is not in defib.yaml.
-//!
-//! In the steps, `{any}` is the address of any control plane node.
 
-use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -18,17 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd has an even number of voting members, which tolerates no more failures than a cluster with \
                   one member fewer",
     title: "etcd has an even number of members",
-    troubleshooting_steps: &[
-        "List the etcd members: `talosctl -n {any} etcd members`.",
-        "If a member's node no longer exists, remove that member: `talosctl -n {any} etcd remove-member ID`.",
-        "If every member's node exists, add a control plane node.",
-    ],
-    kubeadm_steps_override: &[
-        SET_UP_ETCDCTL_STEP,
-        "List the etcd members: `etcdctl member list`. If a member's node no longer exists and all other members \
-         respond, remove that member: `etcdctl member remove ID`.",
-        "If every member's node exists, add a control plane node.",
-    ],
+    past_title: "etcd had an even number of members",
     component: Component::EtcdPeers,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,

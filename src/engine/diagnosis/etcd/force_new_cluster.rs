@@ -14,15 +14,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-force-new-cluster",
     description: "etcd's static pod manifest has `--force-new-cluster`, which can lose the other members' writes",
     title: "etcd on {node} will remove all other members at its next start",
-    troubleshooting_steps: &["Before you restart anything on {node}, delete the line with `--force-new-cluster` from \
-         etcd's static pod manifest. Keep no backup file in that directory. The kubelet then restarts etcd."],
-    kubeadm_steps_override: &[],
+    past_title: "etcd on {node} would remove all other members at its next start",
     component: Component::EtcdPeers,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
         RuleTag::RequiresSsh,
-        RuleTag::PluralTitle("etcd on {node} will remove all other members at their next start"),
+        RuleTag::PluralTitle(
+            "etcd on {node} will remove all other members at their next start",
+            "etcd on {node} would remove all other members at their next start",
+        ),
     ],
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DebounceTiming::open_after_ms(0),

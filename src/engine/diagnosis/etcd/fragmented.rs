@@ -4,7 +4,6 @@
 //! of more than [`MIN_DB_SIZE_MIB`] MiB. Defragment one member at a time, the leader last, and never while another
 //! member is unhealthy: defragmentation blocks its member.
 
-use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -18,18 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the member's database file is larger than 100 MiB and less than 50% of it is in use (resolves at \
                   60%)",
     title: "the etcd database on {node} is fragmented",
-    troubleshooting_steps: &[
-        "Defragment etcd on {node} during off-peak hours, one node at a time: `talosctl -n {address} etcd defrag`.",
-    ],
-    kubeadm_steps_override: &[
-        SET_UP_ETCDCTL_STEP,
-        "Defragment etcd during off-peak hours, one node at a time and the leader last: `etcdctl defrag \
-         --command-timeout 120s`.",
-    ],
+    past_title: "the etcd database on {node} was fragmented",
     component: Component::EtcdData,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("the etcd databases on {node} are fragmented")],
+    tags: &[RuleTag::PluralTitle(
+        "the etcd databases on {node} are fragmented",
+        "the etcd databases on {node} were fragmented",
+    )],
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),
     thresholds: &[&IN_USE_PERCENT_OPEN_THRESHOLD, &IN_USE_PERCENT_CLEAR_THRESHOLD, &MIN_DB_SIZE_MIB],

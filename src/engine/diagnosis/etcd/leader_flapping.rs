@@ -18,13 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd had at least 4 leader elections in 15 minutes (resolves below 2). Each election blocks all \
                   writes for a second or more",
     title: "etcd has frequent leader changes",
-    troubleshooting_steps: &[
-        "Check the etcd logs for slow fdatasync (disk), late heartbeats with no other errors (CPU starvation) and lost \
-         peer connections (packet loss, latency or MTU).",
-        "Check for slow disks and overloaded hosts: `defib check`.",
-        "If the members are far apart, raise etcd's `heartbeat-interval` and `election-timeout`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "etcd had frequent leader changes",
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,

@@ -2,12 +2,9 @@
 //!
 //! Talos adds members as learners and promotes them within a minute or two. After ten minutes a learner is stuck.
 //! A learner serves no client, so the API server beside it cannot work.
-//!
-//! In the steps, `{other}` is another node's address.
 
 use super::etcd_service;
 use super::voter_state::proof_etcd_is_not_running;
-use crate::diagnosis::kubeadm_steps::{READ_ETCD_LOG_STEP, SET_UP_ETCDCTL_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ServiceState};
@@ -19,24 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-learner-stuck",
     description: "an etcd member has been a learner for 10 minutes. A learner does not vote or count toward quorum",
     title: "etcd on {node} is stuck as a learner",
-    troubleshooting_steps: &[
-        "Check the etcd logs on {node}: `talosctl -n {address} logs etcd`.",
-        "If the learner does not catch up, find its member ID: `talosctl -n {other} etcd members`. Then remove the \
-         member: `talosctl -n {other} etcd remove-member ID`.",
-        "If you removed the member and {node} does not rejoin within 5 minutes, reset the node, which erases its data: \
-         `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a \
-         dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
-    ],
-    kubeadm_steps_override: &[
-        SET_UP_ETCDCTL_STEP,
-        "Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member \
-         promote ID`.",
-        READ_ETCD_LOG_STEP,
-    ],
+    past_title: "etcd on {node} was stuck as a learner",
     component: Component::EtcdMembership,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the etcd members on {node} are stuck as learners")],
+    tags: &[RuleTag::PluralTitle(
+        "the etcd members on {node} are stuck as learners",
+        "the etcd members on {node} were stuck as learners",
+    )],
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(600_000).close_after_ms(1_000),
     thresholds: &[],

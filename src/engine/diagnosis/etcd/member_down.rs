@@ -4,7 +4,6 @@
 
 use super::etcd_service;
 use super::voter_state::{indirect_evidence_etcd_is_down, is_in_use_but_hidden_from_defib, port_refused_reason};
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -13,9 +12,6 @@ use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const REBOOT_IF_CAUSE_UNKNOWN_STEP: &str =
-    "If the logs show no cause and the other members are healthy, reboot {node}: `talosctl -n {address} reboot`.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-down",
     description: "the node reports that etcd is not running. Without node access, the etcd port refuses \
@@ -23,11 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   down, or the other members have lost their connection to this member or receive no traffic from \
                   it). etcd stays available while a majority of its members are running",
     title: "etcd on {node} is not running",
-    troubleshooting_steps: &[
-        "If etcd on {node} does not restart within a minute, check its logs: `talosctl -n {address} logs etcd`.",
-        REBOOT_IF_CAUSE_UNKNOWN_STEP,
-    ],
-    kubeadm_steps_override: &[READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP, END_CRASH_LOOP_BACK_OFF_STEP],
+    past_title: "etcd on {node} was not running",
     component: Component::EtcdMember,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

@@ -6,7 +6,6 @@
 
 use super::etcd_service;
 use super::voter_state::{is_etcd_unresponsive_since_start, proof_etcd_is_not_running};
-use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
@@ -19,17 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd on this node was responding earlier. It still accepts connections but no longer responds. \
                   Common causes are hung disk I/O and CPU starvation",
     title: "etcd on {node} is unresponsive",
-    troubleshooting_steps: &[
-        "Check {node} for disk errors: `talosctl -n {address} dmesg`. If there are none, reboot the node: `talosctl \
-         -n {address} reboot`. A reboot preserves the etcd data.",
-        "If etcd hangs again, check disk latency and CPU steal on {node}.",
-    ],
-    kubeadm_steps_override: &[
-        "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$' --label \
-         io.kubernetes.pod.namespace=kube-system)`.",
-        "If etcd hangs again, check the disk on {node}: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
-        READ_ETCD_LOG_STEP,
-    ],
+    past_title: "etcd on {node} was unresponsive",
     component: Component::EtcdMember,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

@@ -6,13 +6,10 @@
 //! only the member's own port 2380 is closed, its status names the right leader indefinitely without any error, and
 //! linearizable reads through it time out (measured with etcd 3.6.16). No playbook handles this finding, because no
 //! restart opens a port.
-//!
-//! In the steps, `{other}` is another node's address.
 
 use super::member_stalling::has_recurring_read_timeouts;
 use super::voter_state::{EtcdVoterState, voter_state};
-use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{join_with_and, reason};
@@ -25,31 +22,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   cluster is healthy. Port 2380 is blocked or a peer certificate is rejected. The API server on this \
                   node also fails",
     title: "etcd on {node} is partitioned from its peers",
-    troubleshooting_steps: &[
-        "Check connectivity on port 2380 between {node} and the other members, and look for peer certificate errors: \
-         `talosctl -n {address} logs etcd`.",
-        OVERLOAD_HINT,
-    ],
-    kubeadm_steps_override: &[
-        "Check connectivity on port 2380 between {node} and the other members, in both directions: `nc -zvw3 {other} \
-         2380`.",
-        READ_ETCD_LOG_STEP,
-        OVERLOAD_HINT,
-    ],
+    past_title: "etcd on {node} was partitioned from its peers",
     component: Component::EtcdMember,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::Label("partitioned")],
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // An election takes up to two election timeouts of 1 s, and a read that began in it another 2.5 s.
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(1_000),
     thresholds: &[],
     assessor: Assessor::Node(assess),
 };
-
-/// Large reads can keep a member so busy that it looks the same (Obmondo/KubeAid 249).
-const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long\", the member is overloaded rather \
-    than partitioned. The logs identify the slow requests.";
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     if has_recurring_read_timeouts(view, node) {

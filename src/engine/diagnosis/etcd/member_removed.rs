@@ -4,7 +4,6 @@
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
 use super::{data_lost, etcd_service};
-use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{EtcdMember, EtcdMembers, NodeName, ProbeFailure, ProbeKind};
@@ -17,20 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd cluster is healthy on other nodes, but this node is not in its member list. The node is \
                   reachable, but its etcd is not responding",
     title: "{node} is no longer an etcd member",
-    troubleshooting_steps: &[
-        "Find out who or what removed {node} from etcd, and why. Then erase the old etcd data on {node} \
-         and add the member again: `defib recover --playbook replace-removed-member --node {node}`. This requires a \
-         talosconfig with the os:admin role.",
-    ],
-    kubeadm_steps_override: &[
-        "Find out why {node} was removed from etcd. Back up its etcd data, which may hold writes that the other \
-         members lack.",
-        REPLACE_ETCD_MEMBER_STEP,
-    ],
+    past_title: "{node} was no longer an etcd member",
     component: Component::EtcdMember,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::NotEtcdMember, RuleTag::PluralTitle("{node} are no longer etcd members")],
+    tags: &[
+        RuleTag::NotEtcdMember,
+        RuleTag::PluralTitle("{node} are no longer etcd members", "{node} were no longer etcd members"),
+    ],
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     // The lists are read every ten seconds.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(1_000),

@@ -7,14 +7,10 @@
 
 use super::member_partitioned;
 use super::voter_state::{EtcdVoterState, voter_state};
-use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::NodeName;
 use crate::state::view::ClusterView;
-
-const SLOW_REQUESTS_STEP: &str = "If the etcd logs show \"apply request took too long\", stop or throttle the client \
-    that sends those requests. Otherwise, check the disk, CPU and peer network of {node}. A restart does not help.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-stalling",
@@ -22,8 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   never lost its leader and the rest of the etcd cluster is healthy. Common causes are large range \
                   requests and a slow disk. Uses the `opens-after` of etcd-member-cut-off by default",
     title: "etcd on {node} stalls repeatedly",
-    troubleshooting_steps: &["Check the etcd logs on {node}: `talosctl -n {address} logs etcd`.", SLOW_REQUESTS_STEP],
-    kubeadm_steps_override: &[READ_ETCD_LOG_STEP, SLOW_REQUESTS_STEP],
+    past_title: "etcd on {node} stalled repeatedly",
     component: Component::EtcdMember,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

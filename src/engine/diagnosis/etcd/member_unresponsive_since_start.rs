@@ -5,7 +5,6 @@
 //! (rancher/rke2 10424).
 
 use super::voter_state::{is_etcd_unresponsive_since_start, proof_etcd_is_not_running};
-use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
@@ -17,16 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd on this node accepts connections, but has not responded to defib since the process started. \
                   etcd is loading its database or waiting for a leader",
     title: "etcd on {node} is still starting or waiting for its peers",
-    troubleshooting_steps: &[
-        "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
-         have to start over.",
-        "Check the startup progress on {node}: `talosctl -n {address} logs etcd --tail 50`.",
-    ],
-    kubeadm_steps_override: &[
-        "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
-         have to start over.",
-        READ_ETCD_LOG_STEP,
-    ],
+    past_title: "etcd on {node} was still starting or waiting for its peers",
     component: Component::EtcdMembership,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

@@ -7,38 +7,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-const CHOOSE_SIDE_STEP: &str = "Change nothing until you know which side to keep. Neither quorum nor a higher \
-    revision proves that a side has your objects, and an API server may list lost objects from its cache.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-members-disagree",
     description: "etcd members report different cluster IDs, different member lists or two leaders in the same term",
     title: "the etcd members disagree about the cluster state (possible split brain)",
-    troubleshooting_steps: &[
-        CHOOSE_SIDE_STEP,
-        "Compare the members: `talosctl -n {addresses} etcd status`.",
-        "Once you have chosen a side, back up both sides. Stop the members on the side that you are discarding, erase \
-         their data and rejoin them one at a time.",
-    ],
-    kubeadm_steps_override: &[
-        CHOOSE_SIDE_STEP,
-        SET_UP_ETCDCTL_STEP,
-        "Compare the etcd status on each node: `etcdctl endpoint status -w table`. Once you have chosen a side, back \
-         up both sides. Stop the members on the side that you are discarding, erase their data and rejoin them one at \
-         a time.",
-    ],
+    past_title: "the etcd members disagreed about the cluster state (possible split brain)",
     component: Component::EtcdPeers,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::Label("inconsistent")],
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],

@@ -4,7 +4,6 @@
 //! mixin (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
 
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
-use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{RuleVerdict, Severity};
@@ -18,22 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the member's database uses at least 90% of its space quota (resolves below 85%). When the quota is \
                   exceeded, etcd rejects all writes",
     title: "the etcd database on {node} is at or near its space quota",
-    troubleshooting_steps: &[
-        "Compare DB SIZE with IN USE on {node}: `talosctl -n {address} etcd status`.",
-        "If IN USE is much smaller than DB SIZE, defragment etcd on {node}: `talosctl -n {address} etcd defrag`.",
-        "If DB SIZE and IN USE are similar, delete unneeded objects or raise `quota-backend-bytes` (under \
-         `cluster.etcd.extraArgs` in Talos).",
-    ],
-    kubeadm_steps_override: &[
-        SET_UP_ETCDCTL_STEP,
-        "Defragment etcd on {node}: `etcdctl defrag --command-timeout 120s`.",
-        "If defragmentation does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in \
-         `/etc/kubernetes/manifests/etcd.yaml`.",
-    ],
+    past_title: "the etcd database on {node} was at or near its space quota",
     component: Component::EtcdData,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the etcd databases on {node} are at or near their space quota")],
+    tags: &[RuleTag::PluralTitle(
+        "the etcd databases on {node} are at or near their space quota",
+        "the etcd databases on {node} were at or near their space quota",
+    )],
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(10_000),
     thresholds: &[&QUOTA_USAGE_OPEN_THRESHOLD, &QUOTA_USAGE_CLEAR_THRESHOLD],

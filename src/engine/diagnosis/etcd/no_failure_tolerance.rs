@@ -9,7 +9,7 @@
 
 use super::reports_etcd_leader;
 use super::voter_state::{EtcdVoterState, voter_state};
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::reason;
@@ -21,14 +21,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd has only the minimum number of healthy members for quorum. If one more member fails, the \
                   Kubernetes API goes down",
     title: "etcd has no failure tolerance left",
-    troubleshooting_steps: &[
-        "Repair the unavailable etcd member before you restart any node. `defib explain` shows why it failed.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "etcd had no failure tolerance left",
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("quorum at risk")],
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(5_000),
     thresholds: &[],

@@ -1,7 +1,5 @@
 //! Every responding etcd voter reports that it has no leader. A voter whose response defib cannot read may still have a
 //! leader, or be the leader.
-//!
-//! In the steps, `{any}` is any node's address and `{other}` is another node's address.
 
 use super::voter_state;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
@@ -16,16 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "all responding etcd members report that they have no leader. All writes fail. Running pods are not \
                   affected",
     title: "etcd has no leader",
-    troubleshooting_steps: &[
-        "Check the etcd logs: `talosctl -n {any} logs etcd`. Look for timeouts on port 2380 (network or firewall), TLS \
-         errors (certificates or clocks) and slow fdatasync (disk).",
-        "Check which etcd members are responding: `defib check`.",
-    ],
-    kubeadm_steps_override: &[
-        "Check that the members can reach each other on port 2380: `nc -zvw3 {other} 2380`.",
-        "Check each member's etcd logs for timeouts on port 2380 (network or firewall), TLS errors (certificates or \
-         clocks) and slow fdatasync (disk).",
-    ],
+    past_title: "etcd had no leader",
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,

@@ -3,9 +3,9 @@
 //! While etcd is dead most of the memory is free again, so only the kernel's log shows the cause. A large compaction or
 //! a list of everything can take gigabytes within seconds.
 
-use crate::diagnosis::apiserver::oom_killed::{ADD_NODE_MEMORY_STEP, RESIZE_VM_STEP, assess_oom_kills};
+use crate::diagnosis::apiserver::oom_killed::assess_oom_kills;
 use crate::diagnosis::oom_analysis::ETCD_PROCESS_NAME;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::Severity;
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::observation::ProbeKind;
@@ -16,19 +16,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel or Talos OOM-killed etcd in the last 10 minutes. The finding resolves earlier if the \
                   node gets more memory",
     title: "etcd on {node} was OOM-killed",
-    troubleshooting_steps: &[
-        RESIZE_VM_STEP,
-        "If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to \
-         the compaction settings).",
-    ],
-    kubeadm_steps_override: &[
-        ADD_NODE_MEMORY_STEP,
-        "Check whether etcd reached its own memory limit: `kubectl -n kube-system describe pod etcd-{node}`.",
-    ],
+    past_title: "etcd on {node} was OOM-killed",
     component: Component::EtcdMemory,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("OOM-killed")],
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&OOM_KILL_WINDOW],

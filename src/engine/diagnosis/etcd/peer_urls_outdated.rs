@@ -7,34 +7,23 @@
 use core::net::{IpAddr, SocketAddr};
 
 use super::reports_etcd_leader;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(crate) const RESTORE_PEER_ADDRESSES_STEP: &str = "Make sure that the nodes can reach each other on port 2380 at \
-    the addresses in the member list. Bring up the network or VPN for those addresses, or add the previous IP address \
-    back to each node. Do not restore from a snapshot; no data was lost.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-peers-moved",
     description: "etcd has had no leader since defib or all members started, and the member list has a different \
                   peer address for every responding member. The nodes have moved, or their peer network is down",
     title: "the etcd peer URLs do not match the node addresses",
-    troubleshooting_steps: &[
-        RESTORE_PEER_ADDRESSES_STEP,
-        "After etcd recovers, set `cluster.etcd.advertisedSubnets` to the nodes' current subnet, one node at a time.",
-    ],
-    kubeadm_steps_override: &[
-        RESTORE_PEER_ADDRESSES_STEP,
-        "After etcd recovers, change the peer URLs to the current node addresses, one node at a time.",
-    ],
+    past_title: "the etcd peer URLs did not match the node addresses",
     component: Component::EtcdPeers,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("stale peer URLs")],
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(1_000),
     thresholds: &[],

@@ -23,12 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-quorum-lost",
     description: "too few etcd members are healthy to form a quorum. All writes fail. Running pods are not affected",
     title: "etcd has lost quorum",
-    troubleshooting_steps: &[
-        "If `defib check` lists etcd members that are down, start those nodes or restore their network connectivity.",
-        "If all members are running, check their logs for timeouts on port 2380 (network or firewall), TLS errors \
-         (certificates or clocks) and slow fdatasync (disk). If there are none, check for CPU starvation.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "etcd lost quorum",
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,

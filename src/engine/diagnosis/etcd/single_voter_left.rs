@@ -3,7 +3,7 @@
 //! A controller removes members one by one when it scales a control plane down, or when it cannot match them to its
 //! Machines. This rule reports nothing for a cluster that is configured with one node.
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
 use crate::state::view::ClusterView;
@@ -14,15 +14,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "several nodes are configured, but etcd has only one voting member. If that node's disk fails, all \
                   cluster data is lost",
     title: "etcd has only one copy of its data left",
-    troubleshooting_steps: &[
-        "Take a snapshot now: `defib snapshot`. Do not reboot, reset or delete the last member's node.",
-        "If a controller is removing members, pause it. Then add control plane nodes until there are three.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "etcd had only one copy of its data left",
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("one copy left")],
     probe_kinds: &[ProbeKind::EtcdMembers],
     // The lists are read every ten seconds.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(10_000),

@@ -20,12 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   at least 250 ms (resolves below half of these values). Writes are slow, and etcd may lose its \
                   leader",
     title: "etcd on {node} has high disk latency",
-    troubleshooting_steps: &[
-        "Find other workloads that use {node}'s disk (for a VM, run `iostat -x 5` on its host), or move etcd to a \
-         faster disk.",
-        "Verify that p99 WAL fsync latency drops. etcd recommends less than 10 ms.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "etcd on {node} had high disk latency",
     component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,

@@ -18,8 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   Kubernetes credential, an open port). The objects that a client sees depend on the API server that \
                   it reaches. Uses the `opens-after` of etcd-members-disagree by default",
     title: "the API servers use separate etcd clusters",
-    troubleshooting_steps: membership_views_conflict::RULE.troubleshooting_steps,
-    kubeadm_steps_override: membership_views_conflict::RULE.kubeadm_steps_override,
+    past_title: "the API servers used separate etcd clusters",
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,

@@ -2,11 +2,8 @@
 //!
 //! A cluster of one member stops at that moment, for example if the new node names a wrong address (kubernetes/kubeadm
 //! 2275). A member gets its name when it first starts. So one without a name has no data.
-//!
-//! In the steps, `{any}` is the address of any control plane node.
 
-use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
 use crate::reason::reason;
@@ -18,24 +15,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd member list has contained an unstarted voting member (one without a name) for 1 minute. \
                   It counts toward quorum but has no data",
     title: "an etcd voting member was added but never started",
-    troubleshooting_steps: &[
-        "If a node is joining, check that its address matches the new member's peer URL and that the other members \
-         can reach it on port 2380.",
-        "If no node is joining and etcd has quorum, remove the unstarted member: `talosctl -n {any} etcd \
-         remove-member ID`.",
-        "If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.",
-    ],
-    kubeadm_steps_override: &[
-        SET_UP_ETCDCTL_STEP,
-        "Start etcd on the new member's node. If etcd has quorum, you can remove the member instead: `etcdctl \
-         member remove ID`.",
-        "If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the \
-         flag. No data is lost because the new member has none.",
-    ],
+    past_title: "an etcd voting member was added but never started",
     component: Component::EtcdPeers,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("member not started")],
     probe_kinds: &[ProbeKind::EtcdMembers],
     // A node that joins starts its member within seconds.
     debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(1_000),

@@ -5,9 +5,6 @@
 //! ZFS cache counts as used. Only high memory usage is reported as a cause of other findings. For a busy CPU, that role
 //! falls to `host-starved`, which names the affected node. `host-headroom-low` and `host-overcommitted` evaluate what
 //! is *allocated* to guests.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM, `{cores}` is
-//! its suggested CPU limit and `{host}` is the migration target.
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
@@ -24,16 +21,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "CPU usage on the node's host has been above 80% (resolves below 75%), or memory usage above 95% \
                   (resolves below 90%), for 30s",
     title: "{node}'s Proxmox host is under high load",
-    troubleshooting_steps: &[
-        "On {own-host}, throttle the VM that uses the most CPU: `qm set {neighbour} --cpulimit {cores}`.",
-        "Once the load drops, migrate the noisy VM off {own-host}: `qm migrate {neighbour} {host} --online \
-         --with-local-disks`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s Proxmox host was under high load",
     component: Component::HostLoad,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} are affected by high Proxmox host load")],
+    tags: &[RuleTag::PluralTitle(
+        "{node} are affected by high Proxmox host load",
+        "{node} were affected by high Proxmox host load",
+    )],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[

@@ -13,15 +13,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Proxmox cluster that hosts the node has lost quorum. Running VMs are not affected, but no VM \
                   can be started or reconfigured",
     title: "the Proxmox cluster that hosts {node} has lost quorum",
-    troubleshooting_steps: &[
-        "On any Proxmox host, check which hosts are missing: `pvecm status`. Start those hosts or restore their \
-         network connectivity.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the Proxmox cluster that hosts {node} lost quorum",
     component: Component::ProxmoxCluster,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the Proxmox cluster that hosts {node} has lost quorum")],
+    tags: &[RuleTag::PluralTitle(
+        "the Proxmox cluster that hosts {node} has lost quorum",
+        "the Proxmox cluster that hosts {node} lost quorum",
+    )],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -3,9 +3,6 @@
 //!
 //! Allocated memory counts, not used memory, because a guest may need all of it later. The operators of incident A (see
 //! `docs/incidents`) asked for 15 to 20 % headroom on each host.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host, `{guest}` is the ID of a VM that is not a node and `{host}`
-//! is the migration target.
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
@@ -22,16 +19,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "more than 85% of the memory on the node's host is allocated to running VMs (resolves below 80%). \
                   The host OS, the disk cache and QEMU need the rest",
     title: "{node}'s Proxmox host has little memory headroom",
-    troubleshooting_steps: &[
-        "Migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
-        "If you cannot migrate a VM, shrink an oversized VM on {own-host}: `qm set VMID --memory MIB`. Then restart \
-         that VM.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s Proxmox host had little memory headroom",
     component: Component::HostLoad,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("{node} have little memory headroom on Proxmox")],
+    tags: &[RuleTag::PluralTitle(
+        "{node} have little memory headroom on Proxmox",
+        "{node} had little memory headroom on Proxmox",
+    )],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[&ALLOCATED_PERCENT_OPEN_THRESHOLD, &ALLOCATED_PERCENT_CLEAR_THRESHOLD],

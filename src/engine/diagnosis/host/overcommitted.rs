@@ -3,9 +3,6 @@
 //! Memory counts above 100 %, because a guest without the memory that it needs crashes or swaps heavily. CPUs are
 //! time-shared and count above [`CPU_OVERCOMMIT_OPEN_THRESHOLD`] per hardware thread. This was the underlying cause of
 //! incident A (see `docs/incidents`).
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host, `{guest}` is the ID of a VM that is not a node and `{host}`
-//! is the migration target.
 
 use super::assess_hypervisor_report;
 use super::memory_headroom_low::incomplete_guest_list_reason;
@@ -22,15 +19,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the running VMs on the node's host are allocated more memory than the host has (resolves below \
                   95%), or more than 4 vCPUs per hardware thread (resolves below 3.5)",
     title: "{node}'s Proxmox host is overcommitted",
-    troubleshooting_steps: &[
-        "When the load is low, migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`. \
-         Alternatively, reduce the vCPUs or memory of some VMs.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s Proxmox host was overcommitted",
     component: Component::HostLoad,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} are affected by Proxmox host overcommitment")],
+    tags: &[
+        RuleTag::Label("over capacity"),
+        RuleTag::PluralTitle(
+            "{node} are affected by Proxmox host overcommitment",
+            "{node} were affected by Proxmox host overcommitment",
+        ),
+    ],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[

@@ -2,10 +2,8 @@
 //!
 //! This is advice, and is reported once for the cluster, because the machines are healthy. But defib fails together
 //! with the host, and runs late while other guests use the host's CPU time.
-//!
-//! In the steps, `{defib-host}` is that host and `{prioritise-defib}` is the command that raises defib's CPU weight.
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{DefibLocation, HypervisorHost, ProbeKind};
 use crate::reason::join_with_and;
@@ -17,16 +15,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib runs on the same Proxmox host as a node. If that host fails, the cluster is not monitored. \
                   If it is overloaded, defib slows down",
     title: "defib runs on the same Proxmox host as a control plane node",
-    troubleshooting_steps: &[
-        "Move defib to separate hardware. A small machine is enough.",
-        "If you cannot move defib, add a `heartbeat` under `notify` in defib.yaml to get an alert when defib is down.",
-        "On {defib-host}, give defib CPU priority over other VMs: `{prioritise-defib}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib ran on the same Proxmox host as a control plane node",
     component: Component::Host,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[],
+    tags: &[RuleTag::AboutDefib],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[],

@@ -47,7 +47,10 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
             placeholders::MIGRATION_TARGET_HOST,
             host.and_then(|host| host_without_node(host).or_else(|| shell_safe(host.other_online_hosts.first()?))),
         ),
-        (placeholders::PAUSE_SCRUB_ADVICE, host.and_then(pause_scrub_advice)),
+        (
+            placeholders::SCRUBBING_POOL,
+            host.and_then(|host| host.scrubbing_zfs_pool.as_ref().map_or(Some(String::new()), shell_safe)),
+        ),
         (
             placeholders::COLOCATED_VOTER_VM_ID,
             colocated_node.and_then(|node| view.observations.vm_ids.get(node)).map(u64::to_string),
@@ -62,14 +65,6 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
     placeholders::collect_placeholder_values(
         entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))),
     )
-}
-
-/// Returns the advice to pause the host's ZFS scrub: empty if none is running, `None` if a name is unsafe in a shell.
-fn pause_scrub_advice(host: &HypervisorHost) -> Option<String> {
-    let Some(pool) = &host.scrubbing_zfs_pool else { return Some(String::new()) };
-    let host_name = shell_safe(&host.name)?;
-    let pool = shell_safe(pool)?;
-    Some(format!(". Pause the ZFS scrub on {host_name}: `zpool scrub -p {pool}`"))
 }
 
 /// Returns the last node on the host with the most nodes, if that host has several.

@@ -2,8 +2,6 @@
 //!
 //! If only the hypervisor API fails or rejects defib, the host's kernel still responds. The host is then not
 //! unreachable, but what the hypervisor would report is unknown.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -16,12 +14,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's Proxmox host is not responding. The host is powered off or disconnected from the \
                   network, which probably also affects its VMs",
     title: "{node}'s Proxmox host is unreachable",
-    troubleshooting_steps: &["Check power and network connectivity on {own-host}, using its console or BMC."],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s Proxmox host was unreachable",
     component: Component::Host,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} are affected by an unreachable Proxmox host")],
+    tags: &[RuleTag::PluralTitle(
+        "{node} are affected by an unreachable Proxmox host",
+        "{node} were affected by an unreachable Proxmox host",
+    )],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(5_000),
     thresholds: &[],

@@ -3,8 +3,6 @@
 //! The host does so when it is short of memory itself, typically during an outage, when the API server needs the most
 //! memory. After incident A (see `docs/incidents`) its operators pinned the memory of these machines. A `balloon` as
 //! large as the memory lets the host take nothing.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::oom_analysis::MIB;
@@ -19,13 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "memory ballooning is enabled for the node's VM, so the host can reclaim its memory for other VMs. \
                   The API server or etcd may then run out of memory",
     title: "memory ballooning is enabled for {node}",
-    troubleshooting_steps: &[
-        "On {own-host}, disable ballooning: `qm set {vm} --balloon 0`. The change takes effect at the next VM start.",
-        "On {own-host}, reboot the VM: `qm reboot {vm}`. Wait until its etcd member is healthy before you reboot the \
-         next node.",
-        "If Terraform or Pulumi manages the VM, also disable ballooning there.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "memory ballooning was enabled for {node}",
     component: Component::VmBalloon,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,

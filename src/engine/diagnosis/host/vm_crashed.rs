@@ -3,8 +3,6 @@
 //!
 //! A resume would continue from the crash, so only a restart helps. That is left to an operator, who may want to read
 //! the console first.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{absent_if_vm_state_known, assess_hypervisor_report};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
@@ -18,15 +16,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's VM crashed and was halted by QEMU (`guest-panicked`, `internal-error` or `watchdog`). \
                   The VM stays down until it is restarted",
     title: "{node}'s VM crashed",
-    troubleshooting_steps: &[
-        "Check the last messages on the VM console. Then restart the VM on {own-host}: `qm stop {vm}`, then `qm \
-         start {vm}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM crashed",
     component: Component::Vm,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the VMs for {node} crashed")],
+    tags: &[RuleTag::PluralTitle("the VMs for {node} crashed", "the VMs for {node} crashed")],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(5_000),
     thresholds: &[],

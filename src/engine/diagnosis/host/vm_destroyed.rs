@@ -14,16 +14,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-destroyed",
     description: "a Proxmox task destroyed the node's VM, or Proxmox no longer lists the VM",
     title: "{node}'s VM was destroyed",
-    troubleshooting_steps: &[
-        "Check the Proxmox task log to see who destroyed the VM. If a controller did, stop it before it destroys more \
-         VMs.",
-        "Do not try to start the VM. Remove {node} from the etcd cluster and add a new control plane node.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM was destroyed",
     component: Component::Vm,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the VMs for {node} were destroyed")],
+    tags: &[
+        RuleTag::Implies(&[crate::diagnosis::host::vm_stopped::RULE.name]),
+        RuleTag::PluralTitle("the VMs for {node} were destroyed", "the VMs for {node} were destroyed"),
+    ],
     probe_kinds: &[ProbeKind::HypervisorVm],
     // A VM that migrates is on no host for a moment.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(5_000),

@@ -13,16 +13,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Proxmox HA reports the node's VM in the `error` state. Neither HA nor defib starts or moves the VM \
                   until an operator clears that state",
     title: "{node}'s VM is in the Proxmox HA error state",
-    troubleshooting_steps: &[
-        "On any Proxmox host, check the HA status: `ha-manager status`. Also check the VM's recent tasks.",
-        "If etcd is healthy on all other nodes, clear the error state (this stops the VM if it is running): \
-         `ha-manager set vm:{vm} --state disabled`, then `ha-manager set vm:{vm} --state started`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM was in the Proxmox HA error state",
     component: Component::ProxmoxCluster,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the VMs for {node} are in the Proxmox HA error state")],
+    tags: &[
+        RuleTag::Label("HA error"),
+        RuleTag::PluralTitle(
+            "the VMs for {node} are in the Proxmox HA error state",
+            "the VMs for {node} were in the Proxmox HA error state",
+        ),
+    ],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -18,16 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's VM is running, but its QEMU process has not responded to the host for 10s. The usual \
                   cause is hung storage on the host. The VM may be stalled and cannot be reset",
     title: "the QEMU process for {node} is unresponsive",
-    troubleshooting_steps: &[
-        "On {own-host}, check the storage first: `pvesm status` and `dmesg -T | tail`.",
-        "If the storage recovers but the VM does not, restart the VM on {own-host}: `qm stop {vm}`, then `qm start \
-         {vm}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the QEMU process for {node} was unresponsive",
     component: Component::Vm,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the QEMU processes for {node} are unresponsive")],
+    tags: &[RuleTag::PluralTitle(
+        "the QEMU processes for {node} are unresponsive",
+        "the QEMU processes for {node} were unresponsive",
+    )],
     probe_kinds: &[ProbeKind::HypervisorVm],
     // One response may be late while a snapshot is taken; the next probe is ten seconds later.
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(5_000),

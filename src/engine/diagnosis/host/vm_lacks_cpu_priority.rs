@@ -4,8 +4,6 @@
 //! guest has 1024, as Terraform's provider wrote it for years. If the other guests' weights are unknown, the default
 //! counts (100, or 1024 under cgroup v1). In incident A (see `docs/incidents`) the control planes had 100 like all
 //! others. They were given 1024, and the workers kept 100.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host and `{guest}` is the ID of a VM that is not a node.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
@@ -20,16 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "another VM on the same host has an equal or higher CPU weight (cpuunits) than the node's VM. Under \
                   CPU contention, the control plane gets no priority over that VM",
     title: "{node}'s VM has no higher CPU weight (cpuunits) than other VMs",
-    troubleshooting_steps: &[
-        "On {own-host}, raise the VM's CPU weight: `qm set {vm} --cpuunits 1024`. Set the weight of each worker VM on \
-         that host to 100, for example: `qm set {guest} --cpuunits 100`.",
-        "If Terraform or Pulumi manages the VM, also change `cpu.units` there.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM had no higher CPU weight (cpuunits) than other VMs",
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("the VMs for {node} have no higher CPU weight (cpuunits) than other VMs")],
+    tags: &[RuleTag::PluralTitle(
+        "the VMs for {node} have no higher CPU weight (cpuunits) than other VMs",
+        "the VMs for {node} had no higher CPU weight (cpuunits) than other VMs",
+    )],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[],

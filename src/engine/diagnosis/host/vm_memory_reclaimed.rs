@@ -2,8 +2,6 @@
 //!
 //! The rest may be too little for an API server, which grows within a minute. After incident A (see `docs/incidents`)
 //! its operators pinned the memory of these machines.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
@@ -18,12 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the host has reclaimed at least 5% of the VM's memory through ballooning (resolves below 2%). The \
                   API server or etcd may run out of memory",
     title: "ballooning has reclaimed memory from {node}",
-    troubleshooting_steps: &[
-        "On {own-host}, stop reclaiming memory from the VM: `qm set {vm} --delete balloon`. The VM gets its full \
-         memory back immediately.",
-        "If Terraform or Pulumi manages the VM, also disable ballooning there.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "ballooning had reclaimed memory from {node}",
     component: Component::VmBalloon,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,

@@ -2,8 +2,6 @@
 //! API server when every client connects again.
 //!
 //! This rule evaluates how much memory the VM was given. `machine-memory-short` evaluates how much of it is left.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::oom_analysis::MIB;
@@ -20,18 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's VM has less than 4 GiB of memory. When all clients reconnect after an outage, the API \
                   server needs more and may be OOM-killed",
     title: "{node}'s VM has too little memory for a control plane node",
-    troubleshooting_steps: &[
-        "On {own-host}, increase the VM's memory to 5 GiB: `qm set {vm} --memory 5120`. The change takes effect at \
-         the next VM start.",
-        "On {own-host}, reboot the VM: `qm reboot {vm}`. Wait until its etcd member is healthy before you reboot the \
-         next node.",
-        "If Terraform or Pulumi manages the VM, also change the memory there.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM had too little memory for a control plane node",
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("{node} have less memory than recommended for a control plane node")],
+    tags: &[RuleTag::PluralTitle(
+        "{node} have less memory than recommended for a control plane node",
+        "{node} had less memory than recommended for a control plane node",
+    )],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[&MIN_MEMORY_MIB],

@@ -2,8 +2,6 @@
 //!
 //! A network plugin can break its node's network, and a rollout then does so on one node after another (cilium/cilium
 //! 46010). Normal CPU usage rules out a crashed guest, which uses either no CPU or all of it.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
@@ -20,16 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node has been unreachable on all ports for 90s, although its VM is running with normal CPU \
                   usage. Networking is broken inside the VM or on the path to it",
     title: "{node}'s VM is running but has no network connectivity",
-    troubleshooting_steps: &[
-        "If a CNI or network configuration change is rolling out, stop the rollout.",
-        "Check the IP address and link state on the VM console. On {own-host}, check the VM's bridge, VLAN and \
-         firewall settings: `qm config {vm}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM was running but had no network connectivity",
     component: Component::VmNetwork,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the VMs for {node} are running but have no network connectivity")],
+    tags: &[RuleTag::PluralTitle(
+        "the VMs for {node} are running but have no network connectivity",
+        "the VMs for {node} were running but had no network connectivity",
+    )],
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.
     debounce_timing: DebounceTiming::open_after_ms(90_000).close_after_ms(2_000),

@@ -2,8 +2,6 @@
 //!
 //! A VM that was reset while halted does not start by itself and must be resumed. A disk error (`io-error`: no space,
 //! no storage) has its own state, because a resume fixes nothing then.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{absent_if_vm_state_known, assess_hypervisor_report};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
@@ -17,15 +15,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Proxmox reports that the node's VM is paused (by an operator or after a disk error), suspended, or \
                   still paused after a reset (`prelaunch`)",
     title: "{node}'s VM is paused",
-    troubleshooting_steps: &[
-        "Check for full or failed storage on {own-host}: `pvesm status`.",
-        "If the storage is healthy, resume the VM on {own-host}: `qm resume {vm}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM was paused",
     component: Component::Vm,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the VMs for {node} are paused")],
+    tags: &[RuleTag::PluralTitle("the VMs for {node} are paused", "the VMs for {node} were paused")],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(5_000),
     thresholds: &[],

@@ -2,8 +2,6 @@
 //!
 //! The finding says who stopped it, if the host's tasks show that. A VM that an operator stopped is left to that
 //! operator. A VM that was shut down during a backup keeps its process but counts as off.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{absent_if_vm_state_known, assess_hypervisor_report};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
@@ -16,16 +14,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-stopped",
     description: "Proxmox reports that the node's VM is stopped",
     title: "{node}'s VM is stopped",
-    troubleshooting_steps: &[
-        "Unless {node}'s VM was stopped intentionally, start it on {own-host}: `qm start {vm}`.",
-        "If the VM does not start, check the error for a missing resource, such as host memory, an ISO image or a \
-         passthrough device. Also check the storage: `pvesm status`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM was stopped",
     component: Component::Vm,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("the VMs for {node} are stopped")],
+    tags: &[RuleTag::PluralTitle("the VMs for {node} are stopped", "the VMs for {node} were stopped")],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(5_000),
     thresholds: &[],

@@ -1,8 +1,6 @@
 //! A node's VM is under maintenance: a backup, a migration, a snapshot or an HA manager operation.
 //!
 //! The task may stall the guest (a backup freezes its filesystems). defib does not touch the VM meanwhile.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use std::time::Duration;
 
@@ -18,14 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the VM is locked by a backup or migration, or another Proxmox task is running on the VM or its \
                   host. The node may pause briefly, and defib takes no action on it until the task finishes",
     title: "{node}'s VM is locked by a backup, migration or other task",
-    troubleshooting_steps: &[
-        "Wait for the task to finish. If no task is running, remove the stale lock on {own-host}: `qm unlock {vm}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node}'s VM was locked by a backup, migration or other task",
     component: Component::HostTask,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the VMs for {node} are locked by a backup, migration or other task")],
+    tags: &[RuleTag::PluralTitle(
+        "the VMs for {node} are locked by a backup, migration or other task",
+        "the VMs for {node} were locked by a backup, migration or other task",
+    )],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

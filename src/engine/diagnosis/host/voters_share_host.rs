@@ -1,9 +1,6 @@
 //! So many etcd voters run on one host that etcd loses quorum if this host fails.
 //!
 //! A cluster of one voter cannot spread its voters, so this rule reports nothing there.
-//!
-//! In the steps, `{voter}` is the ID of the VM to migrate, `{voter-host}` is its current host and `{free-host}` is a
-//! host without a node.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "voters-share-host",
     description: "so many etcd members run on the same host that etcd loses quorum if that host fails",
     title: "a single Proxmox host failure would break etcd quorum",
-    troubleshooting_steps: &[
-        "While all etcd members are healthy, migrate one control plane VM off {voter-host}: `qm migrate {voter} \
-         {free-host} --online --with-local-disks`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "a single Proxmox host failure would break etcd quorum",
     component: Component::Host,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,

@@ -3,7 +3,7 @@
 //! The control plane's controller drains the node, removes its member from etcd, and deletes its machine
 //! (kubernetes-sigs/cluster-api, `controlplane/kubeadm`).
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{MachineReplacement, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
@@ -14,16 +14,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Cluster API is deleting or has deleted the node's Machine. defib treats failures on this node as \
                   planned maintenance and does not repair them",
     title: "Cluster API is removing {node} from the cluster",
-    troubleshooting_steps: &[
-        "Do not repair {node}. If the removal is unintended, pause the Cluster resource in the management cluster \
-         before the next Machine is deleted.",
-        "After {node} is removed, replace it with the new node in defib.yaml and run `defib reload`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "Cluster API was removing {node} from the cluster",
     component: Component::Machine,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("being removed")],
     probe_kinds: &[ProbeKind::ClusterApi],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -14,19 +14,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   Also opens if Talos or SSH, etcd and the API server all refuse connections. Opens without \
                   delay if it explains another failure",
     title: "{node} is booting or shutting down",
-    troubleshooting_steps: &[
-        "A boot usually takes up to 2 minutes. If it takes longer, check what Talos is waiting for: `talosctl -n \
-         {address} dmesg`.",
-        super::slow_to_start::FIX_BOOT_STEP,
-    ],
-    kubeadm_steps_override: &["Check the console of {node} to see what the boot is waiting for."],
+    past_title: "{node} was booting or shutting down",
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[
         RuleTag::RequiresNodeAccess,
         RuleTag::OpensWithEffect,
-        RuleTag::PluralTitle("{node} are booting or shutting down"),
+        RuleTag::PluralTitle("{node} are booting or shutting down", "{node} were booting or shutting down"),
     ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // A short boot needs no finding of its own, unless a stopped service would otherwise be blamed.

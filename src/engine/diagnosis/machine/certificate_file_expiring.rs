@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::diagnosis::apiserver::certificate_expiring::EXPIRY_WARNING_PERIOD;
 use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
-use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::tls_endpoints::wrong_local_clock_evidence;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -17,15 +16,17 @@ pub(crate) static CONTROL_PLANE_RULE: DiagnosisRule = DiagnosisRule {
     description: "a certificate or kubeconfig that kubeadm, k3s or RKE2 issued on the node has expired, or expires \
                   within the threshold of `certificate-expiring`",
     title: "a certificate file on {node} must be renewed now",
-    troubleshooting_steps: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
-    kubeadm_steps_override: &[],
+    past_title: "a certificate file on {node} needed renewal",
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
         RuleTag::RequiresSsh,
         RuleTag::AppliesToAllNodeRoles,
-        RuleTag::PluralTitle("certificate files on {node} must be renewed now"),
+        RuleTag::PluralTitle(
+            "certificate files on {node} must be renewed now",
+            "certificate files on {node} needed renewal",
+        ),
     ],
     probe_kinds: &[ProbeKind::CertificateFiles],
     debounce_timing: DebounceTiming::open_after_ms(2_000),
@@ -38,19 +39,17 @@ pub(crate) static CA_OR_CUSTOM_CERT_RULE: DiagnosisRule = DiagnosisRule {
     description: "a CA certificate, or a certificate that the distribution did not issue, has expired or expires \
                   within the threshold of `certificate-expiring`",
     title: "a CA or custom certificate on {node} must be replaced now",
-    troubleshooting_steps: &[
-        "If no component uses the certificate file, remove it. If a separate tool issued the certificate, renew it \
-         with that tool.",
-        "If the certificate is one of the cluster's CAs, follow your distribution's procedure for CA rotation.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "a CA or custom certificate on {node} needed replacement",
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
         RuleTag::RequiresSsh,
         RuleTag::AppliesToAllNodeRoles,
-        RuleTag::PluralTitle("CA or custom certificates on {node} must be replaced now"),
+        RuleTag::PluralTitle(
+            "CA or custom certificates on {node} must be replaced now",
+            "CA or custom certificates on {node} needed replacement",
+        ),
     ],
     probe_kinds: &[ProbeKind::CertificateFiles],
     debounce_timing: DebounceTiming::open_after_ms(2_000),
@@ -65,16 +64,17 @@ pub(crate) static KUBELET_RULE: DiagnosisRule = DiagnosisRule {
     description: "the kubelet has not rotated a certificate that has expired, or that expires within the threshold \
                   of `certificate-expiring`. Without a valid client certificate, the node becomes NotReady",
     title: "the kubelet on {node} has not rotated its certificate",
-    troubleshooting_steps: &[
-        "Look for a pending certificate signing request from {node}: `kubectl get csr`.",
-        READ_SERVICE_LOGS_STEP,
-        "If the client certificate has expired, the kubelet cannot rotate it. Issue a new kubeconfig for the kubelet.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the kubelet on {node} had not rotated its certificate",
     component: Component::Kubelet,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresSsh, RuleTag::PluralTitle("the kubelets on {node} have not rotated their certificates")],
+    tags: &[
+        RuleTag::RequiresSsh,
+        RuleTag::PluralTitle(
+            "the kubelets on {node} have not rotated their certificates",
+            "the kubelets on {node} had not rotated their certificates",
+        ),
+    ],
     probe_kinds: &[ProbeKind::CertificateFiles],
     debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[],
@@ -89,13 +89,17 @@ pub(crate) static SELF_SIGNED_RULE: DiagnosisRule = DiagnosisRule {
                   `certificate-expiring`. Only clients that verify it are affected. By default, the API server does \
                   not",
     title: "the self-signed kubelet certificate on {node} needs renewal",
-    troubleshooting_steps: &["Move kubelet.crt and kubelet.key on {node} to another directory, and restart the \
-                              kubelet. The kubelet generates a new certificate if it needs one."],
-    kubeadm_steps_override: &[],
+    past_title: "the self-signed kubelet certificate on {node} needed renewal",
     component: Component::Kubelet,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::RequiresSsh, RuleTag::PluralTitle("the self-signed kubelet certificates on {node} need renewal")],
+    tags: &[
+        RuleTag::RequiresSsh,
+        RuleTag::PluralTitle(
+            "the self-signed kubelet certificates on {node} need renewal",
+            "the self-signed kubelet certificates on {node} need renewal",
+        ),
+    ],
     probe_kinds: &[ProbeKind::CertificateFiles],
     debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[],

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::CHECK_CLOCK_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{RuleVerdict, Severity};
@@ -21,18 +20,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's clock differs from defib's clock by at least 1s, after allowing for measurement error \
                   (resolves below 0.5s)",
     title: "the clock on {node} is out of sync",
-    troubleshooting_steps: &[
-        "Compare the node's clock with its NTP server: `talosctl -n {address} time`.",
-        "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
-    ],
-    kubeadm_steps_override: &[
-        CHECK_CLOCK_STEP,
-        "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
-    ],
+    past_title: "the clock on {node} was out of sync",
     component: Component::Clock,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the clocks on {node} are out of sync")],
+    tags: &[
+        RuleTag::Label("clock skew"),
+        RuleTag::PluralTitle("the clocks on {node} are out of sync", "the clocks on {node} were out of sync"),
+    ],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(15_000),
     thresholds: &[&SKEW_OPEN_THRESHOLD, &SKEW_CLEAR_THRESHOLD],

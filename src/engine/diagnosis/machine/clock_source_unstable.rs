@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
-use crate::diagnosis::kubeadm_steps::CHECK_CLOCK_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::Severity;
 use crate::observation::{KernelLogFaultKind, ProbeKind};
@@ -17,15 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel marked its clock source (usually TSC) as unstable in the last hour. The time on this \
                   node may jump",
     title: "the clock source on {node} is unstable",
-    troubleshooting_steps: &[
-        "Check the clock: `talosctl -n {address} time`.",
-        "Check whether the hypervisor paused or migrated the VM.",
-    ],
-    kubeadm_steps_override: &[CHECK_CLOCK_STEP, "Check whether the hypervisor paused or migrated the VM."],
+    past_title: "the clock source on {node} was unstable",
     component: Component::Clock,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the clock sources on {node} are unstable")],
+    tags: &[RuleTag::PluralTitle(
+        "the clock sources on {node} are unstable",
+        "the clock sources on {node} were unstable",
+    )],
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

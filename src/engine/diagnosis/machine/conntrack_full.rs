@@ -12,19 +12,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "conntrack-full",
     description: "the kernel reported a full conntrack table in the last 10 minutes. New connections to this node fail",
     title: "the conntrack table on {node} is full",
-    troubleshooting_steps: &[
-        "Check the number of conntrack entries: `talosctl -n {address} read \
-         /proc/sys/net/netfilter/nf_conntrack_count`.",
-        "Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under \
-         `machine.sysctls`.",
-    ],
-    kubeadm_steps_override: &[
-        "Stop the workload that is opening the connections, or raise the sysctl `net.netfilter.nf_conntrack_max`.",
-    ],
+    past_title: "the conntrack table on {node} was full",
     component: Component::Network,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the conntrack tables on {node} are full")],
+    tags: &[RuleTag::PluralTitle(
+        "the conntrack tables on {node} are full",
+        "the conntrack tables on {node} were full",
+    )],
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -7,7 +7,6 @@
 //! healthy at the next success (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine occasionally
 //! fails a check, so the finding opens after four consecutive failures and closes after two consecutive successes.
 
-use crate::diagnosis::kubeadm_steps::READ_SERVICE_LOGS_STEP;
 use crate::diagnosis::service_evidence::{describe_service_fault, describe_service_fault_and_cause};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -21,21 +20,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the container runtime (on Talos, the `cri` or `containerd` service) is not running or is \
                   failing its health check. Pods cannot start or stop on this node",
     title: "the container runtime on {node} is unhealthy",
-    troubleshooting_steps: &[
-        "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
-         containerd`.",
-        "Fix any errors shown in the logs. If there are none and the other nodes are healthy, reboot the node: \
-         `talosctl -n {address} reboot`.",
-    ],
-    kubeadm_steps_override: &[
-        READ_SERVICE_LOGS_STEP,
-        "Fix any errors shown in the logs. Unless {node} is under maintenance, restart the runtime: `systemctl restart \
-         containerd`.",
-    ],
+    past_title: "the container runtime on {node} was unhealthy",
     component: Component::ContainerRuntime,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::PluralTitle("the container runtimes on {node} are unhealthy")],
+    tags: &[RuleTag::PluralTitle(
+        "the container runtimes on {node} are unhealthy",
+        "the container runtimes on {node} were unhealthy",
+    )],
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],

@@ -8,10 +8,6 @@
 //!
 //! The host's metrics show which guests and tasks use its CPU time. Overcommitment of the host is a separate finding.
 //! It is not reported as the cause of this one, so that the headline names the starved node.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM, `{cores}` is
-//! its suggested CPU limit, `{pause-scrub}` is optional advice to pause a ZFS scrub and `{prioritise}` is the command
-//! that raises the VM's CPU weight.
 
 use std::time::Duration;
 
@@ -30,17 +26,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "CPU steal on the node averaged at least 20% over 30s (resolves below 10%), or CPU pressure on its \
                   VM reached 50% (resolves below 25%). etcd and the API server slow down",
     title: "{node} is starved of CPU by the hypervisor",
-    troubleshooting_steps: &[
-        "On {own-host}, throttle the VM that uses the most CPU: `qm set {neighbour} --cpulimit {cores}`. Repeat for \
-         other busy VMs.",
-        "If a backup is running, throttle it (`bwlimit`) or reschedule it{pause-scrub}.",
-        "On {own-host}, give {node} CPU priority over the workers: `{prioritise}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node} was starved of CPU by the hypervisor",
     component: Component::Cpu,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor")],
+    tags: &[
+        RuleTag::Label("CPU starved"),
+        RuleTag::PluralTitle(
+            "{node} are starved of CPU by the hypervisor",
+            "{node} were starved of CPU by the hypervisor",
+        ),
+    ],
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(15_000),
     thresholds: &[

@@ -13,20 +13,12 @@ use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
-const CAP_BACKOFF_STEP: &str = "On Kubernetes 1.35 or later, set `crashLoopBackOff: { maxContainerRestartPeriod: 60s \
-    }` in the kubelet configuration.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "back-off-uncapped",
     description: "a kubelet waited more than a minute before restarting the API server container. Kubernetes 1.35 \
                   and later can cap this restart backoff",
     title: "CrashLoopBackOff can delay an API server restart by up to 5 minutes",
-    troubleshooting_steps: &[
-        CAP_BACKOFF_STEP,
-        "On Talos, put `crashLoopBackOff` under `machine.kubelet.extraConfig`. If the machine configuration has a \
-         `KubeletConfig` document (Talos 1.14 and later), put it under `config` in that document.",
-    ],
-    kubeadm_steps_override: &[CAP_BACKOFF_STEP],
+    past_title: "CrashLoopBackOff could delay an API server restart by up to 5 minutes",
     component: Component::Kubelet,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{DiskError, NodeName, ProbeData, ProbeKind};
@@ -19,21 +18,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel reported a disk or filesystem error on this node in the last hour, or a permanent error \
                   that needs manual repair",
     title: "{node} has disk or filesystem errors",
-    troubleshooting_steps: &["Check the kernel log: `talosctl -n {address} dmesg`.", CHECK_DISK_STEP, SNAPSHOT_STEP],
-    kubeadm_steps_override: &[READ_KERNEL_LOG_STEP, CHECK_DISK_STEP, SNAPSHOT_STEP],
+    past_title: "{node} had disk or filesystem errors",
     component: Component::Disk,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} have disk or filesystem errors")],
+    tags: &[
+        RuleTag::Label("disk errors"),
+        RuleTag::PluralTitle("{node} have disk or filesystem errors", "{node} had disk or filesystem errors"),
+    ],
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assessor: Assessor::Node(assess),
 };
-
-const CHECK_DISK_STEP: &str = "Check the disk's SMART data and cabling. For a VM, check the host's storage. If the \
-    storage recovers but the node does not, force a reboot{how-to-reset}.";
-const SNAPSHOT_STEP: &str = "If the disk is failing, take an etcd snapshot: `defib snapshot`. Then replace the disk.";
 
 /// The kernel waits this long for a disk before it reports a timeout.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);

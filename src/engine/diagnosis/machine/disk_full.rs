@@ -6,7 +6,6 @@
 //! separate finding, because etcd can also reach it on an empty disk.
 
 use super::disk_space_low;
-use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
@@ -19,15 +18,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a disk on this node has less than 256 MB and less than 10% free (resolves at 1 GB or 15%). etcd \
                   exits when a write fails, and containers cannot start",
     title: "a disk on {node} is full",
-    troubleshooting_steps: &[
-        "Check disk usage: `talosctl -n {address} usage /var --depth 2`.",
-        "Free up space now, or expand the disk.",
-    ],
-    kubeadm_steps_override: &[CHECK_DISK_USAGE_STEP, "Free up space now, or expand the disk."],
+    past_title: "a disk on {node} was full",
     component: Component::Disk,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("disks on {node} are full")],
+    tags: &[RuleTag::PluralTitle("disks on {node} are full", "disks on {node} were full")],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
     thresholds: &[&FREE_MB_OPEN_THRESHOLD, &FREE_MB_CLEAR_THRESHOLD],

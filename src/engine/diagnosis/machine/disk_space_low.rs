@@ -5,7 +5,6 @@
 //! (`imagefs.available`). Ignores pod volumes. This finding is never the cause of another, because processes on the
 //! node can still write (see `machine-disk-full`).
 
-use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
@@ -23,12 +22,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a disk on this node has less than 10% free (resolves at 15%). The kubelet evicts pods to reclaim \
                   space. If the disk fills up, etcd exits",
     title: "a disk on {node} is almost full",
-    troubleshooting_steps: &["Check disk usage: `talosctl -n {address} usage /var --depth 2`."],
-    kubeadm_steps_override: &[CHECK_DISK_USAGE_STEP],
+    past_title: "a disk on {node} was almost full",
     component: Component::Disk,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("disks on {node} are almost full")],
+    tags: &[
+        RuleTag::Label("low disk space"),
+        RuleTag::PluralTitle("disks on {node} are almost full", "disks on {node} were almost full"),
+    ],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
     thresholds: &[&FREE_PERCENT_OPEN_THRESHOLD, &FREE_PERCENT_CLEAR_THRESHOLD],

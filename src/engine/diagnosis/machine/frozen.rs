@@ -4,9 +4,6 @@
 //! memory looks the same. So every probed process, at least [`MIN_UNRESPONSIVE`], must be unresponsive at the same
 //! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A (see
 //! `docs/incidents`), in which one node froze completely while its address still responded.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM and `{cores}`
-//! is its suggested CPU limit.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -20,21 +17,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node accepts TCP connections, but its OS, etcd and the API server are not responding. The node \
                   is frozen, starved of CPU or blocked on disk I/O",
     title: "{node} accepts TCP connections but is unresponsive",
-    troubleshooting_steps: &[
-        "If {own-host} is under high load, throttle the VM that uses the most CPU: `qm set {neighbour} --cpulimit \
-         {cores}`. Then wait a minute.",
-        "If {node} stays frozen, hard-reset it. For a VM, run this on {own-host}: `qm reset {vm}`. Do not use \
-         `talosctl reset`, which erases the node.",
-        "If {node} freezes again, check its storage.",
-    ],
-    kubeadm_steps_override: &[
-        "Power-cycle {node} from its hypervisor or console.",
-        "If {node} freezes again, check its storage.",
-    ],
+    past_title: "{node} accepted TCP connections but was unresponsive",
     component: Component::Machine,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::RequiresStackedEtcd, RuleTag::PluralTitle("{node} accept TCP connections but are unresponsive")],
+    tags: &[
+        RuleTag::Implies(&[
+            crate::diagnosis::etcd::member_hung::RULE.name,
+            crate::diagnosis::apiserver::hung::RULE.name,
+        ]),
+        RuleTag::RequiresStackedEtcd,
+        RuleTag::PluralTitle(
+            "{node} accept TCP connections but are unresponsive",
+            "{node} accepted TCP connections but were unresponsive",
+        ),
+    ],
     probe_kinds: PROCESS_PROBES,
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(2_000),
     thresholds: &[],

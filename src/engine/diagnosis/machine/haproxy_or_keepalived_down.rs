@@ -16,16 +16,11 @@ pub(crate) static HAPROXY_RULE: DiagnosisRule = DiagnosisRule {
     description: "the haproxy service on this node is enabled but not running. The control plane endpoint \
                   fails while this node holds the VIP",
     title: "HAProxy on {node} is not running",
-    troubleshooting_steps: &[
-        "Check the logs on {node}: `journalctl -u haproxy -n 50 --no-pager`.",
-        "Unless {node} is under maintenance, start the service: `systemctl start haproxy`. If the node does not \
-         need the service, disable it.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "HAProxy on {node} was not running",
     component: Component::Haproxy,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::RequiresSsh],
+    tags: &[RuleTag::Label("HAProxy down"), RuleTag::RequiresSsh],
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
@@ -37,12 +32,7 @@ pub(crate) static KEEPALIVED_RULE: DiagnosisRule = DiagnosisRule {
     description: "the keepalived service on this node is enabled but not running. The VIP cannot move to this \
                   node",
     title: "keepalived on {node} is not running",
-    troubleshooting_steps: &[
-        "Check the logs on {node}: `journalctl -u keepalived -n 50 --no-pager`.",
-        "Unless {node} is under maintenance, start the service: `systemctl start keepalived`. If the node does not \
-         need the service, disable it.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "keepalived on {node} was not running",
     component: Component::Keepalived,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

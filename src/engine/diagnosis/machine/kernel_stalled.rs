@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{KernelLogFaultKind, NodeName, ProbeKind};
@@ -19,15 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel reported a hung task or a CPU lockup in the last 10 minutes. etcd and the API server on \
                   this node may stall",
     title: "the kernel on {node} reports hung tasks or CPU lockups",
-    troubleshooting_steps: &[
-        "Check the kernel log for stack traces: `talosctl -n {address} dmesg`.",
-        "Check the node's disk and the load on its host.",
-    ],
-    kubeadm_steps_override: &[READ_KERNEL_LOG_STEP, "Check the node's disk and the load on its host."],
+    past_title: "the kernel on {node} reported hung tasks or CPU lockups",
     component: Component::Kernel,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("the kernels on {node} report hung tasks or CPU lockups")],
+    tags: &[RuleTag::PluralTitle(
+        "the kernels on {node} report hung tasks or CPU lockups",
+        "the kernels on {node} reported hung tasks or CPU lockups",
+    )],
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

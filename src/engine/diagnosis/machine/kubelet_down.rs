@@ -1,6 +1,5 @@
 //! The node reports that the kubelet does not run.
 
-use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -14,17 +13,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kubelet is not running. On k3s and RKE2, this is the `k3s` or `rke2-server` service. If the API \
                   server on this node crashes, it will not be restarted",
     title: "the kubelet on {node} is not running",
-    troubleshooting_steps: &[
-        "Check the service status: `talosctl -n {address} service kubelet`. If the kubelet was running earlier, \
-         check its logs: `talosctl -n {address} logs kubelet`.",
-        "Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n {address} service kubelet \
-         start`.",
-    ],
-    kubeadm_steps_override: &[READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP],
+    past_title: "the kubelet on {node} was not running",
     component: Component::Kubelet,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::PluralTitle("the kubelets on {node} are not running")],
+    tags: &[RuleTag::PluralTitle("the kubelets on {node} are not running", "the kubelets on {node} were not running")],
     probe_kinds: &[ProbeKind::NodeServices],
     // Talos restarts an exited kubelet after 5 s; a manual restart finishes sooner.
     debounce_timing: DebounceTiming::open_after_ms(4_000),

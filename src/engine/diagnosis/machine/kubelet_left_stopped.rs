@@ -26,14 +26,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   start it again. If the API server on this node crashes, it will not be restarted. In `ask` or \
                   `act` mode, defib makes one automatic attempt to start the kubelet",
     title: "an interrupted restart by defib left the kubelet on {node} stopped",
-    troubleshooting_steps: &["Start the kubelet: `talosctl -n {address} service kubelet start`."],
-    kubeadm_steps_override: &[],
+    past_title: "an interrupted restart by defib left the kubelet on {node} stopped",
     component: Component::Kubelet,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[
         RuleTag::RequiresTalos,
-        RuleTag::PluralTitle("interrupted restarts by defib left the kubelets on {node} stopped"),
+        RuleTag::PluralTitle(
+            "interrupted restarts by defib left the kubelets on {node} stopped",
+            "interrupted restarts by defib left the kubelets on {node} stopped",
+        ),
     ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::MachineMetrics],
     // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.

@@ -7,7 +7,6 @@
 //! relisting its containers (`PLEG is not healthy`), and longer than a typical image pull.
 
 use super::container_runtime_unhealthy::find_unhealthy_runtime;
-use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{
@@ -22,19 +21,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kubelet is healthy but has not started the API server static pod for 3 minutes. The pod is not \
                   in CrashLoopBackOff, and the kubelet has logged no error",
     title: "the kubelet on {node} is running but not starting the API server",
-    troubleshooting_steps: &[
-        "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
-        "Restart the kubelet: `talosctl -n {address} service kubelet restart`. If that does not help, revert any \
-         recent kubelet upgrade or configuration change, or reboot the node: `talosctl -n {address} reboot`. Reboot \
-         only one node at a time.",
-    ],
-    kubeadm_steps_override: &[READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP],
+    past_title: "the kubelet on {node} was running but not starting the API server",
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[
+        RuleTag::Label("kubelet stuck"),
         RuleTag::RequiresNodeAccess,
-        RuleTag::PluralTitle("the kubelets on {node} are running but not starting the API servers"),
+        RuleTag::PluralTitle(
+            "the kubelets on {node} are running but not starting the API servers",
+            "the kubelets on {node} were running but not starting the API servers",
+        ),
     ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(180_000),

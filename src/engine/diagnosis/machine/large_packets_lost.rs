@@ -17,11 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   services on this node have timed out for 30s. The likely cause is an MTU mismatch on the network \
                   path",
     title: "large packets from {node} appear to be dropped",
-    troubleshooting_steps: &[
-        "Test the path MTU from defib's host and from another node: `ping -M do -s 1472 {address}`.",
-        "Set the same MTU on the node, its bridge, its switch and every tunnel on the path.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "large packets from {node} appeared to be dropped",
     component: Component::Network,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,

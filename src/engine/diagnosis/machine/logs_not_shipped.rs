@@ -17,17 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib has received no logs from the node for 10 minutes. If the node fails, its most recent logs \
                   will be lost",
     title: "{node} is not sending logs",
-    troubleshooting_steps: &[
-        "Check which nodes are sending logs: `defib logs`. A node that sends from a different address is listed \
-         under that address.",
-        "Configure Talos to send logs to defib, and allow the nodes to reach the `logs.listen` port. `defib audit` \
-         prints the patch.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node} was not sending logs",
     component: Component::TalosApi,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are not sending logs")],
+    tags: &[
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle("{node} are not sending logs", "{node} were not sending logs"),
+    ],
     probe_kinds: &[ProbeKind::ReceivedLogs],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&MAX_LOG_GAP],

@@ -3,12 +3,9 @@
 //! Raised below [`AVAILABLE_OPEN_THRESHOLD`] % of `MemAvailable`, clears at [`AVAILABLE_CLEAR_THRESHOLD`] %.
 //! Source: incident B (see `docs/incidents`). The kernel kept killing the API server on a machine of 3 GiB, and nobody
 //! saw that it was short of memory.
-//!
-//! In the steps, `{see-users}` is the phrase that introduces the process listing.
 
 use std::time::Duration;
 
-use crate::diagnosis::apiserver::oom_killed::{RAISE_MEMORY_REQUEST_STEP, RESIZE_VM_STEP};
 use crate::diagnosis::oom_analysis::{self, MIB};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -23,21 +20,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "less than 10% of the node's memory is available (resolves at 15%). The API server or another \
                   process may soon be OOM-killed",
     title: "{node} is low on memory",
-    troubleshooting_steps: &[
-        "{see-users}: `talosctl -n {address} processes --sort rss`. If a process's memory usage keeps growing, adding \
-         memory only delays the problem.",
-        RESIZE_VM_STEP,
-        RAISE_MEMORY_REQUEST_STEP,
-    ],
-    kubeadm_steps_override: &[
-        "{see-users} on {node}: `ps -eo rss,comm --sort -rss | head`. If a process's memory usage keeps growing, \
-         adding memory only delays the problem.",
-        RESIZE_VM_STEP,
-    ],
+    past_title: "{node} was low on memory",
     component: Component::Memory,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} are low on memory")],
+    tags: &[
+        RuleTag::Label("low memory"),
+        RuleTag::PluralTitle("{node} are low on memory", "{node} were low on memory"),
+    ],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
     thresholds: &[&AVAILABLE_OPEN_THRESHOLD, &AVAILABLE_CLEAR_THRESHOLD],

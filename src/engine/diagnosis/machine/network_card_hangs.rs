@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
-use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::Severity;
 use crate::observation::{KernelLogFaultKind, ProbeKind};
@@ -15,18 +14,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel reported a NIC hang or reset in the last 30 minutes. The node loses network \
                   connectivity during each hang",
     title: "a NIC on {node} is hanging",
-    troubleshooting_steps: &[
-        "Find the affected NIC in the kernel log: `talosctl -n {address} dmesg`.",
-        "Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.",
-    ],
-    kubeadm_steps_override: &[
-        READ_KERNEL_LOG_STEP,
-        "Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.",
-    ],
+    past_title: "a NIC on {node} was hanging",
     component: Component::Network,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("NICs on {node} are hanging")],
+    tags: &[
+        RuleTag::Label("NIC hanging"),
+        RuleTag::PluralTitle("NICs on {node} are hanging", "NICs on {node} were hanging"),
+    ],
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

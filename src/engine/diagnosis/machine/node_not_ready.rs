@@ -17,31 +17,16 @@ use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, MonotonicTime};
 
-pub(crate) const INTERPRET_KUBELET_LOG_STEP: &str = "For x509 or Unauthorized errors, reissue the kubelet's \
-    kubeconfig. For timeouts, check the route and the MTU to the control plane endpoint. For PLEG errors, restart the \
-    container runtime.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "node-not-ready",
     description: "a control plane node is NotReady or its kubelet has not renewed its lease for 45s, although the \
                   Kubernetes API is up. If the API server on this node crashes, it may not be restarted",
     title: "{node} is NotReady",
-    troubleshooting_steps: &[
-        "Check the node conditions: `kubectl describe node {node}`.",
-        "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
-        INTERPRET_KUBELET_LOG_STEP,
-    ],
-    kubeadm_steps_override: &[
-        "On {node}, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.",
-        "Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
-        "If the kubelet and containerd are running, check the node conditions: `kubectl describe node {node}`. For \
-         x509 or Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and \
-         MTU to the API server.",
-    ],
+    past_title: "{node} was NotReady",
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::PluralTitle("{node} are NotReady")],
+    tags: &[RuleTag::Label("NotReady"), RuleTag::PluralTitle("{node} are NotReady", "{node} were NotReady")],
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // defib lists the nodes every 10 s while one is NotReady, so a kubelet's restart is over before this opens.
     debounce_timing: DebounceTiming::open_after_ms(15_000),

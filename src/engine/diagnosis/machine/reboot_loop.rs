@@ -12,25 +12,18 @@ use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
-const CHECK_CONSOLE_STEP: &str = "Watch the console of {node} for a kernel panic or a watchdog reset, which are \
-    usually not logged. Also check the BMC or hypervisor event log, the power supply and the RAM.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-flapping",
     description: "the node rebooted at least twice in the last hour",
     title: "{node} rebooted repeatedly in the last hour",
-    troubleshooting_steps: &[
-        CHECK_CONSOLE_STEP,
-        "Check the kernel log for hardware errors: `talosctl -n {address} dmesg`.",
-    ],
-    kubeadm_steps_override: &[
-        "Check the end of the previous boot's log on {node}: `journalctl -b -1 -n 200 --no-pager`.",
-        CHECK_CONSOLE_STEP,
-    ],
+    past_title: "{node} rebooted repeatedly in the last hour",
     component: Component::Machine,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} rebooted repeatedly in the last hour")],
+    tags: &[RuleTag::PluralTitle(
+        "{node} rebooted repeatedly in the last hour",
+        "{node} rebooted repeatedly in the last hour",
+    )],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&REBOOT_COUNT_THRESHOLD, &BOOT_WINDOW],

@@ -15,17 +15,13 @@ use crate::time::{HumanDuration, MonotonicTime};
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-rebooted",
     description: "the node rebooted in the last 30 minutes, and defib saw no preceding reboot request, upgrade or \
-                  shutdown. The node crashed, lost power or was reset",
-    title: "{node} rebooted unexpectedly",
-    troubleshooting_steps: &[
-        "Unless the node was reset manually, check its power supply, and look for a kernel panic or watchdog reset \
-         on its console or in the host's logs.",
-    ],
-    kubeadm_steps_override: &[],
+                  shutdown. Over SSH, defib can miss a request",
+    title: "{node} rebooted",
+    past_title: "{node} rebooted",
     component: Component::Machine,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} rebooted unexpectedly")],
+    tags: &[RuleTag::PluralTitle("{node} rebooted", "{node} rebooted")],
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::LifecycleStage],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
@@ -60,5 +56,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     if rebooted_by_defib || view.observations.intentional_shutdowns.get(node).is_some_and(explains_boot) {
         return RuleVerdict::ConditionAbsent;
     }
-    RuleVerdict::raised(format!("the node booted {} ago", HumanDuration(boot_age.max(Duration::from_secs(1)))))
+    RuleVerdict::raised(format!(
+        "defib saw the new boot {} ago, and no request to reboot",
+        HumanDuration(boot_age.max(Duration::from_secs(1)))
+    ))
 }

@@ -15,16 +15,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   Talos is waiting for another service and will reboot the node 70 minutes after the boot began. Also \
                   opens if an upgrade, reboot or shutdown has not stopped etcd and the kubelet after 10 minutes",
     title: "{node} has not finished its boot, upgrade or shutdown",
-    troubleshooting_steps: &[
-        "Find the service that has not started: `talosctl -n {address} services`.",
-        "If the service belongs to a system extension, configure or remove the extension. Do not roll this Talos image \
-         out to other nodes.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node} had not finished its boot, upgrade or shutdown",
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} have not finished their boot, upgrade or shutdown")],
+    tags: &[
+        RuleTag::Label("stuck booting"),
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle(
+            "{node} have not finished their boot, upgrade or shutdown",
+            "{node} had not finished their boot, upgrade or shutdown",
+        ),
+    ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // Other services may still pull their images.
     debounce_timing: DebounceTiming::open_after_ms(600_000),

@@ -12,25 +12,23 @@ use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-pub(super) const FIX_BOOT_STEP: &str = "If Talos is waiting for time sync, check DNS and the NTP server: `talosctl -n \
-    {address} time`. If Talos is waiting for the network or the etcd spec, check the node's addresses against the \
-    configured subnets. If Talos is waiting for a volume or mount, check the disks and their configuration. If the \
-    problem began after a change, revert that change.";
-
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-starting",
     description: "Talos has been in a stage other than `running` for 5 minutes while etcd or the kubelet is waiting \
                   or stopped, or the node has refused connections on all ports for 5 minutes after such a stage",
     title: "{node} is taking too long to boot or reboot",
-    troubleshooting_steps: &[
-        "Check what Talos is waiting for: `talosctl -n {address} services` and `talosctl -n {address} dmesg`.",
-        FIX_BOOT_STEP,
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node} was taking too long to boot or reboot",
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are taking too long to boot or reboot")],
+    tags: &[
+        RuleTag::Implies(&[crate::diagnosis::machine::booting::RULE.name]),
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle(
+            "{node} are taking too long to boot or reboot",
+            "{node} were taking too long to boot or reboot",
+        ),
+    ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
     // A boot takes a minute or two, and an upgrade first drains the node.
     debounce_timing: DebounceTiming::open_after_ms(300_000),

@@ -13,16 +13,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the SSH login or defib's script on the node fails. The cluster is not affected, but defib cannot \
                   fully inspect or repair this node",
     title: "defib cannot inspect {node} over SSH",
-    troubleshooting_steps: &[
-        "Check that you can log in to {address} with your own SSH key, and that the node has sudo and crictl.",
-        "If you reinstalled {node} or upgraded defib, run `defib node install` again. If the host key or the \
-         hostname changed for no known reason, investigate first.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib could not inspect {node} over SSH",
     component: Component::Ssh,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresSsh],
+    tags: &[RuleTag::Label("SSH failing"), RuleTag::RequiresSsh],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
     // Longer than a reconnect after a reboot.
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),

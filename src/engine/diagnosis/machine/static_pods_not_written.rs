@@ -16,17 +16,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Talos controller that writes the control plane static pod manifests is failing, and the API \
                   server is not running",
     title: "Talos on {node} cannot write the static pod manifests",
-    troubleshooting_steps: &[
-        "Check the full error in the kernel log: `talosctl -n {address} dmesg`. Do not upgrade or reconfigure other \
-         nodes until you know the cause.",
-        "If the problem started with a Talos upgrade, roll back: `talosctl -n {address} rollback`. Otherwise, revert \
-         the last machine configuration change.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "Talos on {node} could not write the static pod manifests",
     component: Component::Kubelet,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[RuleTag::Label("cannot write manifests"), RuleTag::RequiresTalos],
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::NodeContainers],
     // A controller may fail once while the machine boots.
     debounce_timing: DebounceTiming::open_after_ms(60_000),

@@ -13,13 +13,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "swap is enabled on a kubeadm node, and the kubelet configuration lacks `failSwapOn: false`. A \
                   running kubelet keeps working, but fails at its next restart",
     title: "swap on {node} prevents the kubelet from restarting",
-    troubleshooting_steps: &["Disable swap on {node} and remove it from `/etc/fstab`. To keep swap, set \
-         `failSwapOn: false` in the kubelet configuration."],
-    kubeadm_steps_override: &[],
+    past_title: "swap on {node} prevented the kubelet from restarting",
     component: Component::Kubelet,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresSsh, RuleTag::PluralTitle("swap on {node} prevents the kubelets from restarting")],
+    tags: &[
+        RuleTag::RequiresSsh,
+        RuleTag::PluralTitle(
+            "swap on {node} prevents the kubelets from restarting",
+            "swap on {node} prevented the kubelets from restarting",
+        ),
+    ],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[],

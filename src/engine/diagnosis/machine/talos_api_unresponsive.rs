@@ -1,7 +1,5 @@
 //! A machine whose Talos API no longer responds, while its other servers do. The cluster is not affected, but defib
 //! cannot repair the node through Talos.
-//!
-//! In the steps, `{other}` is another node's address.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -14,17 +12,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Talos API (port 50000) is not responding, although etcd or the API server on the same node is. \
                   The cluster is not affected, but defib cannot repair this node",
     title: "the Talos API on {node} is not responding",
-    troubleshooting_steps: &[
-        "Connect through another node: `talosctl -e {other} -n {address} version`. If that works, the Talos API port \
-         is blocked only between defib and {node}.",
-        "If the Talos API stays down, check the console of {node} for the reason. Revert any recent upgrade or \
-         configuration change, and reboot the node from its console or hypervisor.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the Talos API on {node} was not responding",
     component: Component::TalosApi,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("the Talos APIs on {node} are not responding")],
+    tags: &[
+        RuleTag::Label("Talos API hung"),
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle(
+            "the Talos APIs on {node} are not responding",
+            "the Talos APIs on {node} were not responding",
+        ),
+    ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
     // A restarting Talos API is back within about a minute, of which up to 13 s pass before defib notices.
     debounce_timing: DebounceTiming::open_after_ms(50_000).close_after_ms(5_000),

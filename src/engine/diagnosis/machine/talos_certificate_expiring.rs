@@ -15,17 +15,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Talos API certificate on this node has less than a quarter of its lifetime left. Talos \
                   normally renews it automatically every 12 hours",
     title: "the Talos API certificate on {node} is not being renewed",
-    troubleshooting_steps: &[
-        "Check the Talos controller logs for renewal errors: `talosctl -n {address} logs controller-runtime`.",
-        "Check the clock on {node}: `talosctl -n {address} time`.",
-        "Fix the renewal before the certificate expires, or the Talos API on {node} becomes inaccessible. etcd and \
-         the API server keep running.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the Talos API certificate on {node} was not being renewed",
     component: Component::TalosApi,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("the Talos API certificates on {node} are not being renewed")],
+    tags: &[
+        RuleTag::Label("Talos certificate expiring"),
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle(
+            "the Talos API certificates on {node} are not being renewed",
+            "the Talos API certificates on {node} were not being renewed",
+        ),
+    ],
     probe_kinds: &[ProbeKind::Certificates, ProbeKind::NodeServices],
     // Leaves time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::open_after_ms(2_000),

@@ -15,20 +15,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Talos on this node presents a certificate from an unknown CA, and the etcd and API server ports \
                   are closed. Either Talos is in maintenance mode or another machine has taken this address",
     title: "{node} is in Talos maintenance mode without a machine configuration",
-    troubleshooting_steps: &[
-        "List the disks: `talosctl -n {address} get disks --insecure`. This command works only in maintenance mode.",
-        "If the system disk is listed, reboot the node once. The disk may not have been ready at boot.",
-        "If {node} boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
-         apply-config --insecure -f controlplane.yaml`. If its disk was erased, first remove its old etcd member. \
-         Without quorum, recover etcd from a surviving member instead.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node} was in Talos maintenance mode without a machine configuration",
     component: Component::Machine,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[
+        RuleTag::Label("maintenance mode"),
+        RuleTag::Implies(&[
+            crate::diagnosis::etcd::member_down::RULE.name,
+            crate::diagnosis::apiserver::down::RULE.name,
+        ]),
         RuleTag::RequiresTalos,
-        RuleTag::PluralTitle("{node} are in Talos maintenance mode without a machine configuration"),
+        RuleTag::PluralTitle(
+            "{node} are in Talos maintenance mode without a machine configuration",
+            "{node} were in Talos maintenance mode without a machine configuration",
+        ),
     ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(2_000),

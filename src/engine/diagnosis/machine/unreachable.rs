@@ -1,6 +1,4 @@
 //! A machine that does not respond on any port, not even at the kernel level.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -14,17 +12,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "connections to Talos or SSH, etcd (port 2379) and the API server (6443) time out. The node is \
                   powered off or frozen, or a firewall is dropping the traffic",
     title: "{node} is unreachable",
-    troubleshooting_steps: &[
-        "Check the power state and console of {node} (for a VM, run `qm status {vm}` on {own-host}). If the node is \
-         frozen, power-cycle it.",
-        "If {node} is running, check its IP address, link state and kernel log on the console. Then check the network \
-         and firewall: `ping {address}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "{node} was unreachable",
     component: Component::Machine,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("{node} are unreachable")],
+    tags: &[RuleTag::PluralTitle("{node} are unreachable", "{node} were unreachable")],
     probe_kinds: DIRECT_PROBES,
     // Three protocols have failed by then: all are probed as soon as the first one fails.
     debounce_timing: DebounceTiming::open_after_ms(700).close_after_ms(2_000),

@@ -4,8 +4,6 @@
 //! machine whose Talos has stopped. In incident A (see `docs/incidents`) a node was frozen for hours, and nobody could
 //! reach it. defib reads the resource `WatchdogTimerStatuses.runtime.talos.dev`, which exists only while Talos feeds a
 //! watchdog. Over SSH, defib reads `/sys/class/watchdog`.
-//!
-//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -19,20 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "no hardware watchdog is active on this node. If the node freezes, it stays frozen until it \
                   is reset",
     title: "{node} has no watchdog to recover from a freeze",
-    troubleshooting_steps: &[
-        "Check for a watchdog device: `talosctl -n {address} ls /sys/class/watchdog`. If there is none, add one on \
-         {own-host}: `qm set {vm} --watchdog model=i6300esb,action=reset`. Then stop and start the VM.",
-        "Enable the watchdog: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, \
-         device: /dev/watchdog0, timeout: 1m}'`.",
-    ],
-    kubeadm_steps_override: &[
-        "If the node has no `/dev/watchdog`, add a watchdog device to the VM or enable it in the machine's firmware.",
-        "Set `RuntimeWatchdogSec=60` in `/etc/systemd/system.conf`. The setting applies after the next reboot.",
-    ],
+    past_title: "{node} had no watchdog to recover from a freeze",
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("{node} have no watchdog to recover from a freeze")],
+    tags: &[RuleTag::PluralTitle(
+        "{node} have no watchdog to recover from a freeze",
+        "{node} had no watchdog to recover from a freeze",
+    )],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(60_000),
     thresholds: &[],

@@ -1,6 +1,6 @@
 //! The context of faults in the API server, the controller manager and the scheduler.
 
-use super::{FindingContext, RootCauseCandidate, steps};
+use super::{FindingContext, RootCauseCandidate, Situation};
 use crate::diagnosis::Component;
 use crate::diagnosis::apiserver::{
     apiserver_failed_etcd_check, crash_looping, down, hung, node_leases_stopped, not_ready, oom_killed,
@@ -22,10 +22,10 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
         if finding.is_intermittent {
             context.add_fact("The process starts and stops repeatedly, as in a crash loop".to_owned());
         }
-        context.suggest_steps_unless_set(&steps::CONTROLLER_EXITS);
+        context.set_situation_unless_set(Situation::ControllerExits);
     }
     if finding.is_raised_by_any_of(&[&node_leases_stopped::RULE]) && lists_only_workers(view) {
-        context.suggest_steps_unless_set(&steps::WORKERS_CANNOT_REACH_API);
+        context.set_situation_unless_set(Situation::WorkersCannotReachApi);
     }
     let Some(node) = finding.key.subject.node() else { return };
     let is_oom_kill = is_oom_kill_on_large_node(view, finding, node);
@@ -37,16 +37,16 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
             order.join(", then ")
         ));
         if finding.is_raised_by_any_of(&[&hung::RULE]) {
-            context.suggest_steps_unless_set(&steps::OVERLOAD);
+            context.set_situation_unless_set(Situation::Overload);
         } else if finding.apiserver_failure_order.first().is_some_and(|first| view.is_apiserver_ready(first)) {
             // A bad rollout would have left the first API server down.
-            context.suggest_steps_unless_set(&steps::POSSIBLE_OVERLOAD);
+            context.set_situation_unless_set(Situation::PossibleOverload);
         }
     } else if is_oom_kill {
         context.add_fact("The node may need more memory, or a client may be requesting too much data".to_owned());
     }
     if is_oom_kill {
-        context.suggest_steps_unless_set(&steps::POSSIBLE_OVERLOAD);
+        context.set_situation_unless_set(Situation::PossibleOverload);
     }
     suggest_steps_for_response(view, finding, node, context);
 }
@@ -87,14 +87,14 @@ fn suggest_steps_for_response(
     if finding.is_raised_by_any_of(&[&rejects_requests::RULE]) {
         let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
         let is_throttled = matches!(lookup.failure(), Some(ProbeFailure::ErrorStatus { code: TOO_MANY_REQUESTS, .. }));
-        context.suggest_steps_unless_set(if is_throttled { &steps::OVERLOAD } else { &steps::SERVER_ERROR });
+        context.set_situation_unless_set(if is_throttled { Situation::Overload } else { Situation::ServerError });
     }
     // This also applies after a reboot or another fault that has ended.
     if finding.is_raised_by_any_of(&[&down::RULE])
         && finding.age >= super::PERSISTENT_FAULT_AGE
         && has_no_trace_of_apiserver(view, node)
     {
-        context.suggest_steps_unless_set(&steps::APISERVER_CONTAINER_ABSENT);
+        context.set_situation_unless_set(Situation::ApiserverContainerAbsent);
     }
     if !finding.is_old_without_external_cause() {
         return;
@@ -102,11 +102,11 @@ fn suggest_steps_for_response(
     let failed_etcd_check = apiserver_failed_etcd_check(view, node);
     if finding.is_raised_by_any_of(&[&not_ready::RULE]) {
         if not_ready::is_k3s_waiting_to_start_apiserver(view, node) {
-            context.suggest_steps_unless_set(&steps::K3S_WAITS_FOR_DATASTORE);
+            context.set_situation_unless_set(Situation::K3sWaitsForDatastore);
         } else if failed_etcd_check && (view.runs_etcd(node) || view.datastore() == Datastore::Sql) {
-            context.suggest_steps_unless_set(&steps::READYZ_DATASTORE_CHECK_FAILS);
+            context.set_situation_unless_set(Situation::ReadyzDatastoreCheckFails);
         } else if !failed_etcd_check && !view.is_apiserver_ready(node) {
-            context.suggest_steps_unless_set(&steps::STUCK_READYZ_CHECK);
+            context.set_situation_unless_set(Situation::StuckReadyzCheck);
         }
     } else if finding.is_raised_by_any_of(&[&down::RULE, &crash_looping::RULE]) {
         let failure = view.observations.apiserver_failures.get(node);
@@ -114,9 +114,9 @@ fn suggest_steps_for_response(
             context.add_fact("Before it exited, the API server could not use its datastore".to_owned());
         }
         if failure.is_some_and(|failure| failure.stuck_non_etcd_readyz_checks().is_some()) {
-            context.suggest_steps_unless_set(&steps::STUCK_READYZ_CHECK_BEFORE_EXIT);
+            context.set_situation_unless_set(Situation::StuckReadyzCheckBeforeExit);
         } else if view.apiserver_pod_start_failure(node).is_none() {
-            context.suggest_steps_unless_set(&steps::APISERVER_EXITS);
+            context.set_situation_unless_set(Situation::ApiserverExits);
         }
     }
 }

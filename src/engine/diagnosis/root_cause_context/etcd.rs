@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{FindingContext, RootCauseCandidate, steps};
+use super::{FindingContext, RootCauseCandidate, Situation};
 use crate::diagnosis::etcd::{self, etcd_service, member_unresponsive_since_start, peer_urls_outdated, voter_state};
 use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Component, apiserver};
@@ -28,14 +28,14 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
     let is_silent = |node| view.node_probe_data::<EtcdStatus>(node).is_err();
     if finding.is_raised_by_any_of(&[&etcd::no_space::RULE]) && view.etcd_nodes().all(is_silent) {
         context.add_fact("No member is responding now, and the alarm persists across restarts".to_owned());
-        context.suggest_steps_unless_set(&steps::NOSPACE_WITH_ALL_MEMBERS_DOWN);
+        context.set_situation_unless_set(Situation::NospaceWithAllMembersDown);
     }
     if finding.is_raised_by_any_of(&[&etcd::data_lost::RULE])
         && view.platform() == Platform::Kubeadm
         && view.settings.topology.is_stacked()
         && !view.is_etcd_service()
     {
-        context.suggest_steps_unless_set(&steps::GUIDED_DATA_REPAIR);
+        context.set_situation_unless_set(Situation::GuidedDataRepair);
     }
     let needs_peers = finding.rule.component == Component::EtcdQuorum
         || finding.is_raised_by_any_of(&[&etcd::member_partitioned::RULE, &member_unresponsive_since_start::RULE]);
@@ -46,7 +46,7 @@ pub(super) fn add_context(view: &ClusterView<'_>, finding: &RootCauseCandidate<'
         if finding.is_raised_by_any_of(&[&etcd::member_down::RULE])
             && view.observations.etcd_membership.was_removed(node)
         {
-            context.suggest_steps_unless_set(&steps::MEMBER_REMOVED);
+            context.set_situation_unless_set(Situation::MemberRemoved);
         }
         add_failed_start(view, finding, node, context);
     }
@@ -84,7 +84,7 @@ fn add_peer_addresses(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, 
     let Some(example) = affected_members(view, finding).into_iter().find_map(describe) else { return };
     context.add_fact(format!("The etcd peer URLs do not match the node addresses ({example})"));
     if finding.age >= super::PERSISTENT_FAULT_AGE {
-        context.suggest_steps_unless_set(&steps::OUTDATED_PEER_ADDRESSES);
+        context.set_situation_unless_set(Situation::OutdatedPeerAddresses);
     }
 }
 
@@ -108,7 +108,7 @@ fn add_failed_start(
                 "etcd has been starting for more than {} and may be stuck{peer_view}",
                 HumanDuration(limit)
             ));
-            context.suggest_steps_unless_set(&steps::STUCK_START);
+            context.set_situation_unless_set(Situation::StuckStart);
         }
     }
     if !finding.is_raised_by_any_of(&[&etcd::member_down::RULE]) || finding.age < super::PERSISTENT_FAULT_AGE {
@@ -118,15 +118,15 @@ fn add_failed_start(
         view.nodes().iter().any(|peer| view.etcd_serves_linearizable_reads(peer) || view.is_apiserver_ready(peer));
     match etcd_service(view, node) {
         Some(service) if !view.uses_ssh() && service.state == ServiceState::Preparing => {
-            context.suggest_steps_unless_set(if has_quorum {
-                &steps::STUCK_JOIN
+            context.set_situation_unless_set(if has_quorum {
+                Situation::StuckJoin
             } else {
-                &steps::STUCK_JOIN_WITHOUT_QUORUM
+                Situation::StuckJoinWithoutQuorum
             });
         }
         Some(service) if !view.uses_ssh() && !service.has_failed() => {}
-        _ if has_quorum => context.suggest_steps_unless_set(&steps::MEMBER_EXITS),
-        _ => context.suggest_steps_unless_set(&steps::MEMBER_EXITS_WITHOUT_QUORUM),
+        _ if has_quorum => context.set_situation_unless_set(Situation::MemberExits),
+        _ => context.set_situation_unless_set(Situation::MemberExitsWithoutQuorum),
     }
 }
 
@@ -140,7 +140,7 @@ fn add_membership(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, cont
     let unknown = view.voter_names_missing_from_config();
     if !unknown.is_empty() {
         context.add_fact(format!("Quorum also counts other voting members ({})", unknown.join("; ")));
-        context.suggest_steps_unless_set(&steps::UNKNOWN_VOTER);
+        context.set_situation_unless_set(Situation::UnknownVoter);
     }
 }
 
@@ -181,10 +181,10 @@ fn add_database_size(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, c
         let used_mib = report.db_in_use_bytes / MIB;
         context.add_fact(format!("The etcd database is fragmented ({used_mib} of {size_mib} MiB in use)"));
         if finding.key.subject.node().is_some() {
-            context.suggest_steps_unless_set(&steps::DEFRAGMENT);
+            context.set_situation_unless_set(Situation::Defragment);
         }
     } else if report.db_size_bytes >= LARGE_DATABASE_BYTES {
         context.add_fact(format!("The etcd database is large ({size_mib} MiB)"));
-        context.suggest_steps_unless_set(&steps::LARGE_DATABASE);
+        context.set_situation_unless_set(Situation::LargeDatabase);
     }
 }

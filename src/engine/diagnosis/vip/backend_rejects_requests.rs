@@ -2,7 +2,6 @@
 //! holds the VIP, so it is not lost.
 
 use crate::diagnosis::apiserver::rejects_requests::assess_readyz_rejection;
-use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -13,15 +12,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-refuses",
     description: "the API server or proxy behind the VIP responds to `/readyz` with an error such as 429, 503 or 504",
     title: "requests through the VIP are being rejected",
-    troubleshooting_steps: &[
-        BYPASS_VIP_STEP,
-        "Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "requests through the VIP were being rejected",
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
     tags: &[
+        RuleTag::Label("rejecting requests"),
         RuleTag::Outage(OutageImpact::VipRequestsFail, "the API server or proxy behind the VIP returns errors"),
         RuleTag::MakesDefibBypassVip,
     ],

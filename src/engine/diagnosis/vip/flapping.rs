@@ -4,8 +4,6 @@
 //! mixin counts leader changes in the same way. A repair that makes a node release the VIP only adds a move, so the
 //! `vip-settled` safety check blocks it.
 
-use super::{INTERPRET_VIP_LOG_STEP, READ_TALOS_VIP_LOG_STEP};
-use crate::diagnosis::kubeadm_steps::READ_VIP_MANAGER_LOG_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{RuleVerdict, Severity};
@@ -19,8 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the VIP moved at least 4 times in 15 minutes (resolves below 2). Each failover drops open \
                   connections",
     title: "the VIP is flapping between nodes",
-    troubleshooting_steps: &[READ_TALOS_VIP_LOG_STEP, INTERPRET_VIP_LOG_STEP],
-    kubeadm_steps_override: &[READ_VIP_MANAGER_LOG_STEP, INTERPRET_VIP_LOG_STEP],
+    past_title: "the VIP was flapping between nodes",
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,

@@ -4,10 +4,7 @@
 //! port is closed, Talos reports which machine has the address. Without Talos, the holder is the only node whose own
 //! port is closed. Neither kube-vip nor Talos checks the API server behind the VIP, so a node whose API server is in
 //! CrashLoopBackOff keeps the VIP for up to five minutes (seen on Talos 1.13.9).
-//!
-//! In the steps, `{holder}` is the address of the node that holds the VIP.
 
-use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, FIND_VIP_HOLDER_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind};
@@ -18,24 +15,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-on-sick-node",
     description: "the API server behind the VIP is not ready, while the API server on another node is ready",
     title: "the VIP is on a node whose API server is not ready",
-    troubleshooting_steps: &[
-        BYPASS_VIP_STEP,
-        "If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n {holder} service \
-         kubelet restart`. If the VIP does not move, repeat the command once.",
-        "If you use kube-vip, find its container ID on the node that holds the VIP: `talosctl -n {holder} containers \
-         -k`. Then restart the container: `talosctl -n {holder} restart -k ID`.",
-    ],
-    kubeadm_steps_override: &[
-        BYPASS_VIP_STEP,
-        FIND_VIP_HOLDER_STEP,
-        "On the node that holds the VIP, force a failover. For keepalived, run `systemctl stop keepalived`, and start \
-         it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q \
-         --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.",
-    ],
+    past_title: "the VIP was on a node whose API server was not ready",
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipRequestsFail, "the VIP is on a node whose API server is not ready")],
+    tags: &[
+        RuleTag::Label("API server not ready"),
+        RuleTag::Outage(OutageImpact::VipRequestsFail, "the VIP is on a node whose API server is not ready"),
+    ],
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::MachineIdentity],
     debounce_timing: DebounceTiming::open_after_ms(3_000).close_after_ms(1_000),
     thresholds: &[],

@@ -17,15 +17,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   traffic from that node. The network path between defib and the node is down. Other clients may \
                   still reach the Kubernetes API",
     title: "defib cannot reach the VIP, although the node that holds it is up",
-    troubleshooting_steps: &[
-        "From another host, check whether the VIP is reachable: `kubectl -s https://{vip}:{vip-port} get nodes`.",
-        "Check the network and firewall rules between defib's host and the node that holds the VIP.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "defib could not reach the VIP, although the node that held it was up",
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::MakesDefibBypassVip],
+    tags: &[RuleTag::Label("unreachable"), RuleTag::AboutDefib, RuleTag::MakesDefibBypassVip],
     probe_kinds: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind};
@@ -17,13 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   responding or forwards to an API server that is not ready, while at least one API server is ready \
                   at its node address",
     title: "the control plane load balancer is failing",
-    troubleshooting_steps: &[
-        BYPASS_VIP_STEP,
-        "Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host: \
-         `systemctl status haproxy keepalived`.",
-        "Check that the control plane endpoint ({vip}) still points to the load balancer.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "the control plane load balancer was failing",
     component: Component::Vip,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,

@@ -1,6 +1,5 @@
 //! No API server responds at the VIP.
 
-use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, READ_VIP_MANAGER_LOG_STEP};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, TimeoutStage};
@@ -12,23 +11,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-lost",
     description: "no API server responds at the VIP. Clients that use the VIP cannot reach the Kubernetes API",
     title: "the Kubernetes API is unreachable through the VIP",
-    troubleshooting_steps: &[
-        BYPASS_VIP_STEP,
-        "Check which node holds the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
-        "If a node holds the VIP, check that node's network. If none does, check the kube-vip logs or, for the \
-         built-in Talos VIP, run `talosctl -n {addresses} logs controller-runtime`.",
-    ],
-    kubeadm_steps_override: &[
-        BYPASS_VIP_STEP,
-        "Look for the VIP on each control plane node: `ip address | grep -F ' {vip-address}/'`. If no node holds the \
-         VIP, restart the VIP manager or check the external load balancer. Otherwise, check the router's ARP entry.",
-        READ_VIP_MANAGER_LOG_STEP,
-    ],
+    past_title: "the Kubernetes API was unreachable through the VIP",
     component: Component::Vip,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
     // The outage reason is empty because the impact already says it.
-    tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::MakesDefibBypassVip],
+    tags: &[
+        RuleTag::Label("unreachable"),
+        RuleTag::Outage(OutageImpact::VipUnreachable, ""),
+        RuleTag::MakesDefibBypassVip,
+    ],
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],
     // The first missing response starts a probe burst, so defib probes again within this time.
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),

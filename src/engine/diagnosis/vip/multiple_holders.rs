@@ -7,8 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::diagnosis::kubeadm_steps::FIND_VIP_HOLDER_STEP;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -21,20 +20,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "new connections to the VIP alternate between nodes, with at least 4 switches in 30 s (resolves \
                   below 2)",
     title: "more than one node holds the VIP",
-    troubleshooting_steps: &[
-        "Check which nodes hold the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
-        "Check that the nodes that hold the VIP can reach etcd and each other's API servers.",
-    ],
-    kubeadm_steps_override: &[
-        FIND_VIP_HOLDER_STEP,
-        "If you use keepalived, check that VRRP traffic passes between the nodes: `tcpdump -ni any proto 112`.",
-        "If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the \
-         VIP from the other node.",
-    ],
+    past_title: "more than one node held the VIP",
     component: Component::Vip,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("IP conflict")],
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&CHANGES_OPEN_THRESHOLD, &CHANGES_CLEAR_THRESHOLD, &HOLDER_CHANGE_WINDOW],

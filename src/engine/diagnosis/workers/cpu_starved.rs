@@ -17,10 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a worker was NotReady or not reporting in the last 10 minutes, and CPU pressure on its VM is at \
                   least 50%",
     title: "workers are starved of CPU by their hypervisor",
-    troubleshooting_steps: &[
-        "On {own-host}, list the VMs: `qm list`. Migrate some VMs to another host, or throttle the busiest VM.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "workers were starved of CPU by their hypervisor",
     // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,

@@ -16,14 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a worker switched between Ready and NotReady at least 4 times in the last hour, most recently in \
                   the last 10 minutes. Each time it goes NotReady, its pods are removed from Service endpoints",
     title: "workers are flapping between Ready and NotReady",
-    troubleshooting_steps: &[
-        "Check {worker} for OOM kills: `talosctl -n {worker-address} dmesg`.",
-        "Check the kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
-    ],
-    kubeadm_steps_override: &[
-        "On {worker}, check for OOM kills: `journalctl -k -n 100 --no-pager`.",
-        "Check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
-    ],
+    past_title: "workers were flapping between Ready and NotReady",
     // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOfOtherFault,

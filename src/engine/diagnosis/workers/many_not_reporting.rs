@@ -5,7 +5,7 @@
 
 use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
 use crate::diagnosis::apiserver::node_leases_stopped::best_node_lease_summary;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
 use crate::state::view::ClusterView;
@@ -16,21 +16,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "half of the workers, or at least two workers and 20% of the total, are NotReady or have stopped \
                   renewing their leases while an API server is ready. Cordoned workers are ignored",
     title: "workers have stopped reporting to the API server",
-    troubleshooting_steps: &[
-        "List the nodes: `kubectl get nodes -o wide`. Check whether the affected workers share a host, a switch or a \
-         network path to the API server.",
-        "If {worker} is reachable, check its kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
-    ],
-    kubeadm_steps_override: &[
-        "List the nodes: `kubectl get nodes -o wide`. Check whether the affected workers share a host, a switch or a \
-         network path to the API server.",
-        "On {worker}, check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
-    ],
+    past_title: "workers had stopped reporting to the API server",
     // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("workers lost")],
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // After an outage, kubelets come back within seconds of each other.
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(1_000),

@@ -19,17 +19,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a worker was NotReady or not reporting in the last 10 minutes, and it ran out of memory in that \
                   time or has less than 10% of its memory available",
     title: "workers are low on memory",
-    troubleshooting_steps: &[
-        "Give {worker} more memory{memory-figures}. On {own-host}, run `qm set {worker-vm} \
-         --memory {mib}`, then `qm reboot {worker-vm}`.",
-        "Check which processes use the most memory: `talosctl -n {worker-address} processes --sort rss`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "workers were low on memory",
     // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[RuleTag::Label("workers low on memory"), RuleTag::RequiresTalos],
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

@@ -4,7 +4,7 @@
 //! Neither that nor a shutdown from inside the guest creates a Proxmox task, so only the host's log tells them apart.
 
 use super::{assess_workers, format_worker_list};
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VmState, VmStopInitiator, WorkerNode};
 use crate::state::view::ClusterView;
@@ -15,17 +15,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a worker is NotReady or not reporting, and its VM crashed or stopped without a Proxmox stop task. \
                   This happens when a host runs out of memory and OOM-kills VMs",
     title: "worker VMs stopped unexpectedly",
-    troubleshooting_steps: &[
-        "On {own-host}, check for OOM kills: `journalctl -k --grep 'Killed process' --no-pager`.",
-        "If the host ran out of memory, free some memory first. Then start the VM on {own-host}: `qm start \
-         {worker-vm}`.",
-    ],
-    kubeadm_steps_override: &[],
+    past_title: "worker VMs stopped unexpectedly",
     // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::Label("worker VMs stopped")],
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

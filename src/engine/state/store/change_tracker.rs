@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::action::{Action, action_verb_forms_and_object};
+use crate::action::{Action, ActionWording};
 use crate::interface::record::{JournalRecord, StepOutcome};
 use crate::observation::{
     ClusterChange, ClusterChangeKind, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation,
@@ -122,9 +122,9 @@ impl ChangeTracker {
             String::new()
         };
         let text = match added.names.as_slice() {
-            [name] if more.is_empty() => format!("{name} was created"),
-            names if more.is_empty() => format!("{} were created", join_with_and(names)),
-            names => format!("{}{more} were created", names.join(", ")),
+            [name] if more.is_empty() => format!("{name} appeared"),
+            names if more.is_empty() => format!("{} appeared", join_with_and(names)),
+            names => format!("{}{more} appeared", names.join(", ")),
         };
         self.pending.push(change_between(
             sent_at - added.created_within,
@@ -175,7 +175,9 @@ impl ChangeTracker {
                 }
                 self.member_events.truncate(MAX_TRACKED_CHANGES);
                 self.member_events.push_front((member.id, joined));
-                let text = format!("{} was {}", describe_member(member), if joined { "added" } else { "removed" });
+                // A member that has lost its data also lists other members than before.
+                let verb = if joined { "appeared in" } else { "disappeared from" };
+                let text = format!("{} {verb} the member list on {node}", describe_member(member));
                 self.pending.push(change_between(since, now, ClusterChangeKind::EtcdMembership, None, text));
             }
         }
@@ -267,11 +269,11 @@ impl ChangeTracker {
 
 /// Returns the change that one of defib's own steps made; `None` for other records and for steps that changed nothing.
 fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterChange> {
-    let JournalRecord::StepEnded { action_description: action, outcome, .. } = record else { return None };
-    if outcome.changed_nothing() || action.starts_with(&Action::CollectDiagnostics.to_string()) {
+    let JournalRecord::StepEnded { action, outcome, .. } = record else { return None };
+    if outcome.changed_nothing() || action.action == Action::CollectDiagnostics {
         return None;
     }
-    let (verb, past_tense, object) = action_verb_forms_and_object(action);
+    let ActionWording { verb, past_tense, object } = action.wording();
     let description = if matches!(outcome, StepOutcome::Done(_)) {
         format!("defib {past_tense} {object}")
     } else {

@@ -11,7 +11,9 @@ use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus, describe_follow_ups};
 use defib_engine::observation::ClusterChangeKind;
-use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, UnblockCondition};
+use defib_engine::safety::blocker::{
+    OPERATOR_PERMISSION_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, UnblockCondition,
+};
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
@@ -43,15 +45,16 @@ pub(super) fn describe_defib_activity(
         let text = context.add_cluster_flag_to_commands(&text);
         return (text.clone(), vec![capitalize(&text)]);
     }
-    let (mut activity, note) = describe_unpaused_activity(context, status);
-    if activity == NO_REPAIR && has_acted_since_problem_began(status) {
-        NO_FURTHER_REPAIR.clone_into(&mut activity);
-    }
+    let (activity, note) = describe_unpaused_activity(context, status);
     let sentences = |first: String| -> Vec<String> {
         [first].iter().chain(&note).map(|sentence| context.add_cluster_flag_to_commands(sentence)).collect()
     };
     let with_subject = sentences(format!("defib {activity}"));
     (sentences(activity).join(" "), with_subject)
+}
+
+fn no_repair_text(status: &ClusterStatus) -> &'static str {
+    if has_acted_since_problem_began(status) { NO_FURTHER_REPAIR } else { NO_REPAIR }
 }
 
 /// Returns whether defib has run an action since the latest of the open problems began.
@@ -97,7 +100,7 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
     let mut check_results = status.playbook_decisions.iter().map(|decision| &decision.check_results);
     if check_results.all(|results| results.is_not_applicable()) {
         let has_only_advice = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
-        let text = if has_only_advice { "is monitoring the cluster." } else { NO_REPAIR };
+        let text = if has_only_advice { "is monitoring the cluster." } else { no_repair_text(status) };
         return (text.to_owned(), None);
     }
     describe_plans(context, status)
@@ -177,7 +180,8 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
     let mut ready = plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
     let plan = ready.next()?;
-    if runs_automatically || plan.is_only_tested_in_simulation { None } else { Some(plan.playbook.clone()) }
+    let has_failed = status.has_repair_failed(&plan.playbook, &plan.node);
+    (!runs_automatically && !has_failed && !plan.is_only_tested_in_simulation).then(|| plan.playbook.clone())
 }
 
 /// Describes the plan for a one-off check, which never acts: what `recover` would run, or the playbook closest to
@@ -215,7 +219,7 @@ fn describe_proposal(
 }
 
 /// Says whether defib has no repair at all, or has one that the configuration does not allow.
-fn describe_missing_repair(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
+fn describe_missing_repair(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
     let is_disabled = |plan: &&PlaybookDecisionJson| {
         let has = |condition: &UnblockConditionJson| {
             plan.blockers.iter().any(|blocker| blocker.unblock_condition == *condition)
@@ -227,7 +231,7 @@ fn describe_missing_repair(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
             "has no automatic repair enabled for this problem.".to_owned(),
             Some(format!("The {} playbook is not enabled in defib.yaml.", plan.playbook)),
         ),
-        None => (NO_REPAIR.to_owned(), Some("`defib explain --all` lists all playbooks.".to_owned())),
+        None => (no_repair_text(status).to_owned(), Some("`defib explain --all` lists all playbooks.".to_owned())),
     }
 }
 
@@ -238,11 +242,8 @@ fn describe_plan_closest_to_running(
     plans: &[PlaybookDecisionJson],
 ) -> ActivityAndNote {
     let Some((plan, blocker)) = first_applicable_plan(plans) else {
-        return describe_missing_repair(plans);
+        return describe_missing_repair(status, plans);
     };
-    let needs_only_wait_or_permission = plan.blockers.iter().all(|blocker| {
-        [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())
-    });
     let action = describe_action(context, &plan.playbook, &[&plan.node]);
     let note = simulation_note(plan);
     // Prefer a blocker that time alone does not clear. Otherwise the text would promise a run after the wait.
@@ -254,9 +255,6 @@ fn describe_plan_closest_to_running(
     let blocker = if is_lasting { blocker } else { lasting_blocker.or(blocker) };
     match blocker {
         Some(blocker) if blocker.unblock_category == UnblockCategory::TimePasses => {
-            // defib does not suggest a playbook that was tested only in simulation.
-            let skip_wait_hint = (needs_only_wait_or_permission && !plan.is_only_tested_in_simulation)
-                .then(|| "To skip the wait, run `defib recover --skip-wait`.".to_owned());
             let needs_approval =
                 plan.blockers.iter().any(|blocker| blocker.unblock_condition == UnblockConditionJson::Approval);
             let verb = if needs_approval { "will ask for approval to" } else { "will" };
@@ -267,7 +265,7 @@ fn describe_plan_closest_to_running(
                 ),
                 _ => format!("cannot {action} yet ({}).", blocker.unblock_text),
             };
-            (wait, skip_wait_hint)
+            (wait, override_hint(status, plan))
         }
         Some(blocker) if blocker.unblock_condition == UnblockConditionJson::Acknowledgement => {
             let PlaybookDecisionJson { playbook, node, .. } = plan;
@@ -277,21 +275,41 @@ fn describe_plan_closest_to_running(
                 Some(format!("Repair {node} manually, then run {ack_command}.")),
             )
         }
-        Some(blocker) => (format!("cannot {action} because {}.", blocker.text), manual_work_hint(status, plan)),
+        Some(blocker) => (format!("cannot {action} because {}.", blocker.text), override_hint(status, plan)),
         None => (format!("cannot {action} now."), None),
     }
 }
 
-/// Suggests `defib recover` for a lab-tested playbook that only a sign of manual work blocks.
-fn manual_work_hint(status: &ClusterStatus, plan: &PlaybookDecisionJson) -> Option<String> {
+/// Suggests `defib recover` for a lab-tested playbook that has not failed, if an operator can override its blockers.
+fn override_hint(status: &ClusterStatus, plan: &PlaybookDecisionJson) -> Option<String> {
     let mut decisions = status.playbook_decisions.iter();
     let decision = decisions.find(|decision| decision.playbook == plan.playbook && decision.node == plan.node)?;
-    let conditions = decision.check_results.blockers.iter().map(|blocker| &blocker.unblock_condition);
-    let is_only_blocker = conditions
-        .filter(|condition| **condition != UnblockCondition::OperatorApproval)
-        .eq([&UnblockCondition::ManualMaintenanceEnds]);
-    (is_only_blocker && !plan.is_only_tested_in_simulation)
-        .then(|| "If nobody is working on the nodes, try `defib recover`.".to_owned())
+    if plan.is_only_tested_in_simulation || status.has_repair_failed(&plan.playbook, &plan.node) {
+        return None;
+    }
+    let mut skips_wait = false;
+    let mut ignores_limits = false;
+    let mut may_be_maintenance = false;
+    for blocker in &decision.check_results.blockers {
+        match (blocker.check_name, &blocker.unblock_condition) {
+            (OPERATOR_PERMISSION_CHECK_NAME, _) => {}
+            (TRIGGER_FINDING_CHECK_NAME, UnblockCondition::AtTime(_)) => skips_wait = true,
+            (RATE_LIMIT_CHECK_NAME, UnblockCondition::AtTime(_)) => ignores_limits = true,
+            (_, UnblockCondition::ManualMaintenanceEnds) => may_be_maintenance = true,
+            _ => return None,
+        }
+    }
+    let flags = [(skips_wait, " --skip-wait"), (ignores_limits, " --ignore-limits")];
+    let command = format!(
+        "`defib recover{}`",
+        String::from_iter(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag))
+    );
+    Some(match (may_be_maintenance, ignores_limits, skips_wait) {
+        (true, ..) => format!("If nobody is working on the nodes, try {command}."),
+        (_, true, _) => format!("To override the limit, run {command}."),
+        (.., true) => format!("To skip the wait, run {command}."),
+        _ => return None,
+    })
 }
 
 /// Returns the applicable playbook closest to running, and the blocker that the list of all playbooks shows for it.
@@ -345,15 +363,18 @@ mod tests {
                 unblock_category: UnblockCategory::OperatorActs,
                 unblock_condition,
             };
-            describe_missing_repair(&[PlaybookDecisionJson {
-                playbook: "revive-vm".to_owned(),
-                node: "cp1".to_owned(),
-                lacks_only_operator_permission: false,
-                is_inapplicable_or_read_only: true,
-                is_only_tested_in_simulation: false,
-                passed_checks: Vec::new(),
-                blockers: vec![blocker],
-            }])
+            describe_missing_repair(
+                &ClusterStatus::default(),
+                &[PlaybookDecisionJson {
+                    playbook: "revive-vm".to_owned(),
+                    node: "cp1".to_owned(),
+                    lacks_only_operator_permission: false,
+                    is_inapplicable_or_read_only: true,
+                    is_only_tested_in_simulation: false,
+                    passed_checks: Vec::new(),
+                    blockers: vec![blocker],
+                }],
+            )
         };
         let (_, note) = describe(UnblockConditionJson::PlaybookAllowed);
         assert_eq!(note.as_deref(), Some("The revive-vm playbook is not enabled in defib.yaml."));

@@ -8,20 +8,22 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use crate::report::overall_cause_title;
 use defib_engine::diagnosis::{
     self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, WorkingApiEvidence, causal_map,
 };
-use defib_engine::finding::{FindingKey, Severity, StackLayer};
+use defib_engine::finding::{FindingKey, StackLayer};
+use defib_engine::incident::Incident;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
 use defib_engine::observation::ProbeConfigPrerequisite;
 use defib_engine::platform::Platform;
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_engine::time::HumanDuration;
 use defib_journal::{CauseTextParts, HeadlineTextParts};
+use defib_system::wall_clock;
 
 use super::{component_of, finding_title, finding_title_on_platform, is_worker_rule, oom_killed_nodes};
 use crate::api::health_level::{self, HealthLevel};
-use crate::past_tense::to_past_tense;
 
 /// Confidence that the root finding is the cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -204,13 +206,9 @@ fn is_risk_only_symptom(rule: &DiagnosisRule) -> bool {
     )
 }
 
-/// Returns whether the finding only says that the cluster or defib's network is down, without saying why. As a root
-/// cause it would repeat the headline. `vip-lost` is such a symptom; `etcd-no-space` states its own reason.
+/// See [`DiagnosisRule::only_restates_outage`].
 pub(crate) fn rule_only_restates_outage(finding: &str) -> bool {
-    let restates_state =
-        |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::DefibNetwork;
-    diagnosis::find_rule(finding)
-        .is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::AlwaysRootCause)
+    diagnosis::find_rule(finding).is_some_and(DiagnosisRule::only_restates_outage)
 }
 
 fn outage_impact_of(finding: &str) -> Option<OutageImpact> {
@@ -299,21 +297,71 @@ pub(super) fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdict
     if let UnknownVerdictReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
 }
 
-/// Describes the root cause on every node that has it, with its evidence.
-fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextParts {
-    let keys = status
+/// Returns the root cause on every node that has it. A recurring warning counts on every node that has had it.
+pub(in crate::api) fn root_cause_keys<'a>(status: &'a ClusterStatus, root: &'a FindingKey) -> Vec<&'a FindingKey> {
+    let open = status
         .findings
         .iter()
         .filter(|finding| finding.key.rule_name == root.rule_name && finding.explained_by.is_empty());
-    let mut keys: Vec<&FindingKey> = keys.map(|finding| &finding.key).collect();
+    let mut keys: Vec<&FindingKey> = open.map(|finding| &finding.key).collect();
+    if let Some(incident) = incident_with_cause(status, root).filter(|incident| incident.has_recurring_warning()) {
+        keys.extend(incident.explanation.cause_instances().map(|(key, _)| key));
+        keys.sort();
+        keys.dedup();
+    }
+    if keys.is_empty() { vec![root] } else { keys }
+}
+
+/// Returns the worst incident, if its overall cause is the same fault as `root`.
+fn incident_with_cause<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Option<&'a Incident> {
+    status.worst_incident().filter(|incident| incident.explanation.cause.rule_name == root.rule_name)
+}
+
+/// Says how often the root cause has occurred and where, if an occurrence has already ended.
+fn describe_recurrence(status: &ClusterStatus, root: &FindingKey) -> Option<String> {
+    let incident = incident_with_cause(status, root)?;
+    let explanation = &incident.explanation;
+    let count = explanation.cause_occurrences();
+    let open_count = explanation.cause_instances().filter(|(key, _)| incident.open_findings.contains(key)).count();
+    if count < 2 || usize::try_from(count).is_ok_and(|count| count <= open_count) {
+        return None;
+    }
+    let first = explanation.cause_instances().map(|(_, finding)| finding.onset).min()?;
+    let text = format!("This has happened {count} times since {}", wall_clock::format_utc_time_of_day(first.0));
+    let nodes = explanation.cause_nodes();
+    // The title of a recurring warning names all its nodes.
+    Some(if nodes.len() < 2 || incident.has_recurring_warning() {
+        text
+    } else {
+        format!("{text}, on {}, so look for what they share", join_with_and(&nodes))
+    })
+}
+
+/// Names the overall cause, if it has given way to another root.
+fn describe_earlier_cause(status: &ClusterStatus, root: &FindingKey) -> Option<String> {
+    let explanation = &status.worst_incident()?.explanation;
+    let is_shown =
+        explanation.cause.rule_name == root.rule_name || rule_only_restates_outage(explanation.cause.rule_name);
+    (!is_shown).then(|| format!("The incident began because {}", overall_cause_title(explanation, true)))
+}
+
+/// Describes the root cause on every node that has it, with its evidence.
+fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextParts {
+    let keys = root_cause_keys(status, root);
     let root_finding = status.findings.iter().find(|finding| finding.key == *root);
     // An incident keeps its root cause after that finding has closed, if the finding recurs or its effects last.
-    let is_absent = keys.is_empty() && root_finding.is_none();
-    let has_cleared = is_absent && status.worst_incident().is_some_and(|incident| incident.times_opened <= 1);
-    let absence_note = match status.worst_incident() {
-        Some(_) if has_cleared => Some("That problem has ended, but its effects persist"),
-        Some(_) if is_absent => Some("The problem is intermittent and is not occurring right now"),
-        _ => None,
+    let is_recurring_warning = incident_with_cause(status, root).is_some_and(Incident::has_recurring_warning);
+    let is_absent = root_finding.is_none() && !is_recurring_warning;
+    let recurrence_note = describe_recurrence(status, root);
+    let has_cleared = is_absent && recurrence_note.is_none();
+    let is_repair_settling = status
+        .worst_incident()
+        .is_some_and(|incident| incident.open_findings.iter().all(|key| status.is_effect_of_repair(key)));
+    let absence_note = match (is_absent, has_cleared) {
+        (true, _) if is_repair_settling => Some("What fails now is expected during the repair"),
+        (true, true) => Some("That problem has ended, but its effects persist"),
+        (true, false) => Some("The problem is intermittent and is not occurring right now"),
+        (false, _) => None,
     };
     let simultaneous_onset_note = status.fault_on_node_majority.as_ref().map(|fault| {
         format!(
@@ -322,10 +370,12 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
             HumanDuration(fault.onset_window.max(Duration::from_secs(1)))
         )
     });
-    if keys.is_empty() {
-        keys.push(root);
-    }
-    let evidence = root_finding.map(|finding| root_cause_evidence(status, finding, &keys)).unwrap_or_default();
+
+    // Each kill frees memory, so the metrics say less than the kills once the shortage has returned.
+    let oom_kills = describe_oom_kills(status, &keys);
+    let evidence = root_finding
+        .filter(|_| oom_kills.is_none() || recurrence_note.is_none())
+        .map_or_else(|| Vec::from_iter(oom_kills), |finding| root_cause_evidence(status, finding, &keys));
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The headline already says that the VIP is unreachable. Saying what still works narrows down the cause.
         ready @ 1.. if outage_impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
@@ -336,12 +386,14 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
             };
             format!("{ready_servers} ready, but the VIP is unreachable")
         }
-        _ if has_cleared => format!("earlier, {}", to_past_tense(&finding_title(&keys))),
+        _ if has_cleared => format!("earlier, {}", super::past_finding_title(&keys)),
         _ => finding_title_on_platform(&keys, status),
     };
     let notes = absence_note
         .map(str::to_owned)
         .into_iter()
+        .chain(recurrence_note)
+        .chain(describe_earlier_cause(status, root))
         .chain(simultaneous_onset_note)
         .chain(related_facts(status, root))
         .collect();
@@ -364,7 +416,7 @@ fn root_cause_evidence(status: &ClusterStatus, root: &Finding, keys: &[&FindingK
     let with_node = |finding: &Finding| {
         format!("on {}, {}", finding.key.subject, finding.evidence_with_staleness_note(status.evaluated_at))
     };
-    let mut evidence = Vec::from_iter(describe_oom_kills(status, &root.key));
+    let mut evidence = Vec::from_iter(describe_oom_kills(status, keys));
     let mut listed_findings = status.findings.iter().filter(|finding| keys.contains(&&finding.key));
     let is_same_on_all_nodes =
         keys.contains(&&root.key) && listed_findings.all(|finding| finding.evidence_text == root.evidence_text);
@@ -386,12 +438,15 @@ fn evidence_wording(finding: &Finding) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Names the OOM-killed API servers if `root` is a memory shortage on one of their nodes. This is listed before the
+/// Names the OOM-killed API servers if `roots` are a memory shortage on one of their nodes. This is listed before the
 /// memory metrics, which look harmless once a kill has freed memory.
-fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> Option<String> {
+fn describe_oom_kills(status: &ClusterStatus, roots: &[&FindingKey]) -> Option<String> {
     let nodes = oom_killed_nodes(status);
-    let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
-    if component_of(root) != Some(Component::Memory) || !killed_on_root_node {
+    let explains_kill = |root: &&FindingKey| {
+        component_of(root) == Some(Component::Memory)
+            && root.subject.node().is_some_and(|node| nodes.contains(&node.as_str()))
+    };
+    if !roots.iter().any(explains_kill) {
         return None;
     }
     Some(match nodes[..] {

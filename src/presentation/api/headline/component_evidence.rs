@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::component_evidence::{ConfigDifference, DifferenceKind, LogQuote, NodeDifference};
 use defib_engine::interface::status::ClusterStatus;
+use defib_engine::observation::ErrorClass;
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
@@ -21,6 +23,20 @@ pub(super) fn describe_log_quotes(status: &ClusterStatus, cause: &str) -> Vec<St
     };
     let quotes = status.component_evidence.log_quotes.iter().filter(|quote| !is_in_cause(quote));
     quotes.map(|LogQuote { node, program, text, .. }| format!("{} on {node}: {text}", program.name())).collect()
+}
+
+/// Whether the root cause is about a certificate, or the log of a failing program is.
+pub(super) fn has_certificate_error(status: &ClusterStatus) -> bool {
+    use ErrorClass::{CertificateName, CertificateTrust, CertificateValidity, KubeletCredential};
+    let Some(root) = status.root_cause() else { return false };
+    let is_logged = |quote: &LogQuote| {
+        matches!(quote.class, CertificateName | CertificateTrust | CertificateValidity | KubeletCredential)
+    };
+    let lacks_vip =
+        |node: &String| status.has_condition(node, diagnosis::ObservedNodeCondition::VipMissingFromCertificate);
+    matches!(super::component_of(root), Some(Component::EtcdCerts | Component::ApiserverCerts))
+        || status.component_evidence.log_quotes.iter().any(is_logged)
+        || status.node_metrics.keys().any(lacks_vip)
 }
 
 /// Whether the failing node runs another version or image than all healthy nodes.
@@ -46,7 +62,7 @@ pub(super) fn describe_differences(
             DifferenceKind::Version { software, .. } => software,
             DifferenceKind::ClockOffset { .. } => {
                 return root.is_some_and(|root| {
-                    root.rule_name == "clock-skewed" && root.subject.node() == Some(&difference.node)
+                    root.rule_name == diagnosis::CLOCK_SKEWED_FINDING && root.subject.node() == Some(&difference.node)
                 });
             }
             DifferenceKind::RecentBoot { .. } => return false,
@@ -63,13 +79,14 @@ fn describe_difference(NodeDifference { node, kind }: &NodeDifference) -> String
         DifferenceKind::Config(program, difference) => {
             let phrase = match difference {
                 ConfigDifference::Image { actual, expected } => {
-                    format!("uses the image {actual}, but the healthy nodes use {expected}")
+                    format!("has the image {actual}, but the healthy nodes have {expected}")
                 }
                 ConfigDifference::ExtraOption(name) => format!("has the option {name}, unlike the healthy nodes"),
                 ConfigDifference::MissingOption(name) => format!("lacks the option {name}, unlike the healthy nodes"),
-                ConfigDifference::OtherContent => "is configured differently than on the healthy nodes".to_owned(),
+                ConfigDifference::OtherContent => "differs from that on the healthy nodes".to_owned(),
             };
-            format!("{} on {node} {phrase}", program.name())
+            // The running process may have started from an earlier configuration.
+            format!("the configuration of {} on {node} {phrase}", program.name())
         }
         DifferenceKind::Version { software, actual, expected } => {
             format!("{node} last reported {software} {actual}, but the healthy nodes run {expected}")

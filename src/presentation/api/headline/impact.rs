@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact, RuleTag};
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
-use defib_engine::interface::status::{ClusterStatus, OutagePeriod};
+use defib_engine::interface::record::OutagePeriod;
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
@@ -20,23 +21,25 @@ const LOW_MEMORY_IMPACT: &str = "pods on workers that are low on memory may be e
 
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
-    ("nodes-lost", "pods on unreachable workers receive no traffic"),
-    ("workers-memory-short", LOW_MEMORY_IMPACT),
-    ("nodes-flapping", "pods on flapping nodes intermittently lose traffic"),
+    (diagnosis::NODES_LOST_FINDING, "pods on unreachable workers receive no traffic"),
+    (diagnosis::WORKERS_MEMORY_SHORT_FINDING, LOW_MEMORY_IMPACT),
+    (diagnosis::NODES_FLAPPING_FINDING, "pods on flapping nodes intermittently lose traffic"),
 ];
 
-/// Returns `None` if the cluster is healthy.
-pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Option<String> {
+/// Returns the text, and whether it says that users notice nothing. `None` if the cluster is healthy.
+pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Option<(String, bool)> {
     match level {
         HealthLevel::Healthy => return None,
-        HealthLevel::Unknown => return Some(UNKNOWN_IMPACT_TEXT.to_owned()),
+        HealthLevel::Unknown => return Some((UNKNOWN_IMPACT_TEXT.to_owned(), false)),
         HealthLevel::Risk | HealthLevel::Degraded | HealthLevel::Outage => {}
     }
     let active_rules: Vec<&DiagnosisRule> = status
         .currently_occurring_findings()
         .filter_map(|finding| diagnosis::find_rule(finding.key.rule_name))
         .collect();
-    Some(match (pod_impact(status, &active_rules), control_plane_impact(status, &active_rules)) {
+    let impacts = (pod_impact(status, &active_rules), control_plane_impact(status, &active_rules));
+    let has_none = impacts == (None, None);
+    let text = match impacts {
         (None, None) => {
             format!("none right now. Workloads and kubectl are working normally.{}", describe_ended_outage(status))
         }
@@ -44,7 +47,8 @@ pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Opt
         (Some(pods), None) => format!("{pods}. kubectl is working."),
         (Some(pods), Some(failure)) if pods == LOW_MEMORY_IMPACT => format!("{failure}; {pods}."),
         (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
-    })
+    };
+    Some((text, has_none))
 }
 
 /// A further sentence about an outage that has ended; empty if there was none.

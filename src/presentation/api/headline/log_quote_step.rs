@@ -1,39 +1,36 @@
-//! The troubleshooting steps that follow from the classes of the quoted errors.
+//! Chooses the quoted log lines that get a troubleshooting step.
 
-mod advice;
-
+use defib_advice::CustomAdvice;
 use defib_engine::interface::component_evidence::LogQuote;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::ErrorClass;
-use defib_engine::platform::Platform;
 
 /// More would push the finding's own steps off the screen.
 const MAX_STEPS: usize = 2;
 
-/// Returns a step for each class of fatal or repeating error that says more than a failed connection.
-pub(super) fn steps_for_quotes(status: &ClusterStatus, platform: Platform) -> Vec<String> {
-    let quotes = select_quotes(&status.component_evidence.log_quotes);
-    quotes.into_iter().filter_map(|quote| step_for_quote(quote, platform)).collect()
-}
-
-fn step_for_quote(quote: &LogQuote, platform: Platform) -> Option<String> {
-    let (problem, advice) = advice::problem_and_advice(quote, platform)?;
-    Some(format!("The {} logs on {} show {problem}. {advice}.", quote.program.name(), quote.node))
+/// Returns the lines that the operator has a step for, and then, if the logs can explain the root cause, one line for
+/// each class of fatal or repeating error that says more than a failed connection.
+pub(super) fn quotes_with_steps<'a>(
+    status: &'a ClusterStatus,
+    custom: &CustomAdvice,
+    can_explain_root: bool,
+    is_root_open: bool,
+) -> Vec<&'a LogQuote> {
+    let quotes = &status.component_evidence.log_quotes;
+    let mut selected: Vec<&LogQuote> = quotes.iter().filter(|quote| custom.has_step_for(quote)).collect();
+    // Damaged data outlasts its cause, such as a full disk.
+    let is_damage =
+        |quote: &&LogQuote| !is_root_open && quote.needs_troubleshooting_step && quote.class == ErrorClass::DamagedData;
+    let known = if can_explain_root { select_quotes(quotes) } else { Vec::from_iter(quotes.first().filter(is_damage)) };
+    selected.extend(known.into_iter().filter(|quote| !custom.has_step_for(quote)));
+    selected.truncate(MAX_STEPS);
+    selected
 }
 
 /// Whether the best quote names a kind of problem, so that the steps need not list what the logs might say.
 pub(super) fn top_log_quote_names_cause(status: &ClusterStatus) -> bool {
     let best = status.component_evidence.log_quotes.first();
     best.is_some_and(|quote| quote.needs_troubleshooting_step && quote.class.identifies_cause())
-}
-
-/// Returns the step for the best quote, if that quote reports damaged data.
-pub(super) fn step_for_damaged_data(status: &ClusterStatus, platform: Platform) -> Option<String> {
-    let best = status.component_evidence.log_quotes.first();
-    step_for_quote(
-        best.filter(|quote| quote.needs_troubleshooting_step && quote.class == ErrorClass::DamagedData)?,
-        platform,
-    )
 }
 
 /// Returns the quotes that get a step, in the order of their steps.

@@ -1,229 +1,250 @@
-//! Builds the next steps for an operator, with the commands.
+//! Puts the steps of the advice catalog for a cluster's problems in order.
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::root_cause_context::is_redundant_if_log_shows_cause;
-use defib_engine::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, OutageImpact, TemplateVars};
+use defib_advice::{GeneralStep, Step, StepContext, StepKind, TemplateVars, render_steps};
+use defib_engine::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, OutageImpact};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
-use defib_engine::platform::Platform;
+use defib_engine::observation::NodeName;
 
-use super::activity::playbook_awaiting_recover_command;
-use super::down_ports::{NodeReachability, commands_in, has_command};
-use super::log_quote_step::{step_for_damaged_data, steps_for_quotes, top_log_quote_names_cause};
-use crate::api::{ClusterWithOperatingMode, HealthLevel, blockers};
+use super::log_quote_step::{quotes_with_steps, top_log_quote_names_cause};
+use super::suggested_repair::{SuggestedRepair, suggest_repair};
+use crate::api::{ClusterWithOperatingMode, DisplayText, HealthLevel};
 
-/// The first step if the root cause began on most nodes at once, and no log shows why.
-const SHARED_CAUSE_STEP: &str = "Before you restart a node, look for a shared cause, such as a rollout, memory \
-    pressure, a webhook, the load balancer, the network or power.";
-/// An overloaded API server can still renew some leases, so the other steps follow.
-const CHECK_NETWORK_PATH_STEP: &str = "If the API works from other hosts, restart nothing. Look for a firewall or \
-    proxy that blocks defib, or for outdated node addresses in defib's configuration.";
-const FAILOVER_STEP: &str = "Check why the VIP manager or load balancer has not failed over to a ready API server. If \
-                             the endpoint is the address of one node, point the endpoint to a healthy node.";
-const RELEASE_VIP_STEP: &str = "If an unhealthy node still holds the VIP, stop its VIP manager to force a failover. \
-                                Otherwise, check the load balancer.";
-/// The built-in VIP of Talos has no manager that an operator could stop.
-const RELEASE_TALOS_VIP_NOTE: &str =
-    " To release the built-in Talos VIP, reboot the node, but only if the other nodes are healthy.";
-const REVERT_STEP: &str = "If you find no other cause, revert the recent configuration or version change.";
 /// The Talos VIP is the slowest to fail over.
 const MAX_FAILOVER_TIME: Duration = Duration::from_secs(75);
 /// A running node releases the VIP without waiting for a lease to expire.
 const MAX_VIP_RELEASE_TIME: Duration = Duration::from_secs(45);
-/// The prefix of the first step if a repair only needs an operator's command or approval.
-pub const RECOVER_SUGGESTION_PREFIX: &str = "Let defib repair this.";
-/// The end of that step.
-pub const MANUAL_ALTERNATIVE_SUFFIX: &str = " Or repair it manually.";
-const PROPER_NOUNS: [&str; 4] = ["Kubernetes", "Linux", "Proxmox", "Talos"];
-/// The command suggested if defib cannot tell whether the API works.
-const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 
-/// The rendered steps of one finding.
-#[derive(Default)]
-struct FindingSteps {
-    steps: Vec<String>,
-    /// The number of leading steps that only prepare the next one, such as the setup of etcdctl.
-    setup_count: usize,
+/// More steps would not fit on the screen. The findings list the rest.
+const MAX_STEPS_FOR_SEVERAL_PROBLEMS: usize = 4;
+
+/// The problems that the steps are for.
+pub(super) struct Problems<'a> {
+    pub(super) health_level: HealthLevel,
+    pub(super) root_cause: Option<&'a FindingKey>,
+    pub(super) others: &'a [Vec<&'a FindingKey>],
+    pub(super) follows_config_change: bool,
 }
 
-impl FindingSteps {
-    /// Removes and returns the first step that does something, with its setup.
-    fn take_first_action(&mut self) -> Vec<String> {
-        self.steps.drain(..self.steps.len().min(self.setup_count + 1)).collect()
-    }
+#[derive(Clone, Copy)]
+struct Advisor<'a> {
+    context: ClusterWithOperatingMode<'a>,
+    status: &'a ClusterStatus,
 }
 
-/// Returns the first step for each cause, then the remaining steps for the root cause. Omits the steps for a node that
-/// a playbook is repairing.
+/// Returns the steps, and the repair that one of them suggests.
 pub(super) fn build_next_steps(
-    cluster_and_mode: ClusterWithOperatingMode<'_>,
-    health_level: HealthLevel,
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
-    root_cause: Option<&FindingKey>,
-    other_problems: &[Vec<&FindingKey>],
-    follows_config_change: bool,
-) -> Vec<String> {
-    let node_under_repair = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
-    let can_quote_explain_root = root_cause.is_some_and(has_unspecified_cause);
-    let root_node = root_cause.and_then(|root| root.subject.node());
-    let has_several_nodes = other_problems.iter().flatten().any(|key| key.subject.node() != root_node);
-    let steps_for = |key: &FindingKey| {
-        if node_under_repair.is_some() && key.subject.node() == node_under_repair {
-            return FindingSteps::default();
-        }
-        let mut steps = next_steps_with_templates(cluster_and_mode, status, key);
-        if Some(key) == root_cause && can_quote_explain_root && top_log_quote_names_cause(status) {
-            steps.retain(|(template, _)| !is_redundant_if_log_shows_cause(template));
-        }
-        let setup_count = steps.iter().take_while(|(template, _)| diagnosis::is_setup_step(template)).count();
-        FindingSteps { steps: label_with_node(steps, key.subject.node().filter(|_| has_several_nodes)), setup_count }
-    };
-    let mut root = root_cause.map(steps_for).unwrap_or_default();
-    // If the root cause has cleared, the steps for its remaining effects come first. A memory shortage stays first,
-    // because an OOM kill frees memory only until the process restarts.
-    let component = root_cause.and_then(super::component_of);
-    let is_root_open = status.findings.iter().any(|finding| Some(&finding.key) == root_cause);
-    let root_comes_first = is_root_open || component == Some(Component::Memory);
-    // Do not suggest `defib recover` twice: the root cause's first step may already have that command.
-    let names_playbook = root_comes_first && root.steps.first().is_some_and(|step| step.contains("--playbook"));
-
-    let mut steps = confirmation_and_repair_steps(cluster_and_mode, health_level, status, names_playbook);
-    if status.fault_on_node_majority.is_some()
-        && node_under_repair.is_none()
-        && status.component_evidence.log_quotes.is_empty()
-        && !root_cause.is_some_and(is_always_root_cause)
-        && !root_node.is_some_and(|node| was_going_down(status, node))
-    {
-        steps.push(SHARED_CAUSE_STEP.to_owned());
-    }
-    let quote_steps = log_quote_steps(cluster_and_mode, status, root_cause, is_root_open);
-    if node_under_repair.is_some() {
-        steps.extend(quote_steps.first().map(|step| format!("Continue only if the repair fails. {step}")));
-    } else {
-        if can_quote_explain_root && follows_config_change && status.root_cause().is_some() {
-            add_revert_step(&quote_steps, &mut root.steps);
-        }
-        steps.extend(quote_steps);
-    }
-    if root_comes_first {
-        steps.extend(root.take_first_action());
-    }
-    // A frozen node needs its own repair, even after its cause is fixed. Its first step only reduces the host's load.
-    let frozen_node = status.independent_failures().map(|finding| &finding.key).find(|key| is_frozen_node(key));
-    if let Some(key) = frozen_node.filter(|key| root_cause.is_some_and(|root| root.rule_name != key.rule_name)) {
-        steps.extend(steps_for(key).steps.into_iter().take(2));
-    }
-    steps.extend(
-        other_problems.iter().filter_map(|keys| keys.first()).flat_map(|key| steps_for(key).take_first_action()),
-    );
-    if root_node.is_some() && node_under_repair.is_none() {
-        let is_only_fault = frozen_node.is_none() && other_problems.is_empty();
-        let failover_step = component.and_then(|component| overdue_failover_step(status, component, is_only_fault));
-        steps.extend(failover_step.map(|step| with_talos_vip_note(step, cluster_and_mode, status)));
-    }
-    steps.extend(root.steps);
-    omit_running_or_proposed_playbook(&mut steps, status);
-    merge_equal_steps(steps, &cluster_and_mode.cluster.nodes)
-}
-
-/// Returns the steps that follow from the quoted log lines.
-fn log_quote_steps(
-    cluster_and_mode: ClusterWithOperatingMode<'_>,
-    status: &ClusterStatus,
-    root_cause: Option<&FindingKey>,
-    is_root_open: bool,
-) -> Vec<String> {
-    let platform = cluster_and_mode.cluster.detected_environment(status).platform;
-    if root_cause.is_some_and(has_unspecified_cause) {
-        steps_for_quotes(status, platform)
-    } else if is_root_open {
-        Vec::new()
-    } else {
-        // Damaged data outlasts its cause, such as a full disk.
-        Vec::from_iter(step_for_damaged_data(status, platform))
-    }
-}
-
-/// Makes the advice to revert a change the second step, unless one of the first two steps already gives it.
-fn add_revert_step(quote_steps: &[String], root_steps: &mut Vec<String>) {
-    let advises_revert = |step: &String| {
-        ["revert", "Revert", "roll back", "Roll back", "return to"].iter().any(|text| step.contains(text))
-    };
-    if !quote_steps.iter().chain(root_steps.iter()).take(2).any(advises_revert) {
-        let index = if quote_steps.is_empty() { root_steps.len().min(1) } else { 0 };
-        root_steps.insert(index, REVERT_STEP.to_owned());
-    }
-}
-
-/// Takes the templates with their rendered steps. Adds `node` to each step that does not name it.
-fn label_with_node(steps: Vec<(String, String)>, node: Option<&String>) -> Vec<String> {
-    let label = |(template, step): (String, String)| match node {
-        Some(node) if !template.contains("{node}") => format!("For {node}, {}", lowercase_first_word(&step)),
-        _ => step,
-    };
-    steps.into_iter().map(label).collect()
-}
-
-/// Lowercases the first word, unless it is an acronym or a proper noun.
-fn lowercase_first_word(step: &str) -> String {
-    let (word, rest) = step.split_at(step.find([' ', ',']).unwrap_or(step.len()));
-    let is_plain = word.chars().skip(1).all(|letter| letter.is_ascii_lowercase());
-    if is_plain && !PROPER_NOUNS.contains(&word) { word.to_lowercase() + rest } else { step.to_owned() }
-}
-
-/// Removes the steps that would start the playbook that is already running, or that another step approves.
-fn omit_running_or_proposed_playbook(steps: &mut Vec<String>, status: &ClusterStatus) {
-    let running = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.playbook);
-    let proposed = || approval_step(status).and(status.proposed_run.as_ref()).map(|proposal| &proposal.playbook);
-    let Some(playbook) = running.or_else(proposed) else { return };
-    // A command with `--node` is for another node, because the node under repair has no steps.
-    let command = format!("defib recover --playbook {playbook}");
-    steps.retain(|step| commands_in(step).all(|candidate| candidate != command));
-}
-
-/// Returns the steps that come before any manual repair.
-fn confirmation_and_repair_steps(
-    cluster_and_mode: ClusterWithOperatingMode<'_>,
-    health_level: HealthLevel,
-    status: &ClusterStatus,
-    names_playbook: bool,
-) -> Vec<String> {
-    let mut steps = Vec::new();
+    problems: &Problems<'_>,
+) -> (Vec<DisplayText>, Option<SuggestedRepair>) {
+    let advisor = Advisor { context, status };
+    let (mut manual, mut further) = advisor.manual_steps(problems);
+    let running = status.active_run.as_ref().filter(|run| run.modifies_node);
     // The operator should confirm that the cluster is failing before changing anything.
-    if health_level == HealthLevel::Unknown {
-        let from_where = if status.is_own_network_down { " from another host" } else { " manually" };
-        steps.push(format!("Check{from_where} whether the API responds: {READYZ_COMMAND}."));
-    } else if super::evidence_against_api_outage(status).is_some() {
-        steps.push(CHECK_NETWORK_PATH_STEP.to_owned());
+    let confirmation = match problems.health_level {
+        HealthLevel::Unknown => Some(GeneralStep::CheckApi),
+        _ => super::evidence_against_api_outage(status).map(|_| GeneralStep::CheckNetworkPath),
+    };
+    let mut first = Vec::from_iter(confirmation.and_then(|step| advisor.general_step(step, None)));
+    let mut repair = None;
+    if let Some(run) = running.filter(|_| problems.health_level != HealthLevel::Healthy) {
+        let step = if run.starts_at.is_some() { GeneralStep::WaitOrCancelRepair } else { GeneralStep::WaitForRepair };
+        first.extend(advisor.general_step(step, Some(&run.node)));
+    } else {
+        // Do not suggest `defib recover` twice: the first manual step may already have that command.
+        let is_suggested = manual.iter().chain(&further).next().is_some_and(|step| step.playbook.is_some());
+        repair = suggest_repair(context, status, first.len()).filter(|repair| repair.needs_approval || !is_suggested);
     }
-    if let Some(run) = status.active_run.as_ref().filter(|run| run.modifies_node)
-        && health_level != HealthLevel::Healthy
-    {
-        steps.push(wait_step(status, &run.node));
-    } else if let Some(step) = approval_step(status) {
-        steps.push(step);
-    } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover_command(cluster_and_mode.mode, status) {
-        steps.push(repair_step(&playbook, "Review and confirm: `defib recover`"));
+    let started = running.map(|run| &run.playbook).or(repair.as_ref().map(|repair| &repair.playbook));
+    for steps in [&mut manual, &mut further] {
+        steps.retain(|step| step.playbook.is_none() || step.playbook.as_ref() != started);
     }
-    steps
+    if !problems.others.is_empty() && problems.health_level == HealthLevel::Outage {
+        further
+            .truncate(MAX_STEPS_FOR_SEVERAL_PROBLEMS.saturating_sub(first.len() + manual.len() + repair.iter().len()));
+    }
+    let mut texts = advisor.render(&[first, manual, further].concat());
+    if let Some(repair) = &repair {
+        texts.insert(repair.step_index.min(texts.len()), repair.step_text());
+    }
+    (texts, repair)
+}
+
+/// Removes and returns the first step that does something, with its setup.
+fn take_first_action(steps: &mut Vec<Step>) -> Vec<Step> {
+    let setup_count = steps.iter().take_while(|step| step.kind == StepKind::Setup).count();
+    steps.drain(..steps.len().min(setup_count + 1)).collect()
+}
+
+impl Advisor<'_> {
+    /// Returns the first step for each cause, and the remaining steps for the root cause. Omits the steps for a node
+    /// that a playbook is repairing.
+    fn manual_steps(self, problems: &Problems<'_>) -> (Vec<Step>, Vec<Step>) {
+        let Problems { root_cause, others, .. } = *problems;
+        let status = self.status;
+        let node_under_repair = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
+        let target = root_cause.map(|root| self.step_target(root));
+        let root_node = target.as_ref().and_then(|root| root.subject.node());
+        let has_several_nodes = others.iter().flatten().any(|key| key.subject.node() != root_node);
+        let steps_for = |key: &FindingKey| {
+            let is_under_repair = node_under_repair.is_some() && key.subject.node() == node_under_repair;
+            let steps = if is_under_repair { Vec::new() } else { self.finding_steps(key) };
+            if has_several_nodes { steps.into_iter().map(Step::with_node_label).collect() } else { steps }
+        };
+        let mut root_steps = target.as_ref().map(steps_for).unwrap_or_default();
+        let can_quote_explain_root = root_cause.is_some_and(has_unspecified_cause);
+        if can_quote_explain_root && top_log_quote_names_cause(status) {
+            root_steps.retain(|step| !step.is_for_unknown_cause);
+        }
+        let is_root_open = status.findings.iter().any(|finding| Some(&finding.key) == root_cause);
+        let mut steps = Vec::new();
+        if node_under_repair.is_none() && root_cause.is_some_and(|root| may_have_shared_cause(status, root)) {
+            steps.extend(self.general_step(GeneralStep::LookForSharedCause, None));
+        }
+        let quote_steps = self.quote_steps(can_quote_explain_root, is_root_open);
+        if node_under_repair.is_some() {
+            let condition = "Continue only if the repair fails.";
+            steps.extend(quote_steps.into_iter().take(1).map(|step| step.with_introduction(condition.to_owned())));
+        } else {
+            if can_quote_explain_root && problems.follows_config_change && status.root_cause().is_some() {
+                self.add_revert_step(&quote_steps, &mut root_steps);
+            }
+            steps.extend(quote_steps);
+        }
+        // If the root cause has cleared, the steps for its remaining effects come first. A memory shortage stays first,
+        // because an OOM kill frees memory only until the process restarts.
+        let component = root_cause.and_then(super::component_of);
+        if is_root_open || component == Some(Component::Memory) {
+            steps.extend(take_first_action(&mut root_steps));
+        }
+        // A frozen node needs its own repair, even after its cause is fixed. Its first step only lowers the load.
+        let frozen_node = status.independent_failures().map(|finding| &finding.key).find(|key| is_frozen_node(key));
+        if let Some(key) = frozen_node.filter(|key| root_cause.is_some_and(|root| root.rule_name != key.rule_name)) {
+            steps.extend(steps_for(key).into_iter().take(2));
+        }
+        steps.extend(
+            others.iter().filter_map(|keys| keys.first()).flat_map(|key| take_first_action(&mut steps_for(key))),
+        );
+        if root_node.is_some() && node_under_repair.is_none() {
+            let is_only_fault = frozen_node.is_none() && others.is_empty();
+            let failover_step = component.and_then(|component| overdue_failover_step(status, component, is_only_fault));
+            steps.extend(failover_step.and_then(|step| self.general_step(step, root_node)));
+        }
+        (steps, root_steps)
+    }
+
+    /// Of the nodes that have the root cause, prefers one that has failed, because the others must keep running.
+    fn step_target(self, root: &FindingKey) -> FindingKey {
+        let can_restart =
+            |key: &&FindingKey| key.subject.node().is_none_or(|node| !self.status.is_apiserver_needed(node));
+        let same_fault = super::cause::root_cause_keys(self.status, root);
+        [root].into_iter().chain(same_fault).find(can_restart).unwrap_or(root).clone()
+    }
+
+    fn quote_steps(self, can_explain_root: bool, is_root_open: bool) -> Vec<Step> {
+        let custom = &self.context.cluster.custom_advice;
+        let quotes = quotes_with_steps(self.status, custom, can_explain_root, is_root_open).into_iter();
+        quotes
+            .filter_map(|quote| {
+                self.with_context(Some(&quote.node), "", |context| context.step_for_quote(quote, custom))
+            })
+            .collect()
+    }
+
+    /// Makes the advice to revert a change the second step, unless one of the first two steps already gives it.
+    fn add_revert_step(self, quote_steps: &[Step], root_steps: &mut Vec<Step>) {
+        if quote_steps.iter().chain(root_steps.iter()).take(2).all(|step| step.kind != StepKind::Revert) {
+            let index = if quote_steps.is_empty() { root_steps.len().min(1) } else { 0 };
+            root_steps.splice(index..index, self.general_step(GeneralStep::RevertRecentChange, None));
+        }
+    }
+
+    fn general_step(self, step: GeneralStep, node: Option<&NodeName>) -> Option<Step> {
+        self.with_context(node, "", |context| context.general_step(step))
+    }
+
+    fn finding_steps(self, key: &FindingKey) -> Vec<Step> {
+        let Some(rule) = diagnosis::find_rule(key.rule_name) else { return Vec::new() };
+        self.with_context(key.subject.node(), rule.name, |context| context.steps_for_finding(rule))
+    }
+
+    fn render(self, steps: &[Step]) -> Vec<DisplayText> {
+        render_steps(steps).iter().map(|step| self.context.add_cluster_flag_to_commands(step).into()).collect()
+    }
+
+    /// Calls `select` with the values for a node or for the whole cluster, and for the workers that a finding names.
+    fn with_context<T>(self, node: Option<&NodeName>, rule_name: &str, select: impl FnOnce(StepContext<'_>) -> T) -> T {
+        use ObservedNodeCondition::{ApiserverPortDown, EtcdPortDown, NodeAccessDown};
+        let Advisor { context: ClusterWithOperatingMode { cluster, .. }, status } = self;
+        let address = |node: &NodeName| cluster.node_address(node);
+        let metrics = node.and_then(|node| status.node_metrics.get(node));
+        let down_port_count = |node: &&NodeName| {
+            [NodeAccessDown, EtcdPortDown, ApiserverPortDown]
+                .into_iter()
+                .filter(|port| status.has_condition(node, *port))
+                .count()
+        };
+        let is_responding = |node: &&NodeName| !status.has_condition(node, NodeAccessDown);
+        let addresses = Vec::from_iter(cluster.nodes.iter().filter(is_responding).filter_map(address)).join(",");
+        let is_healthy_peer = |peer: &&NodeName| {
+            let is_fault = |finding: &Finding| {
+                finding.key.subject.node() == Some(*peer) && finding.severity.is_outage_or_degraded()
+            };
+            node.is_some_and(|node| node != *peer)
+                && down_port_count(peer) == 0
+                && !status.findings.iter().any(is_fault)
+        };
+        let worker_values =
+            status.workers.as_ref().and_then(|workers| diagnosis::worker_placeholder_values(workers, rule_name));
+        // The values of a finding about the whole cluster are the same on every node.
+        let value_source = if node.is_some() { metrics } else { status.node_metrics.values().next() };
+        let configured = cluster.template_vars(node.map(String::as_str), &addresses);
+        let vars = TemplateVars {
+            vip_port: status.load_balancer_port.or(configured.vip_port),
+            extra_placeholder_values: worker_values
+                .as_ref()
+                .or(value_source.map(|metrics| &metrics.next_step_placeholder_values)),
+            responding_node_address: status
+                .node_metrics
+                .keys()
+                .filter(is_responding)
+                .min_by_key(down_port_count)
+                .and_then(address),
+            healthy_peer_address: status.node_metrics.keys().find(is_healthy_peer).and_then(address),
+            ready_node_address: status.api_route.ready_apiserver_nodes.first().and_then(address),
+            vip_holder_address: status.vip_holder.as_ref().and_then(address),
+            vm_id: metrics.and_then(|metrics| metrics.vm_id),
+            has_cpu_priority: metrics.is_some_and(|metrics| metrics.has_cpu_priority),
+            busiest_guest_id: metrics.and_then(|metrics| metrics.busiest_guest_id),
+            defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location_on_host.as_ref()),
+            observed_node_conditions: value_source.map_or(&[], |metrics| &metrics.observed_node_conditions),
+            ..configured
+        };
+        select(StepContext { environment: cluster.detected_environment(status), status, vars })
+    }
+}
+
+/// Whether the root cause began on most nodes at once, and nothing shows why.
+fn may_have_shared_cause(status: &ClusterStatus, root: &FindingKey) -> bool {
+    status.fault_on_node_majority.is_some()
+        && status.component_evidence.log_quotes.is_empty()
+        && !is_always_root_cause(root)
+        && !root.subject.node().is_some_and(|node| status.has_condition(node, ObservedNodeCondition::GoingDown))
 }
 
 /// Returns the step for an endpoint that has not moved to a ready API server after a fault in a node's `component`.
 /// With several faults, defib cannot tell which running node should release the VIP.
-fn overdue_failover_step(status: &ClusterStatus, component: Component, is_only_fault: bool) -> Option<&'static str> {
+fn overdue_failover_step(status: &ClusterStatus, component: Component, is_only_fault: bool) -> Option<GeneralStep> {
     if matches!(component, Component::Host | Component::Vm | Component::Machine) {
-        is_failover_overdue(status, MAX_FAILOVER_TIME).then_some(FAILOVER_STEP)
+        is_failover_overdue(status, MAX_FAILOVER_TIME).then_some(GeneralStep::CheckFailover)
     } else if is_only_fault && component.spec().layer < StackLayer::Vip {
-        is_failover_overdue(status, MAX_VIP_RELEASE_TIME).then_some(RELEASE_VIP_STEP)
+        is_failover_overdue(status, MAX_VIP_RELEASE_TIME).then_some(GeneralStep::ReleaseVip)
     } else {
         None
     }
-}
-
-fn with_talos_vip_note(step: &str, cluster_and_mode: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> String {
-    let is_talos = cluster_and_mode.cluster.detected_environment(status).platform == Platform::Talos;
-    format!("{step}{}", if is_talos && step == RELEASE_VIP_STEP { RELEASE_TALOS_VIP_NOTE } else { "" })
 }
 
 fn is_failover_overdue(status: &ClusterStatus, limit: Duration) -> bool {
@@ -244,13 +265,6 @@ fn has_unspecified_cause(key: &FindingKey) -> bool {
     !is_always_root_cause(key) && !super::component_of(key).is_some_and(is_resource)
 }
 
-fn was_going_down(status: &ClusterStatus, node: &str) -> bool {
-    status
-        .node_metrics
-        .get(node)
-        .is_some_and(|metrics| metrics.observed_node_conditions.contains(&ObservedNodeCondition::GoingDown))
-}
-
 fn is_always_root_cause(key: &FindingKey) -> bool {
     diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.failure_mode == FailureMode::AlwaysRootCause)
 }
@@ -260,127 +274,22 @@ fn is_frozen_node(key: &FindingKey) -> bool {
         .is_some_and(|rule| (rule.component, rule.failure_mode) == (Component::Machine, FailureMode::Unresponsive))
 }
 
-/// Removes each step that repeats an earlier step or its commands. The same command on another node is no repetition.
-fn merge_equal_steps(steps: Vec<String>, nodes: &[String]) -> Vec<String> {
-    let repeats = |step: &str, earlier: &str| {
-        let names_other_node = nodes.iter().any(|node| step.contains(node) && !earlier.contains(node));
-        // A `qm` command names its VM, so the text around it does not matter.
-        let has_same_target = has_command(step, "qm", "") && !step.contains("VMID") || !names_other_node;
-        step == earlier || step.contains('`') && has_same_target && commands_in(step).eq(commands_in(earlier))
-    };
-    let mut merged: Vec<String> = Vec::new();
-    for step in steps {
-        if !merged.iter().any(|earlier| repeats(&step, earlier)) {
-            merged.push(step);
-        }
-    }
-    merged
-}
-
-/// Returns the step for a node that a playbook is repairing, or is about to repair.
-fn wait_step(status: &ClusterStatus, node: &str) -> String {
-    let is_scheduled = status.active_run.as_ref().is_some_and(|run| run.starts_at.is_some());
-    if is_scheduled {
-        "Wait for the repair, or cancel it: `defib pause --reason \"manual repair\"`.".to_owned()
-    } else {
-        format!("Wait until the repair on {node} has finished.")
-    }
-}
-
-/// Returns the approval step for a proposed playbook. Playbooks tested only in simulation are never recommended.
-fn approval_step(status: &ClusterStatus) -> Option<String> {
-    let proposal = status.proposed_run.as_ref()?;
-    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
-    let is_lab_tested =
-        plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_only_tested_in_simulation);
-    if !is_lab_tested || !proposal.is_approvable {
-        return None;
-    }
-    let scope = proposal.describe_follow_ups().map(|runs| format!(" on {}, followed by {runs}", proposal.node));
-    let scope = scope.unwrap_or_default();
-    Some(repair_step(&proposal.playbook, &format!("Approve the repair{scope}: `{}`", proposal.approve_command())))
-}
-
-/// Describes what a built-in playbook does and how to start it.
-fn repair_step(playbook: &str, instruction: &str) -> String {
-    let purpose = defib_config::playbook::builtin_playbook_summary(playbook).map(|purpose| format!(" Plan: {purpose}"));
-    format!("{RECOVER_SUGGESTION_PREFIX}{} {instruction}.{MANUAL_ALTERNATIVE_SUFFIX}", purpose.unwrap_or_default())
-}
-
 /// Returns the steps for an open finding, or none for a risk that is currently absent.
 pub(in crate::api) fn next_steps_unless_risk_has_cleared(
-    cluster_and_mode: ClusterWithOperatingMode<'_>,
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     finding: &Finding,
-) -> Vec<String> {
+) -> Vec<DisplayText> {
     let is_absent = finding.severity == Severity::Risk && finding.last_observed_at_if_stale.is_some();
-    if is_absent { Vec::new() } else { next_steps_for_finding(cluster_and_mode, status, &finding.key) }
+    if is_absent { Vec::new() } else { next_steps_for_finding(context, status, &finding.key) }
 }
 
 /// Returns the steps for a finding, with the commands.
 pub fn next_steps_for_finding(
-    cluster_and_mode: ClusterWithOperatingMode<'_>,
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     key: &FindingKey,
-) -> Vec<String> {
-    next_steps_with_templates(cluster_and_mode, status, key)
-        .iter()
-        .map(|(_, step)| cluster_and_mode.add_cluster_flag_to_commands(step))
-        .collect()
-}
-
-/// Returns a finding's outstanding steps, each as the rule's template and as rendered text.
-pub(in crate::api) fn next_steps_with_templates(
-    cluster_and_mode: ClusterWithOperatingMode<'_>,
-    status: &ClusterStatus,
-    key: &FindingKey,
-) -> Vec<(String, String)> {
-    let address = |node: &str| cluster_and_mode.cluster.node_address(node);
-    let node = key.subject.node().map(String::as_str);
-    let metrics = key.subject.node().and_then(|node| status.node_metrics.get(node));
-    let reachability = NodeReachability { status, node: key.subject.node() };
-    let down_nodes = status.node_metrics.keys().filter(|node| reachability.is_talos_or_ssh_down(node));
-    let down_addresses: Vec<&str> = down_nodes.filter_map(|node| address(node)).collect();
-    let mut addresses = cluster_and_mode.cluster.node_addresses.clone();
-    addresses.retain(|address| !down_addresses.contains(&address.as_str()));
-    let addresses = addresses.join(",");
-    let is_healthy_peer = |peer: &&String| {
-        node.is_some_and(|node| node != *peer)
-            && reachability.unreachable_service_count(peer) == 0
-            && status
-                .findings
-                .iter()
-                .all(|finding| finding.key.subject.node() != Some(*peer) || !finding.severity.is_outage_or_degraded())
-    };
-    let responding_nodes = status.node_metrics.keys().filter(|node| !reachability.is_talos_or_ssh_down(node));
-    let worker_values =
-        status.workers.as_ref().and_then(|workers| diagnosis::worker_placeholder_values(workers, key.rule_name));
-    // The values of a finding about the whole cluster are the same on every node.
-    let value_source = if node.is_some() { metrics } else { status.node_metrics.values().next() };
-    let configured = cluster_and_mode.cluster.template_vars(node, &addresses);
-    let vars = TemplateVars {
-        vip_port: status.load_balancer_port.or(configured.vip_port),
-        extra_placeholder_values: worker_values
-            .as_ref()
-            .or(value_source.map(|metrics| &metrics.next_step_placeholder_values)),
-        responding_node_address: responding_nodes
-            .min_by_key(|node| reachability.unreachable_service_count(node))
-            .and_then(|node| address(node)),
-        healthy_peer_address: status.node_metrics.keys().find(is_healthy_peer).and_then(|node| address(node)),
-        ready_node_address: status.api_route.ready_apiserver_nodes.first().and_then(|node| address(node)),
-        vip_holder_address: status.vip_holder.as_deref().and_then(address),
-        vm_id: metrics.and_then(|metrics| metrics.vm_id),
-        has_cpu_priority: metrics.is_some_and(|metrics| metrics.has_cpu_priority),
-        busiest_guest_id: metrics.and_then(|metrics| metrics.busiest_guest_id),
-        defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location_on_host.as_ref()),
-        observed_node_conditions: value_source.map_or(&[], |metrics| &metrics.observed_node_conditions),
-        ..configured
-    };
-    let Some(rule) = diagnosis::find_rule(key.rule_name) else { return Vec::new() };
-    let templates = rule.situation_specific_next_steps(
-        &status.finding_facts_and_steps,
-        cluster_and_mode.cluster.detected_environment(status),
-        &vars,
-    );
-    reachability.avoid_unreachable_services(&templates).iter().map(|step| (step.clone(), vars.render(step))).collect()
+) -> Vec<DisplayText> {
+    let advisor = Advisor { context, status };
+    advisor.render(&advisor.finding_steps(key))
 }

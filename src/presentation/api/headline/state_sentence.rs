@@ -8,13 +8,12 @@ use defib_engine::finding::{FindingKey, NodeImpact, Severity, StackLayer};
 use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind, UnknownStateCause};
-use defib_engine::reason::{UnknownVerdictReason, join_with_and};
+use defib_engine::reason::{UnknownVerdictReason, join_with_and, join_with_or};
 use defib_journal::HeadlineTextParts;
 
 use super::{component_of, finding_title, is_explained_by};
 use crate::api::health_level::{self, HealthLevel};
 use crate::api::{ClusterWithOperatingMode, group_by_key};
-use crate::past_tense::to_past_tense;
 
 /// `risks` are the open risks, most important first.
 pub(super) fn describe_state(
@@ -119,7 +118,8 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
 
 /// What one more failure would mean, as far as that is known.
 fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
-    let quorum_at_risk = status.findings.iter().any(|finding| finding.key.rule_name == "etcd-quorum-thin");
+    let quorum_at_risk =
+        status.findings.iter().any(|finding| finding.key.rule_name == diagnosis::ETCD_QUORUM_THIN_FINDING);
     if quorum_at_risk {
         return Some(match status.etcd_voter_count {
             // A status that was rebuilt from the journal has no count.
@@ -134,19 +134,13 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     if !has_outage_or_degradation || health_level::has_apiserver_in_unknown_state(status) {
         return None;
     }
-    let total = status.apiserver_nodes().count();
-    Some(match health_level::surviving_apiserver_count(status) {
-        Some(1) if total > 1 => match status.api_route.ready_apiserver_nodes.as_slice() {
-            [only] => format!("Only the API server on {only} is ready, so do not restart {only}."),
-            _ => "Only one API server is healthy. If it fails, the API goes down.".to_owned(),
-        },
-        Some(remaining) if remaining > 1 => {
-            let lost = health_level::failed_apiserver_nodes(status);
-            let working: Vec<&str> =
-                status.apiserver_nodes().filter(|node| !lost.contains(node)).map(String::as_str).collect();
-            format!("Do not restart {}, which run the only working API servers.", working.join(" or "))
-        }
-        _ => "Control plane redundancy is reduced.".to_owned(),
+    let needed: Vec<&String> = status.apiserver_nodes().filter(|node| status.is_apiserver_needed(node)).collect();
+    Some(match needed[..] {
+        // A single node has no redundancy to lose.
+        [] if status.node_metrics.len() == 1 => return None,
+        [] => "Control plane redundancy is reduced.".to_owned(),
+        [only] => format!("Only the API server on {only} is ready, so do not restart {only}."),
+        _ => format!("Do not restart {}, which run the only working API servers.", join_with_or(&needed)),
     })
 }
 
@@ -199,7 +193,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         OutageImpact::VipRequestsFail => &format!("API requests to {vip} are failing"),
         OutageImpact::NoEtcdWrites => "API writes are failing",
         OutageImpact::InconsistentData => "The API servers return inconsistent data",
-        OutageImpact::NodesNotReady => "Most nodes are NotReady",
+        OutageImpact::NodesNotReady => "Most nodes have stopped reporting their status",
         OutageImpact::NoControllers => "Workloads are not being reconciled",
         OutageImpact::NoScheduling => "New pods are not being scheduled",
     };
@@ -290,10 +284,10 @@ fn describe_risks(status: &ClusterStatus, risks: &[&Finding]) -> Option<(String,
 
 /// Returns whether the finding reports an expiring certificate file on the node whose certificate is the top risk.
 fn restates_top_risk(finding: &Finding, risks: &[&Finding]) -> bool {
-    finding.key.rule_name == "certificate-file-expiring"
-        && risks
-            .first()
-            .is_some_and(|top| top.key.rule_name == "certificate-expiring" && top.key.subject == finding.key.subject)
+    finding.key.rule_name == diagnosis::CERTIFICATE_FILE_EXPIRING_FINDING
+        && risks.first().is_some_and(|top| {
+            top.key.rule_name == diagnosis::CERTIFICATE_EXPIRING_FINDING && top.key.subject == finding.key.subject
+        })
 }
 
 /// Names one risk with all its nodes.
@@ -303,7 +297,7 @@ fn risk_clause(keys: &[&FindingKey], is_intermittent: bool) -> Option<String> {
     } else if keys.iter().copied().all(is_apiserver_failure) {
         describe_flapping(keys)
     } else {
-        Some(to_past_tense(&finding_title(keys)) + " several times recently")
+        Some(super::past_finding_title(keys) + " several times recently")
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the headline with hand-built statuses.
 
 use defib_engine::finding::{FindingSubject, StackLayer};
+use defib_engine::interface::record::ExplainedFinding;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnevaluatedFinding};
 use defib_engine::observation::{ClusterChange, ClusterChangeKind, ProbeKind};
@@ -95,18 +96,16 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
         cause_of(incident_with_resolved_cause()),
         "earlier, cp2 was low on memory. That problem has ended, but its effects persist"
     );
-    assert_eq!(
-        cause_of(Incident { times_opened: 3, ..incident_with_resolved_cause() }),
-        "cp2 is low on memory. The problem is intermittent and is not occurring right now"
-    );
+    let mut recurring = incident_with_resolved_cause();
+    let finding = ExplainedFinding { occurrences: 3, ..ExplainedFinding::default() };
+    std::sync::Arc::make_mut(&mut recurring.explanation).findings.insert(recurring.root_cause.clone(), finding);
+    assert_eq!(cause_of(recurring), "cp2 is low on memory. This has happened 3 times since 00:00:00Z");
 }
 
 #[test]
-fn every_rule_has_a_title_and_next_steps() {
+fn every_rule_has_a_title() {
     for rule in diagnosis::ALL_RULES {
-        let is_documented =
-            !rule.title.is_empty() && !rule.troubleshooting_steps.is_empty() && rule.troubleshooting_steps.len() <= 3;
-        assert!(is_documented && rule.troubleshooting_steps.iter().all(|step| step.ends_with('.')), "{}", rule.name);
+        assert!(!rule.title.is_empty(), "{}", rule.name);
     }
 }
 
@@ -304,7 +303,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
         );
         let cluster_info = MonitoredClusterInfo::default();
         assert!(
-            next_steps[0].ends_with(
+            next_steps[0].repeats(
                 &next_steps_for_finding(cluster_info.with_operating_mode(OperatingMode::Observe), status, &key)[0]
             ),
             "{next_steps:?}"
@@ -379,7 +378,7 @@ fn repair_that_ended_outage_is_not_a_suspect_change() {
     }]
     .into();
     let latest_outage =
-        Some(defib_engine::interface::status::OutagePeriod { started_at: UnixMs(0), ended_at: Some(UnixMs(60_000)) });
+        Some(defib_engine::interface::record::OutagePeriod { started_at: UnixMs(0), ended_at: Some(UnixMs(60_000)) });
     let aftermath =
         headline_of(&ClusterStatus { recent_changes, latest_outage, ..incident_status(&["machine-unreachable cp3"]) });
     assert_eq!((aftermath.since_ms, aftermath.recent_changes), (Some(60_000), None));
@@ -404,7 +403,7 @@ fn memory_shortage_names_oom_kills_and_affected_workers() {
     assert_eq!(other_problems, ["workers are low on memory"]);
     let ClusterHeadline { cause_description: cause, other_problems, .. } =
         headline_of(&incident_status(&["machine-memory-short cp2", kills[0], "nodes-lost"]));
-    assert_eq!((cause.unwrap().as_str(), other_problems.len()), ("cp2 is low on memory: evidence", 0));
+    assert_eq!((&*cause.unwrap(), other_problems.len()), ("cp2 is low on memory: evidence", 0));
 }
 
 #[test]

@@ -77,11 +77,15 @@ impl ThreadFixture {
 
     fn set_root_cause(&mut self, incident: &str, finding: &str) {
         let root = api::FindingKeyJson { finding: finding.to_owned(), scope: "cp1".to_owned() };
+        let explanation = json!({"cause": root});
+        self.append_record("incident", json!({"incident": incident, "state": "open", "explanation": explanation}));
         let open_incident = api::IncidentJson {
             incident: incident.to_owned(),
             root_cause: root.clone(),
             recurrence_text: None,
             findings: Vec::new(),
+            root_nodes: vec!["cp1".to_owned()],
+            explanation: serde_json::from_value(explanation).unwrap(),
         };
         self.state.root_cause = Some(root);
         self.state.incidents = vec![open_incident];
@@ -107,6 +111,9 @@ fn messages_give_the_same_start_and_length_of_an_outage_as_status() {
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
     assert_eq!(fixture.thread.unresolved_notification().unwrap().outage_started_at_ms, began_at_ms);
     fixture.state.headline.recent_outage = Some(api::OutagePeriodJson { began_at_ms, ended_at_ms: Some(ended_ms) });
+    let cause = json!({"finding": "vip-lost", "scope": "cluster"});
+    let explanation = json!({"cause": cause, "outages": [{"began_ms": began_at_ms, "ended_ms": ended_ms}]});
+    fixture.append_record("incident", json!({"incident": "I-1", "state": "closed", "explanation": explanation}));
     assert_eq!(fixture.run_at_health_level(30, HealthLevel::Healthy), []);
     assert_eq!(fixture.poll().unwrap().title, "prod: Healthy, recovered after an outage of 1m42s");
 }
@@ -181,6 +188,7 @@ fn recovery_names_the_root_cause_and_the_fix() {
         if let Some(state) = result {
             fixture.append_record("run", json!({"run": "R-1", "state": state}));
         }
+        fixture.append_record("incident", json!({"incident": "I-7", "state": "closed"}));
         fixture.state.root_cause = None;
         fixture.run_at_health_level(30, HealthLevel::Healthy);
         let text = fixture.poll().unwrap().text;
@@ -408,6 +416,7 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
     let notification = first.poll().unwrap();
     // An hour later, another process reads the rows.
     let mut restarted = ThreadFixture::starting_at(3_600);
+    restarted.append_record("incident", json!({"incident": "I-7", "root": "kubelet-down", "root_scope": "cp1"}));
     let at = wall_to_monotonic_ms(notification.at_ms, restarted.now());
     restarted.thread.apply_record(&RecordBody::Notification(notification.clone()), None, at, 0);
     restarted.thread.apply_record(

@@ -1,59 +1,62 @@
 //! What remains to be done after an incident.
 
+use crate::report::overall_cause_title;
 use defib_engine::diagnosis::{self, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::interface::record::IncidentState;
-use defib_engine::interface::status::ClusterStatus;
-use defib_journal::{restore, vm_details};
+use defib_journal::vm_details;
 
 use super::{PostmortemBuilder, cited_statement, node_name};
 use crate::api::{self, HealthLevel, ReportStatement, group_by_key};
-use crate::journal_replay::{self, RaisedFinding};
+use crate::journal_replay::RaisedFinding;
 use crate::notify::sentences::capitalize;
-use crate::report::status_screen::finding_title;
+use crate::report::finding_title;
 
 impl<'a> PostmortemBuilder<'a> {
     /// Lists what is still wrong, how to prevent a recurrence, and what defib is waiting for.
     pub(super) fn action_items(&self) -> Vec<ReportStatement> {
-        let node_metrics = vm_details::vm_details_by_node(self.input.rows.iter().map(|row| &row.body));
-        let recorded = self.history.status_without_findings(self.input.cluster_and_mode, self.incident_began_at_ms);
-        let status = ClusterStatus { node_metrics, ..recorded };
+        let mut status = self.history.status_without_findings(self.input.cluster_and_mode, self.incident_began_at_ms);
+        status.node_metrics.extend(vm_details::vm_details_by_node(self.input.rows.iter().map(|row| &row.body)));
         let mut lines: Vec<ReportStatement> = Vec::new();
-        let mut push_item = |text: String, key: &FindingKey, rows: Vec<i64>| {
-            lines.push(cited_statement(text, rows.clone()));
-            let steps = api::next_steps_for_finding(self.input.cluster_and_mode, &status, key);
-            lines.extend(
-                steps
-                    .into_iter()
-                    .map(|step| ReportStatement { indent_level: 1, ..cited_statement(step, rows.clone()) }),
-            );
+        let nested = |text: String, rows: &[i64]| ReportStatement {
+            indent_level: 1,
+            ..cited_statement(text, rows.iter().copied())
         };
+        let steps_for = |key: &FindingKey, rows: &[i64]| {
+            let steps = api::next_steps_for_finding(self.input.cluster_and_mode, &status, key);
+            Vec::from_iter(steps.iter().map(|step| nested(step.to_string(), rows)))
+        };
+        // The daemon has checked these steps against the cluster's state. Older versions did not record them.
+        let checked = self.history.last_recorded_state.as_ref().filter(|(_, state)| !state.next_steps.is_empty());
         let unresolved = self.unresolved_findings();
         for (_, group) in group_by_key(unresolved.iter().map(|(key, raised)| (key.rule_name, (key, raised)))) {
             let Some((first, _)) = group.first() else { continue };
             let nodes: Vec<&str> = group.iter().map(|(key, _)| node_name(key).unwrap_or("")).collect();
-            let rows = group.iter().map(|(_, raised)| raised.journal_row_seq).collect();
-            push_item(format!("Unresolved: {}", finding_title(first.rule_name, &nodes)), first, rows);
+            let rows: Vec<i64> = group.iter().map(|(_, raised)| raised.journal_row_seq).collect();
+            lines
+                .push(cited_statement(format!("Unresolved: {}", finding_title(first.rule_name, &nodes)), rows.clone()));
+            if checked.is_none() {
+                lines.extend(steps_for(first, &rows));
+            }
         }
-        if let Some(root) = &self.root_cause
-            && let Some(key) = restore::parse_finding_key(&root.finding, &root.scope)
-            && !self.is_expected_during_reboot(root)
-            && !unresolved.iter().any(|(open_key, _)| open_key.rule_name == key.rule_name)
+        if let Some((row, state)) = checked.filter(|_| !unresolved.is_empty()) {
+            lines.extend(state.next_steps.iter().map(|step| nested(step.clone(), &[row.seq])));
+        }
+        if let Some(explanation) = &self.explanation
+            && let Some(rule) = diagnosis::find_rule(explanation.cause.rule_name)
+            && explanation.repair_that_caused(&explanation.cause).is_none()
+            && !unresolved.iter().any(|(key, _)| key.rule_name == rule.name)
         {
-            // The steps for an unresponsive component restart it, which prevents nothing.
-            let has_preventive_steps = diagnosis::find_rule(key.rule_name)
-                .is_some_and(|rule| rule.severity == Severity::Risk && rule.failure_mode != FailureMode::Unresponsive);
-            let title = self.in_report_tense(self.root_cause_title(root));
-            let purpose = match (has_preventive_steps, self.ended_at_ms) {
-                (true, _) => "To prevent a recurrence",
-                (false, Some(_)) => "If this happens again",
-                (false, None) => "To troubleshoot this",
+            let purpose = match (rule.severity, rule.failure_mode) {
+                // The steps for an unresponsive component restart it, which prevents nothing.
+                (Severity::Risk, mode) if mode != FailureMode::Unresponsive => "To prevent a recurrence",
+                _ => "If this happens again",
             };
-            push_item(
-                format!("{}. {purpose}, follow these steps", capitalize(&title)),
-                &key,
-                self.row_seqs_that_raised_finding(key.rule_name),
-            );
+            let when = if unresolved.is_empty() { "" } else { " once the cluster is healthy" };
+            let title = capitalize(&overall_cause_title(explanation, self.ended_at_ms.is_some()));
+            let rows = self.row_seqs_that_raised_finding(rule.name);
+            lines.push(cited_statement(format!("{title}. {purpose}, follow these steps{when}"), rows.clone()));
+            lines.extend(steps_for(&explanation.cause, &rows));
         }
         if self.last_incident_record.has_state(IncidentState::PlaybookExhausted) {
             let text = "defib has no more repairs to try. Run `defib explain` to see which playbook needs `defib ack`";
@@ -79,8 +82,16 @@ impl<'a> PostmortemBuilder<'a> {
         }
         let mut open = self.history.open_findings();
         open.retain(|_, raised| !raised.is_flapping);
-        let causes = journal_replay::causal_graph(&open, self.input.cluster_and_mode, None);
         let is_severe = |key: &FindingKey| HealthLevel::implied_by_rule(key.rule_name) >= Some(HealthLevel::Degraded);
-        open.into_iter().filter(|(key, _)| is_severe(key) && !causes.causes(key).iter().any(is_severe)).collect()
+        let is_unexplained = |key: &FindingKey| {
+            let own = self.explanation.as_ref().filter(|explanation| explanation.findings.contains_key(key));
+            own.is_some_and(|explanation| {
+                !explanation.all_causes(key).into_iter().any(|cause| is_severe(cause) && open.contains_key(cause))
+            })
+        };
+        open.iter()
+            .filter(|(key, _)| is_severe(key) && is_unexplained(key))
+            .map(|(key, raised)| (key.clone(), raised.clone()))
+            .collect()
     }
 }

@@ -5,23 +5,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::PostmortemBuilder;
+use super::state_periods::ClusterStatePeriod;
+use crate::report::journal_record_line::describe_guided_repair;
+use defib_engine::action::ActionOnNode;
 use defib_engine::interface::record::RunOutcome;
 use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
+use defib_journal::RecordBody;
 use defib_journal::StepIntentOutcome;
 use defib_journal::record_body::BlockerRecordBody;
 
 use super::cited_statement;
 use super::time_format::format_duration;
-use super::would_have_run::is_disallowed_by_config;
 use crate::api::{PlaybookCatalog, ReportStatement, describe_completed_actions, group_by_key};
+use crate::journal_replay::older_journals::{is_disallowed_by_config, is_not_applicable};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
 use crate::report::journal_record_line::{describe_run_outcome, describe_step_with_response, summarize_checks};
 
 /// Maximum number of reasons listed for why nothing was done.
 const MAX_REASONS: usize = 8;
 
-/// A run that started during the incident.
+/// A run for the incident.
 #[derive(Debug)]
 pub(super) struct IncidentRun<'a> {
     history: &'a RunHistory,
@@ -30,7 +35,7 @@ pub(super) struct IncidentRun<'a> {
 }
 
 /// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
-pub(super) fn run_succeeded(run: &RunHistory) -> Option<bool> {
+fn run_succeeded(run: &RunHistory) -> Option<bool> {
     let (_, result) = run.end_record.as_ref()?;
     match result.outcome()? {
         RunOutcome::Interrupted => None,
@@ -52,10 +57,10 @@ impl IncidentRun<'_> {
         run_succeeded(self.history)
     }
 
-    /// Returns the journaled action that changed the cluster, and its node, if the target confirmed it.
-    fn completed_action(&self) -> Option<(&str, &str)> {
+    /// Returns the action that changed the cluster, if the target confirmed it.
+    fn completed_action(&self) -> Option<ActionOnNode> {
         let (_, step) = self.history.step_outcomes.iter().find(|(_, step)| !step.is_log_collection_step())?;
-        (step.outcome() == Some(StepIntentOutcome::Done)).then_some((step.action.as_str(), self.node()))
+        step.action().filter(|_| step.outcome() == Some(StepIntentOutcome::Done))
     }
 
     /// Returns the sequence numbers of the journal rows that started and ended the run.
@@ -68,19 +73,15 @@ impl IncidentRun<'_> {
     }
 
     /// Describes the run in one statement, with its actions and result nested below.
-    fn statements(&self, incident: &str) -> Vec<ReportStatement> {
+    fn statements(&self) -> Vec<ReportStatement> {
         let row = &self.history.start_position();
         let start = self.history.start();
         let prefix = match &start.requested_by {
             Some(by) => format!("At the request of {by}, defib ran"),
             None => "defib ran".to_owned(),
         };
-        let other_incident = match &start.incident {
-            Some(other_incident) if other_incident != incident => format!(" for {other_incident}"),
-            _ => String::new(),
-        };
         let checks = summarize_checks(&start.passed_checks);
-        let text = format!("{prefix} the playbook `{}` on {}{other_incident} ({checks})", self.playbook(), self.node());
+        let text = format!("{prefix} the playbook `{}` on {} ({checks})", self.playbook(), self.node());
         let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..cited_statement(text, [row.seq]) }];
         let nested =
             |text, row: &RecordSeqAndTime| ReportStatement { indent_level: 1, ..cited_statement(text, [row.seq]) };
@@ -109,19 +110,86 @@ impl IncidentRun<'_> {
     }
 }
 
-/// Returns the runs since `from_ms` (Unix milliseconds).
-pub(super) fn runs_since<'a>(
-    cluster: &'a ClusterHistory,
-    from_ms: i64,
-    catalog: &PlaybookCatalog,
-) -> Vec<IncidentRun<'a>> {
-    let runs = cluster.runs.iter().filter(|run| run.start_position().at_ms >= from_ms);
-    runs.map(|run| IncidentRun { history: run, is_mutating: !catalog.is_read_only(&run.start().playbook) }).collect()
+impl<'a> PostmortemBuilder<'a> {
+    /// A run that no incident has claimed, such as one for a warning, belongs to those that were open when it started.
+    pub(super) fn is_own_run(&self, run: &RunHistory) -> bool {
+        let start = run.start();
+        let is_listed = self
+            .explanation
+            .iter()
+            .flat_map(|explanation| &explanation.repairs)
+            .any(|repair| repair.run_id == start.run_id);
+        let is_in_time = (self.incident_began_at_ms..=self.report_end_ms()).contains(&run.start_position().at_ms);
+        is_listed || start.incident.as_deref().map_or(is_in_time, |incident| incident == self.input.incident)
+    }
+
+    pub(super) fn runs(&self) -> Vec<IncidentRun<'a>> {
+        let catalog = &self.input.cluster_and_mode.cluster.playbooks;
+        let runs = self.history.runs.iter().filter(|run| self.is_own_run(run));
+        runs.map(|run| IncidentRun { history: run, is_mutating: !catalog.is_read_only(&run.start().playbook) })
+            .collect()
+    }
+
+    /// Describes each guided repair that started during the incident, with its result if there is one.
+    fn guided_repairs(&self) -> Vec<ReportStatement> {
+        let notes = Vec::from_iter(self.input.rows.iter().filter_map(|row| match &row.body {
+            RecordBody::OperatorCommand(command) => Some((row, command, command.guided_repair()?)),
+            _ => None,
+        }));
+        let mut lines = Vec::new();
+        for (index, (row, command, start)) in notes.iter().enumerate() {
+            if start.has_succeeded.is_some() || !(self.incident_began_at_ms..=self.report_end_ms()).contains(&row.at_ms)
+            {
+                continue;
+            }
+            let end = notes.get(index + 1).filter(|(.., end)| end.kind == start.kind && end.has_succeeded.is_some());
+            let text = describe_guided_repair(&command.operator, end.map_or(start, |(.., end)| end));
+            let rows = [row.seq].into_iter().chain(end.map(|(row, ..)| row.seq));
+            lines.push(ReportStatement { at_ms: Some(row.at_ms), ..cited_statement(text, rows) });
+        }
+        lines
+    }
+
+    /// Summarizes the runs and the guided repairs.
+    pub(super) fn summarize_actions(
+        &self,
+        runs: &[IncidentRun<'_>],
+        periods: &[ClusterStatePeriod],
+    ) -> ReportStatement {
+        let parts = Vec::from_iter(summarize_runs(runs).into_iter().chain(self.guided_repairs()));
+        if parts.is_empty() {
+            // Only a running daemon records a guided repair.
+            let has_gaps = periods.iter().any(|period| period.level.is_none());
+            let text = if has_gaps {
+                "defib made no changes while it was monitoring the cluster"
+            } else {
+                "defib made no changes to the cluster"
+            };
+            return cited_statement(text.to_owned(), self.first_and_last_row_seq);
+        }
+        let text = Vec::from_iter(parts.iter().map(|part| part.text.as_str())).join(" ");
+        cited_statement(text, parts.iter().flat_map(|part| part.cited_row_seqs.clone()))
+    }
+
+    /// Lists what defib did.
+    pub(super) fn action_statements(
+        &self,
+        runs: &[IncidentRun<'_>],
+        periods: &[ClusterStatePeriod],
+    ) -> Vec<ReportStatement> {
+        let mut lines: Vec<ReportStatement> =
+            runs.iter().filter(|run| run.is_mutating).flat_map(IncidentRun::statements).collect();
+        lines.extend(self.guided_repairs());
+        if lines.is_empty() {
+            lines.push(self.summarize_actions(runs, periods));
+        }
+        lines.extend(saved_logs_statement(runs, self.input.incident));
+        lines
+    }
 }
 
-/// Summarizes defib's runs in one sentence. Failures before a successful run are omitted. `fallback_row_seqs` are
-/// cited if defib did nothing.
-pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_row_seqs: [i64; 2]) -> ReportStatement {
+/// Summarizes defib's runs in one sentence. Failures before a successful run are omitted.
+fn summarize_runs(runs: &[IncidentRun<'_>]) -> Option<ReportStatement> {
     let mutating_runs = || runs.iter().filter(|run| run.is_mutating).enumerate();
     let last_success = mutating_runs().filter(|(_, run)| run.succeeded() == Some(true)).map(|(index, _)| index).last();
     let outcomes =
@@ -137,32 +205,19 @@ pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_row_seqs: [i64; 
             rows.extend(matching.iter().flat_map(|run| run.row_seqs()));
         }
     }
-    if sentences.is_empty() {
-        return cited_statement("defib made no changes to the cluster".to_owned(), fallback_row_seqs);
-    }
-    cited_statement(sentences.join(". "), rows)
+    (!sentences.is_empty()).then(|| cited_statement(sentences.join(". "), rows))
 }
 
 /// Says what the runs did. Names their playbooks instead, unless each completed its action.
 fn describe_runs(runs: &[&IncidentRun<'_>]) -> String {
     if let Some(actions) = runs.iter().map(|run| run.completed_action()).collect::<Option<Vec<_>>>() {
-        return describe_completed_actions(actions);
+        return describe_completed_actions(&actions);
     }
     let labels: BTreeSet<String> = runs.iter().map(|run| format!("{} on {}", run.playbook(), run.node())).collect();
     format!("ran {}", join_with_and(&Vec::from_iter(labels)))
 }
 
-/// Lists what defib did. `fallback_row_seqs` are the rows to cite if it did nothing.
-pub(super) fn run_statements(
-    runs: &[IncidentRun<'_>],
-    incident: &str,
-    fallback_row_seqs: [i64; 2],
-) -> Vec<ReportStatement> {
-    let mut lines: Vec<ReportStatement> =
-        runs.iter().filter(|run| run.is_mutating).flat_map(|run| run.statements(incident)).collect();
-    if lines.is_empty() {
-        lines.push(cited_statement("defib made no changes to the cluster".to_owned(), fallback_row_seqs));
-    }
+fn saved_logs_statement(runs: &[IncidentRun<'_>], incident: &str) -> Option<ReportStatement> {
     let mut nodes = BTreeSet::new();
     let mut rows = Vec::new();
     // `defib evidence` lists only the logs of the runs for this incident.
@@ -174,14 +229,9 @@ pub(super) fn run_statements(
             }
         }
     }
-    if !nodes.is_empty() {
-        let nodes = join_with_and(&Vec::from_iter(nodes));
-        lines.push(cited_statement(
-            format!("defib saved logs from {nodes}. Run `defib evidence {incident}` to view them"),
-            rows,
-        ));
-    }
-    lines
+    let names = join_with_and(&Vec::from_iter(&nodes));
+    let text = format!("defib saved logs from {names}. Run `defib evidence {incident}` to view them");
+    (!nodes.is_empty()).then(|| cited_statement(text, rows))
 }
 
 /// A check that blocked a playbook for a while.
@@ -267,14 +317,6 @@ pub(super) fn blocked_playbook_statements(
         cited_statement(format!("Blocked for {duration}: {actions}. Reason: {text}"), row_seqs)
     });
     lines.collect()
-}
-
-/// The `unblock_condition` texts that older records have instead of the `not_applicable` field.
-const LEGACY_NOT_APPLICABLE: [&str; 2] = ["as long as that is so", "nothing to do on this node"];
-
-/// Whether the playbook had nothing to do on this node.
-fn is_not_applicable(blocker: &BlockerRecordBody) -> bool {
-    blocker.not_applicable || LEGACY_NOT_APPLICABLE.contains(&blocker.unblock_condition.as_str())
 }
 
 /// Returns every blocker with its duration within the time range. Excludes missing permissions, playbooks that no

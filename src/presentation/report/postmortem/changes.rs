@@ -54,7 +54,7 @@ impl PostmortemBuilder<'_> {
     }
 
     fn fault_onset(&self) -> FaultOnset<'_> {
-        let root_finding = self.root_cause.as_ref().map_or("", |root| root.finding.as_str());
+        let root_finding = self.explanation.as_ref().map_or("", |explanation| explanation.cause.rule_name);
         let nodes = self.findings.keys().filter(|key| key.rule_name == root_finding).filter_map(node_name).collect();
         FaultOnset { root_finding, nodes, began_at: UnixMs(self.incident_began_at_ms) }
     }

@@ -11,9 +11,9 @@ use super::{CHANGE_LOOKBACK_MS, PostmortemBuilder, cited_statement, node_name};
 use crate::api::{HealthLevel, ReportStatement, group_by_key};
 use crate::journal_replay::{JournalHistory, RaisedFinding};
 use crate::plural::pluralize;
+use crate::report::finding_title;
 use crate::report::journal_record_line::summarize_start;
-use crate::report::status_screen::finding_title;
-use crate::report::timeline::{TimelineBuilder, TimelineEntry, WARNING_PREFIX};
+use crate::report::timeline::{TimelineBuilder, TimelineEntry};
 
 const MAX_TIMELINE_LINES: usize = 60;
 
@@ -66,13 +66,18 @@ impl PostmortemBuilder<'_> {
         timeline.drain_all();
         let mut lines: Vec<ReportStatement> = Vec::new();
         let to_statement = |entry: TimelineEntry| {
-            let text = match entry.text.strip_prefix(WARNING_PREFIX) {
-                Some(warning) => format!("Warning: {warning}"),
-                None if entry.actor == "defib" => format!("defib {}", entry.text),
-                None => entry.text,
+            let text = match entry.actor {
+                _ if entry.is_warning => format!("Warning: {}", entry.text),
+                "defib" => format!("defib {}", entry.text),
+                _ => entry.text,
             };
             let statement = cited_statement(text, entry.cited_row_seqs);
-            ReportStatement { at_ms: Some(entry.at.0), is_milestone: entry.is_milestone, ..statement }
+            ReportStatement {
+                at_ms: Some(entry.at.0),
+                is_milestone: entry.is_milestone,
+                root_cause: entry.root_cause,
+                ..statement
+            }
         };
         for row in rows {
             let statement_at_row =
@@ -89,19 +94,27 @@ impl PostmortemBuilder<'_> {
         lines
     }
 
-    /// Whether `row` belongs to another incident, whose root cause is not among this incident's findings.
-    fn names_unrelated_root_cause(&self, row: &RecordRow) -> bool {
-        let RecordBody::Incident(record) = &row.body else { return false };
-        let Some(root) = record.root_finding.as_deref() else { return false };
-        record.incident != self.input.incident && self.findings.keys().all(|key| key.rule_name != root)
+    /// Whether `row` is an event of this incident, or a warning from its time. The incident's runs may end after it.
+    fn is_own_event(&self, row: &RecordRow) -> bool {
+        let is_in_time = row.at_ms <= self.report_end_ms();
+        match &row.body {
+            RecordBody::Incident(record) => record.incident == self.input.incident,
+            RecordBody::Finding(record) => {
+                let is_failure = HealthLevel::implied_by_rule(&record.finding) >= Some(HealthLevel::Degraded);
+                is_in_time && (!is_failure || self.findings.keys().any(|key| key.rule_name == record.finding))
+            }
+            RecordBody::OperatorCommand(_) => is_in_time,
+            body => match self.history.runs.iter().rfind(|run| Some(run.start().run_id.as_str()) == body.run_id()) {
+                Some(run) => self.is_own_run(run),
+                None => is_in_time,
+            },
+        }
     }
 
     /// Lists the events from the first finding until the incident and all of its runs have ended.
     pub(super) fn timeline(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
-        let until_ms = self.report_end_ms();
-        let is_in_incident = |row: &&RecordRow| row.at_ms <= until_ms || row.body.run_id().is_some();
-        let during = self.input.rows.iter().filter(|row| row.at_ms >= self.incident_began_at_ms).filter(is_in_incident);
-        let during = during.filter(|row| !self.names_unrelated_root_cause(row));
+        let during =
+            self.input.rows.iter().filter(|row| row.at_ms >= self.incident_began_at_ms && self.is_own_event(row));
         let earlier = || self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms);
         let open: BTreeSet<i64> = self.findings_open_at_start().values().map(|raised| raised.journal_row_seq).collect();
         let mut lines = self.timeline_statements(earlier().filter(|row| open.contains(&row.seq)), during);
@@ -114,22 +127,24 @@ impl PostmortemBuilder<'_> {
         for outage in outages {
             let repeat_note = if outage.outage_count > 1 { " (first of several)" } else { "" };
             let ended = if outage.outage_count > 1 { "Last outage" } else { "Outage" };
-            let first_period = periods.iter().find(|period| period.from_ms == outage.from_ms);
-            if let Some(first) = first_period {
-                lines.push(milestone_at(
-                    outage.from_ms,
-                    format!("✗ Outage started{repeat_note}. {}", first.state_description),
-                    &first.cited_row_seqs,
-                ));
-            }
-            let period_after =
-                periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
-            if let Some(next) = period_after {
-                lines.push(milestone_at(
+            let period_at = |ms: i64| periods.iter().find(|period| ms < period.until_ms);
+            let mut push = |ms: i64, event: String, period: Option<&ClusterStatePeriod>| {
+                let (description, rows) = period
+                    .map_or(("", &outage.cited_row_seqs), |period| (&period.state_description, &period.cited_row_seqs));
+                lines.push(milestone_at(ms, format!("{event}. {description}").trim_end().to_owned(), rows));
+            };
+            let is_outage = |period: &&ClusterStatePeriod| {
+                period.level == Some(HealthLevel::Outage) && outage.from_ms < period.until_ms
+            };
+            push(outage.from_ms, format!("✗ Outage started{repeat_note}"), periods.iter().find(is_outage));
+            let next = period_at(outage.until_ms);
+            // If defib stopped during the outage, it did not see the end.
+            if !outage.is_ongoing && next.is_none_or(|period| period.level.is_some()) {
+                push(
                     outage.until_ms,
-                    format!("✓ {ended} ended. {}", next.state_description),
-                    &next.cited_row_seqs,
-                ));
+                    format!("✓ {ended} ended"),
+                    next.filter(|period| period.level != Some(HealthLevel::Outage)),
+                );
             }
         }
         if let Some(ended_ms) = self.ended_at_ms {

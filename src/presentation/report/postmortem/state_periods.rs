@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use super::PostmortemInput;
 use crate::api::{HealthLevel, build_headline};
 use crate::journal_replay::{ClusterHistory, JournalHistory};
+use defib_engine::interface::record::OutagePeriod;
+use defib_engine::time::UnixMs;
 
 /// Outages less than this apart count as one intermittent outage.
 const OUTAGE_MERGE_GAP_MS: i64 = 2 * 60 * 1_000;
@@ -36,6 +38,7 @@ pub(super) struct OutageSpan {
     /// The total time without service.
     pub(super) downtime_ms: i64,
     pub(super) outage_count: u32,
+    pub(super) is_ongoing: bool,
     /// How long `defib status` showed each state description.
     duration_ms_by_description: BTreeMap<String, i64>,
     pub(super) cited_row_seqs: Vec<i64>,
@@ -57,6 +60,7 @@ impl OutageSpan {
             until_ms: outages.iter().map(|outage| outage.until_ms).max().unwrap_or_default(),
             downtime_ms: outages.iter().map(|outage| outage.downtime_ms).sum(),
             outage_count: outages.iter().map(|outage| outage.outage_count).sum(),
+            is_ongoing: outages.iter().any(|outage| outage.is_ongoing),
             duration_ms_by_description: BTreeMap::new(),
             cited_row_seqs: outages.iter().flat_map(|outage| outage.cited_row_seqs.clone()).collect(),
         }
@@ -181,27 +185,47 @@ pub(super) fn clip_periods(periods: &[ClusterStatePeriod], from_ms: i64, until_m
     periods.iter().map(clip_period).filter(|period| period.from_ms < period.until_ms).collect()
 }
 
-pub(super) fn find_outages(periods: &[ClusterStatePeriod]) -> Vec<OutageSpan> {
-    let mut outages: Vec<OutageSpan> = Vec::new();
-    for period in periods.iter().filter(|period| period.level == Some(HealthLevel::Outage)) {
-        if outages.last().is_none_or(|last| period.from_ms - last.until_ms > OUTAGE_MERGE_GAP_MS) {
-            let from_ms = period.from_ms;
-            outages.push(OutageSpan {
-                from_ms,
-                until_ms: from_ms,
-                downtime_ms: 0,
-                outage_count: 0,
-                duration_ms_by_description: BTreeMap::new(),
-                cited_row_seqs: Vec::new(),
-            });
+/// Derives the outages of an incident that an older version recorded from the states during it.
+pub(super) fn outages_in_periods(periods: &[ClusterStatePeriod], open_until_ms: Option<i64>) -> Vec<OutagePeriod> {
+    let in_outage = Vec::from_iter(periods.iter().filter(|period| period.level == Some(HealthLevel::Outage)));
+    let to_outage = |adjacent: &[&ClusterStatePeriod]| {
+        let until_ms = adjacent.last()?.until_ms;
+        Some(OutagePeriod {
+            started_at: UnixMs(adjacent.first()?.from_ms),
+            ended_at: (Some(until_ms) != open_until_ms).then_some(UnixMs(until_ms)),
+        })
+    };
+    in_outage.chunk_by(|earlier, later| earlier.until_ms >= later.from_ms).filter_map(to_outage).collect()
+}
+
+/// Groups outages in close succession, each with the states during it. An ongoing one counts up to `end_ms`.
+pub(super) fn group_outages(outages: &[OutagePeriod], periods: &[ClusterStatePeriod], end_ms: i64) -> Vec<OutageSpan> {
+    let bounds = |outage: &OutagePeriod| {
+        (outage.started_at.0, outage.ended_at.map_or(end_ms, |at| at.0).max(outage.started_at.0))
+    };
+    let to_span = |group: &[OutagePeriod]| {
+        let (from_ms, _) = bounds(group.first()?);
+        let (_, until_ms) = bounds(group.last()?);
+        let mut span = OutageSpan {
+            from_ms,
+            until_ms,
+            downtime_ms: group.iter().map(bounds).map(|(from_ms, until_ms)| until_ms - from_ms).sum(),
+            outage_count: u32::try_from(group.len()).unwrap_or(u32::MAX),
+            is_ongoing: group.last()?.ended_at.is_none(),
+            duration_ms_by_description: BTreeMap::new(),
+            cited_row_seqs: Vec::new(),
+        };
+        for period in periods.iter().filter(|period| period.level == Some(HealthLevel::Outage)) {
+            let overlap_ms = period.until_ms.min(until_ms) - period.from_ms.max(from_ms);
+            if overlap_ms > 0 {
+                span.cited_row_seqs.extend(&period.cited_row_seqs);
+                *span.duration_ms_by_description.entry(period.state_description.clone()).or_default() += overlap_ms;
+            }
         }
-        let Some(outage) = outages.last_mut() else { continue };
-        outage.outage_count += u32::from(outage.outage_count == 0 || period.from_ms > outage.until_ms);
-        outage.until_ms = period.until_ms;
-        outage.downtime_ms += period.until_ms - period.from_ms;
-        outage.cited_row_seqs.extend(&period.cited_row_seqs);
-        *outage.duration_ms_by_description.entry(period.state_description.clone()).or_default() +=
-            period.until_ms - period.from_ms;
-    }
+        Some(span)
+    };
     outages
+        .chunk_by(|earlier, later| bounds(later).0 - bounds(earlier).1 <= OUTAGE_MERGE_GAP_MS)
+        .filter_map(to_span)
+        .collect()
 }

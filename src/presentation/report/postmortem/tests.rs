@@ -92,6 +92,30 @@ fn unmonitored_or_merged_incident_is_not_reported_as_resolved() {
 }
 
 #[test]
+fn guided_repair_during_the_incident_is_an_action() {
+    let repair = |seq, at_s, kind: &str, succeeded: Option<bool>| {
+        row(
+            seq,
+            at_s,
+            "command",
+            json!({"by": "root@ops", "command": "guided-repair", "repair": kind, "succeeded": succeeded}),
+        )
+    };
+    let rows = [
+        repair(1, 9_000, "revert-config", None),
+        repair(2, 9_060, "revert-config", Some(true)),
+        finding_row(3, 10_000, "etcd-quorum-lost", "cluster", "raised"),
+        incident_row(4, 10_005, &[("etcd-quorum-lost", "cluster")]),
+        repair(5, 10_100, "restore-etcd", None),
+        incident_row(6, 10_200, &[]),
+        repair(7, 10_220, "restore-etcd", Some(true)),
+    ];
+    let actions = |rows| joined_text(&postmortem_from_rows(rows, &[]).unwrap().actions_taken);
+    assert_eq!(actions(&rows), "root@ops restored etcd with defib's guided repair.");
+    assert_eq!(actions(&rows[..6]), "root@ops started to restore etcd with defib's guided repair.");
+}
+
+#[test]
 fn reports_gap_when_defib_crashes_during_outage() {
     let lost = [("vip-lost", "cluster")];
     let rows = [
@@ -159,101 +183,44 @@ fn reports_missing_start_of_journal() {
     assert!(postmortem_from_rows(&[finding_row(1, 1, "vip-lost", "cluster", "raised")], &[]).is_none(), "no incident");
 }
 
-#[test]
-fn residual_finding_is_not_the_root_cause() {
+/// cp3 is unreachable, and an API server crash-loops for longer. An older version wrote no `explanation`.
+fn report_with_residual_finding(explanation: &Value) -> IncidentReport {
+    let last = json!({"incident": "I-1", "state": "closed", "explanation": explanation});
     let rows = [
         finding_row(1, 100, "machine-unreachable", "cp3", "raised"),
         finding_row(2, 101, "apiserver-crash-looping", "cp1", "raised"),
         incident_row(3, 105, &[("machine-unreachable", "cp3"), ("apiserver-crash-looping", "cp1")]),
         finding_row(4, 400, "machine-unreachable", "cp3", "cleared"),
         incident_row(5, 405, &[("apiserver-crash-looping", "cp1")]),
-        incident_row(6, 420, &[]),
+        row(6, 420, "incident", last),
     ];
-    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
-    assert!(joined_text(&postmortem.summary).contains("Root cause: cp3 was unreachable."), "{postmortem:#?}");
-    assert!(
-        joined_text(&postmortem.follow_ups).starts_with("cp3 was unreachable. If this happens again, follow"),
-        "{postmortem:#?}"
-    );
+    postmortem_from_rows(&rows, &[]).unwrap()
 }
 
-/// The API server on cp1 is down from 100 s to 1000 s. `cause` on cp1 is the root cause for part of that time.
-/// `run` is the action and the outcome of a run that spans that part.
-fn root_cause_with_interim_cause(cause: &str, (from_s, until_s): (i64, i64), run: Option<(&str, &str)>) -> String {
-    let down = ("apiserver-down", "cp1");
-    let mut rows = vec![finding_row(1, 100, "apiserver-down", "cp1", "raised"), incident_row(2, 101, &[down])];
-    if let Some((action, _)) = run {
-        let start = json!({"run": "R-1", "incident": "I-1", "playbook": "p", "node": "cp1"});
-        rows.push(row(3, from_s - 2, "decision", start));
-        rows.push(row(4, from_s - 1, "outcome", json!({"run": "R-1", "action": action, "outcome": "done"})));
-    }
-    rows.extend([
-        finding_row(5, from_s, cause, "cp1", "raised"),
-        incident_row(6, from_s, &[(cause, "cp1"), down]),
-        finding_row(7, until_s, cause, "cp1", "cleared"),
-        incident_row(8, until_s, &[down]),
-    ]);
-    rows.extend(run.map(|(_, outcome)| row(9, until_s + 1, "run", json!({"run": "R-1", "state": outcome}))));
-    rows.extend([finding_row(10, 1_000, "apiserver-down", "cp1", "cleared"), incident_row(11, 1_000, &[])]);
-    postmortem_from_rows(&rows, &[]).unwrap().root_cause.unwrap().finding
+fn indented_chain(report: &IncidentReport) -> Vec<String> {
+    report.causal_chain.iter().map(|line| "  ".repeat(line.indent_level) + &line.text).collect()
 }
 
 #[test]
-fn deeper_cause_replaces_a_longer_lasting_effect() {
-    assert_eq!(root_cause_with_interim_cause("kubelet-wedged", (280, 600), None), "kubelet-wedged");
-    assert_eq!(root_cause_with_interim_cause("machine-unreachable", (105, 160), None), "machine-unreachable");
-}
-
-#[test]
-fn reboot_during_the_incident_is_the_root_cause_only_if_it_failed() {
-    assert_eq!(root_cause_with_interim_cause("machine-unreachable", (900, 960), None), "apiserver-down");
-    for action in ["reboot-node default on cp1", "reset-vm on cp1"] {
-        let root_cause =
-            |outcome| root_cause_with_interim_cause("machine-unreachable", (200, 990), Some((action, outcome)));
-        assert_eq!(root_cause("recovered"), "apiserver-down");
-        assert_eq!(root_cause("failed"), "machine-unreachable");
-    }
-}
-
-/// Returns the indented causal chain of an incident whose findings open at these seconds and stay open.
-fn causal_chain_of(findings: &[(&str, &str, i64)]) -> Vec<String> {
-    let mut rows = Vec::new();
-    let mut open = Vec::new();
-    for (seq, &(finding, scope, at_s)) in (1..).step_by(2).zip(findings) {
-        open.push((finding, scope));
-        rows.extend([finding_row(seq, at_s, finding, scope, "raised"), incident_row(seq + 1, at_s, &open)]);
-    }
-    let chain = postmortem_from_rows(&rows, &[]).unwrap().causal_chain;
-    chain.iter().map(|line| "  ".repeat(line.indent_level) + &line.text).collect()
-}
-
-#[test]
-fn causal_chain_has_no_cause_that_began_after_its_effect() {
-    let chain_with = |cause, at_s| causal_chain_of(&[("apiserver-down", "cp1", 100), (cause, "cp1", at_s)]);
-    let is_linked = |cause, at_s| chain_with(cause, at_s).iter().any(|line| line.starts_with("  because "));
-    assert!(is_linked("machine-unreachable", 130));
-    assert!(!is_linked("machine-unreachable", 200));
-    assert!(!is_linked("machine-booting", 175));
-    // These are detected long after they begin.
-    assert!(is_linked("kubelet-wedged", 280));
-    assert!(is_linked("apiserver-crash-looping", 280));
-}
-
-#[test]
-fn causal_chain_shows_successive_failures_as_effects_of_their_common_cause() {
-    let findings =
-        [("etcd-member-down", "cp1", 100), ("apiserver-not-ready", "cp1", 105), ("apiserver-down", "cp1", 135)];
-    let chain = causal_chain_of(&findings).join("\n");
-    assert!(chain.contains("The API server on cp1 is not ready.\n  because etcd on cp1 is not running"), "{chain}");
-    assert!(chain.contains("The API server on cp1 is not running.\n  because etcd on cp1 is not running"), "{chain}");
-}
-
-#[test]
-fn causal_chain_links_a_lost_vip_to_the_only_failed_node() {
+fn report_prints_the_recorded_cause_and_links() {
+    let cause = json!({"finding": "machine-unreachable", "scope": "cp3"});
+    let report = report_with_residual_finding(&json!({"cause": cause, "findings": [
+    {"finding": "machine-unreachable", "scope": "cp3", "onset_ms": 100_000, "occurrences": 1},
+    {"finding": "apiserver-crash-looping", "scope": "cp1", "onset_ms": 101_000, "occurrences": 1, "causes": [cause]},
+    ]}));
+    assert!(joined_text(&report.summary).contains("Root cause: cp3 was unreachable."), "{report:#?}");
+    assert!(joined_text(&report.follow_ups).starts_with("cp3 was unreachable. If this happens again, follow"));
     assert_eq!(
-        causal_chain_of(&[("machine-unreachable", "cp1", 100), ("vip-lost", "cluster", 101)]),
-        ["The Kubernetes API is unreachable through the VIP.", "  because cp1 is unreachable."]
+        indented_chain(&report),
+        ["The API server on cp1 is in CrashLoopBackOff.", "  because cp3 is unreachable."]
     );
+}
+
+#[test]
+fn older_incident_has_its_last_root_and_no_links() {
+    let report = report_with_residual_finding(&Value::Null);
+    assert_eq!(indented_chain(&report), ["The API server on cp1 is in CrashLoopBackOff.", "cp3 is unreachable."]);
+    assert_eq!(report.root_cause.unwrap().finding, "apiserver-crash-looping");
 }
 
 #[test]

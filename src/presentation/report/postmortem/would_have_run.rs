@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
+use crate::journal_replay::older_journals::is_disallowed_by_config;
 use defib_journal::record_body::BlockerRecordBody;
 
 use super::cited_statement;
@@ -14,16 +14,6 @@ use crate::journal_replay::ClusterHistory;
 
 /// The checks must have passed for this long: defib repeats them before it acts.
 const MIN_PASSING_MS: i64 = 1_000;
-/// Text prefixes of the blockers in older journals, which do not record `is_missing_config_permission`.
-const LEGACY_MODE_BLOCKER_PREFIXES: [&str; 2] = ["the mode is `observe`", "the mode is `ask`"];
-const LEGACY_UNBLOCK_CONDITIONS: [&str; 1] = ["until it is allowed"];
-
-/// Whether mode `act` and a permission in the configuration would clear this blocker.
-pub(super) fn is_disallowed_by_config(blocker: &BlockerRecordBody) -> bool {
-    let is_legacy = LEGACY_MODE_BLOCKER_PREFIXES.iter().any(|text| blocker.text.starts_with(text))
-        || LEGACY_UNBLOCK_CONDITIONS.contains(&&*blocker.unblock_condition);
-    blocker.is_missing_config_permission || blocker.check == OPERATOR_PERMISSION_CHECK_NAME && is_legacy
-}
 
 /// A blocker with its time range, in Unix milliseconds.
 struct BlockedInterval<'a> {

@@ -27,26 +27,30 @@ const DISPLAY_RESOLUTION_MS: i64 = 1_000;
 impl ClusterStateJson {
     /// Builds the trees of the open findings among `keys`, most severe first.
     pub(crate) fn cause_trees<'a>(&'a self, keys: &[FindingKeyJson]) -> Vec<CauseTree<'a>> {
-        let open: Vec<_> = self.open_findings.iter().filter(|open| keys.contains(&open.key)).collect();
-        let explains_another =
-            |cause: &&OpenFindingJson| open.iter().any(|effect| effect.explained_by.contains(&cause.key));
-        let severity_rank = |group: &[&OpenFindingJson]| match group.first().map(|open| open.severity.as_str()) {
-            Some("outage") => 0,
-            Some("degraded") => 1,
-            _ => 2,
-        };
-        let mut groups = group_by_name_and_causes(open.iter().copied());
-        groups.reverse();
-        // Findings that explain no other finding come first. If causes form a cycle, there is none.
-        groups.sort_by_key(|group| (group.iter().any(explains_another), severity_rank(group)));
-        let mut shown = BTreeSet::new();
-        let mut trees = Vec::new();
-        for mut group in groups {
-            group.retain(|finding| !shown.contains(&finding.key));
-            trees.extend(build_tree(&group, &open, &mut shown));
-        }
-        trees
+        cause_trees(&Vec::from_iter(self.open_findings.iter().filter(|open| keys.contains(&open.key))))
     }
+}
+
+/// Builds the trees of these findings, most severe first.
+pub(crate) fn cause_trees<'a>(open: &[&'a OpenFindingJson]) -> Vec<CauseTree<'a>> {
+    let explains_another =
+        |cause: &&OpenFindingJson| open.iter().any(|effect| effect.explained_by.contains(&cause.key));
+    let severity_rank = |group: &[&OpenFindingJson]| match group.first().map(|open| open.severity.as_str()) {
+        Some("outage") => 0,
+        Some("degraded") => 1,
+        _ => 2,
+    };
+    let mut groups = group_by_name_and_causes(open.iter().copied());
+    groups.reverse();
+    // Findings that explain no other finding come first. If causes form a cycle, there is none.
+    groups.sort_by_key(|group| (group.iter().any(explains_another), severity_rank(group)));
+    let mut shown = BTreeSet::new();
+    let mut trees = Vec::new();
+    for mut group in groups {
+        group.retain(|finding| !shown.contains(&finding.key));
+        trees.extend(build_tree(&group, open, &mut shown));
+    }
+    trees
 }
 
 /// Merges only findings with the same kinds of causes, so that one node's cause is never shown for another node.

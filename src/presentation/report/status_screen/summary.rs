@@ -9,13 +9,6 @@ use crate::report::terminal_page::{TerminalPage, TitledList};
 
 /// Maximum number of consequences below the root cause. `explain` lists the whole causal chain.
 const MAX_CONSEQUENCES: usize = 3;
-/// Root causes, each with the findings on the same node that its title or evidence already states.
-const IMPLIED_CONSEQUENCES: [(&str, &[&str]); 4] = [
-    ("machine-frozen", &["etcd-member-hung", "apiserver-hung"]),
-    ("machine-unconfigured", &["etcd-member-down", "apiserver-down"]),
-    ("machine-starting", &["machine-booting"]),
-    ("vm-destroyed", &["vm-stopped"]),
-];
 
 impl ClusterStateJson {
     /// Returns the headline, such as `✗ OUTAGE (prod, for 48s): the Kubernetes API is down`, which has only the first
@@ -73,7 +66,9 @@ impl ClusterStateJson {
     /// The longest has the root cause with its confidence, the evidence below it, and a list of consequences. The next
     /// omits the consequences. The shortest is a single paragraph.
     pub fn cause_texts_longest_first(&self) -> Vec<Vec<String>> {
-        let Some(description) = &self.headline.cause_description else { return Vec::new() };
+        let Some(description) = self.headline.cause_description.as_ref().map(ToString::to_string) else {
+            return Vec::new();
+        };
         let parts = self.headline.cause_text_parts.as_ref();
         let (heading, detail) = parts.map_or_else(|| (description.clone(), String::new()), cause_heading_and_detail);
         let (prefix, compact) = match parts {
@@ -133,9 +128,9 @@ impl ClusterStateJson {
     fn consequences(&self) -> Vec<String> {
         let mut effects = self.findings_between_root_and_outage();
         if let Some(root) = &self.root_cause
-            && let Some((_, implied)) = IMPLIED_CONSEQUENCES.iter().find(|(cause, _)| *cause == root.finding)
+            && let Some(rule) = defib_engine::diagnosis::find_rule(&root.finding)
         {
-            effects.retain(|effect| effect.scope != root.scope || !implied.contains(&effect.finding.as_str()));
+            effects.retain(|effect| effect.scope != root.scope || !rule.implies(&effect.finding));
         }
         if effects.len() > MAX_CONSEQUENCES {
             effects.drain(MAX_CONSEQUENCES - 1..effects.len() - 1);

@@ -75,7 +75,7 @@ fn outage_report(nodes: &[&str]) -> CheckReport {
 
 fn set_cause(report: &mut CheckReport, title: &str, evidence: &str) {
     let headline = &mut report.state.headline;
-    headline.cause_description = Some(format!("{title}: {evidence}"));
+    headline.cause_description = Some(format!("{title}: {evidence}").into());
     headline.cause_text_parts = Some(CauseTextParts {
         title: Some(title.to_owned()),
         evidence: vec![evidence.to_owned()],
@@ -193,8 +193,9 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
 fn next_steps_displace_node_table() {
     let mut state = all_nodes_down_report(&["cp1", "cp2", "cp3"]).state;
     let headline = &mut state.headline;
-    (headline.impact, headline.cause_confidence) = (Some("Everybody.".to_owned()), Some("likely".to_owned()));
-    headline.next_steps = (1..=6).map(|number| format!("Step {number}, {}", "which is long, ".repeat(6))).collect();
+    (headline.impact, headline.cause_confidence) = (Some("Everybody.".into()), Some("likely".to_owned()));
+    headline.next_steps =
+        (1..=6).map(|number| format!("Step {number}, {}", "which is long, ".repeat(6)).into()).collect();
     headline.recent_changes = Some("cp1 was upgraded, ".repeat(9));
     (headline.owner_contact, headline.runbook) = (Some("Ann".to_owned()), Some("https://wiki.example/etcd".to_owned()));
     let labels = |lines: &[String]| {
@@ -342,7 +343,7 @@ fn state_from_an_older_version_is_shown_whole() {
     (state.headline.headline_text_parts, state.headline.cause_text_parts) = (None, None);
     state.headline.state_description = "It is down. Wait.".to_owned();
     assert_eq!(state.status_line(), ("✗ OUTAGE (prod): it is down. Wait".to_owned(), None));
-    assert_eq!(state.cause_texts_longest_first()[1], [state.headline.cause_description.clone().unwrap()]);
+    assert_eq!(state.cause_texts_longest_first()[1], [state.headline.cause_description.as_ref().unwrap().to_string()]);
 }
 
 #[test]

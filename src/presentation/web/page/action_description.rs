@@ -1,61 +1,57 @@
 //! Describes actions for an operator who must decide: each one's title, and whether it can be undone.
 
-use defib_engine::action::{self, ActionRiskLevel};
+use defib_engine::action::ActionOnNode;
+use defib_engine::action::{self, Action, ActionRiskLevel, RestartableContainer, RestartableService, VmOperation};
 use defib_engine::interface::command::RecoveryPlan;
 
-/// The action that only saves logs.
-const COLLECT_LOGS_ACTION: &str = "collect-evidence";
-const NOTHING_TO_UNDO: &str = "Nothing to undo. No settings or data are changed.";
-const REBOOT_UNDO: &str = "Nothing to undo. The node is down while it reboots, and keeps its data.";
+use super::components::capitalize;
 
-/// For each action: the text that its playbook step starts with, its title, and whether it can be undone. The
-/// first match applies.
-const ACTION_TEXTS: &[(&str, &str, &str)] = &[
-    (COLLECT_LOGS_ACTION, "Collect logs from {node}", "Nothing to undo. This action is read-only."),
-    ("restart-service containerd", "Restart containerd on {node}", NOTHING_TO_UNDO),
-    ("restart-service haproxy", "Restart HAProxy on {node}", NOTHING_TO_UNDO),
-    ("restart-service keepalived", "Restart keepalived on {node}", NOTHING_TO_UNDO),
-    ("restart-service", "Restart the kubelet on {node}", NOTHING_TO_UNDO),
-    ("start-service containerd", "Start containerd on {node}", NOTHING_TO_UNDO),
-    ("start-service haproxy", "Start HAProxy on {node}", NOTHING_TO_UNDO),
-    ("start-service keepalived", "Start keepalived on {node}", NOTHING_TO_UNDO),
-    ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
-    ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
-    ("restart-container etcd", "Restart etcd on {node}", NOTHING_TO_UNDO),
-    ("restart-container kube-scheduler", "Restart kube-scheduler on {node}", NOTHING_TO_UNDO),
-    ("restart-container kube-controller-manager", "Restart kube-controller-manager on {node}", NOTHING_TO_UNDO),
-    ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
-    (
-        "reclaim-space",
-        "Reclaim space in etcd on {node}",
-        "No. Compaction deletes old key revisions. defib saves a snapshot first.",
-    ),
-    ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
-    ("promote-learner", "Promote the etcd learner on {node}", "No. A voting member cannot be demoted."),
-    ("remove-learner", "Remove the etcd learner on {node}", "No. The node must join etcd again."),
-    ("restart-server", "Restart k3s or RKE2 and its etcd on {node}", NOTHING_TO_UNDO),
-    (
-        "remove-vip",
-        "Remove the stale VIP from {node}",
-        "Not needed. kube-vip adds the VIP again if the node acquires the lease.",
-    ),
-    ("announce-vip", "Announce the VIP from {node}", NOTHING_TO_UNDO),
-    (
-        "renew-certificates",
-        "Renew the certificates on {node}",
-        "Only on kubeadm, where the old certificates are saved in /etc/kubernetes/tmp.",
-    ),
-    ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
-    ("reboot-node", "Reboot {node}", REBOOT_UNDO),
-    ("start-vm", "Start {node}'s VM", "Yes. You can shut the VM down again."),
-    ("resume-vm", "Resume {node}'s VM", "Yes. You can pause the VM again."),
-    (
-        "reset-vm",
-        "Reset {node}'s VM",
-        "No. The VM stops immediately and loses any data that is not yet written to disk.",
-    ),
-    ("prioritise-vm", "Raise the CPU priority of {node}'s VM", "Yes. defib shows the undo command afterward."),
-];
+const NOTHING_TO_UNDO: &str = "Nothing to undo. No settings or data are changed.";
+
+fn title(action: &Action, node: &str) -> String {
+    match action {
+        Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. } => {
+            format!("Restart the API server on {node}")
+        }
+        Action::RestartService { service: RestartableService::Haproxy, .. } => format!("Restart HAProxy on {node}"),
+        Action::StartService { service: RestartableService::Haproxy, .. } => format!("Start HAProxy on {node}"),
+        Action::RestartK3sOrRke2 { .. } => format!("Restart k3s or RKE2 and its etcd on {node}"),
+        Action::RemoveVip { .. } => format!("Remove the stale VIP from {node}"),
+        Action::ReplaceEtcdMember { .. } => format!("Wipe {node} and rejoin it to etcd"),
+        _ => {
+            let wording = action.wording(&[node]);
+            capitalize(&format!("{} {}", wording.verb, wording.object))
+        }
+    }
+}
+
+/// Says whether an action can be undone. `None` if it changes no settings or data.
+fn reversibility(action: &Action) -> Option<&'static str> {
+    Some(match action {
+        Action::CollectDiagnostics => "Nothing to undo. This action is read-only.",
+        Action::RestartService { .. }
+        | Action::StartService { .. }
+        | Action::RestartContainer { .. }
+        | Action::MoveEtcdLeader { .. }
+        | Action::RestartK3sOrRke2 { .. }
+        | Action::AnnounceVip { .. } => return None,
+        Action::ReclaimEtcdSpace { .. } => "No. Compaction deletes old key revisions. defib saves a snapshot first.",
+        Action::PromoteEtcdLearner { .. } => "No. A voting member cannot be demoted.",
+        Action::RemoveEtcdLearner { .. } => "No. The node must join etcd again.",
+        Action::RemoveVip { .. } => "Not needed. kube-vip adds the VIP again if the node acquires the lease.",
+        Action::RenewCertificates { .. } => {
+            "Only on kubeadm, where the old certificates are saved in /etc/kubernetes/tmp."
+        }
+        Action::ReplaceEtcdMember { .. } => "No. The node's data is permanently erased.",
+        Action::RebootNode { .. } => "Nothing to undo. The node is down while it reboots, and keeps its data.",
+        Action::OperateVm { operation, .. } => match operation {
+            VmOperation::Start => "Yes. You can shut the VM down again.",
+            VmOperation::Resume => "Yes. You can pause the VM again.",
+            VmOperation::Reset => "No. The VM stops immediately and loses any data that is not yet written to disk.",
+            VmOperation::RaiseCpuWeight => "Yes. defib shows the undo command afterward.",
+        },
+    })
+}
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.
 const PLAYBOOK_PURPOSES: [(&str, &str); 12] = [
@@ -86,21 +82,19 @@ pub(super) struct PlanDescription {
 impl PlanDescription {
     /// Omits the step that saves logs, unless the plan does nothing else.
     pub(super) fn new(plan: &RecoveryPlan) -> PlanDescription {
-        let is_relevant =
-            |step: &&String| plan.risk_level == ActionRiskLevel::ReadOnly || !step.starts_with(COLLECT_LOGS_ACTION);
-        let steps = || plan.steps.iter().filter(is_relevant);
-        let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
-        let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();
+        let mut actions =
+            Vec::from_iter(plan.steps.iter().filter_map(|step| Some(ActionOnNode::from_name(step)?.action)));
+        actions.retain(|action| plan.risk_level == ActionRiskLevel::ReadOnly || *action != Action::CollectDiagnostics);
+        let titles: Vec<String> = actions.iter().map(|action| title(action, &plan.node)).collect();
         // "Nothing to undo" must not appear next to a step that cannot be undone.
-        let mut reversibility_notes: Vec<&str> =
-            texts().map(|(.., note)| *note).filter(|note| *note != NOTHING_TO_UNDO).collect();
+        let mut reversibility_notes: Vec<&str> = actions.iter().filter_map(reversibility).collect();
         if reversibility_notes.is_empty() {
             reversibility_notes.push(NOTHING_TO_UNDO);
         }
         let purpose = PLAYBOOK_PURPOSES.iter().find(|(playbook, _)| plan.playbook == *playbook);
         PlanDescription {
             title: titles.join(". ") + purpose.map_or("", |(_, purpose)| purpose),
-            step_effects: steps().filter_map(|step| describe_effect(step)).collect(),
+            step_effects: actions.iter().filter_map(|action| describe_effect(&action.to_string())).collect(),
             reversibility_notes,
         }
     }
@@ -127,7 +121,8 @@ mod tests {
     #[test]
     fn every_action_has_a_description() {
         for spec in action::ACTION_SPECS {
-            assert!(ACTION_TEXTS.iter().any(|(name, ..)| *name == spec.name), "{}", spec.name);
+            let is_named = |action: &Action| action.to_string().split(' ').next() == Some(spec.name);
+            assert!(Action::all_kinds().iter().any(is_named), "{}", spec.name);
         }
     }
 
@@ -137,7 +132,7 @@ mod tests {
             let action::ActionSyntax::WithParameter(parameter) = &spec.syntax else { continue };
             for value in parameter.allowed_values.iter().filter(|_| parameter.key != "mode") {
                 let step = format!("{} {value}", spec.name);
-                let (_, title, _) = ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)).unwrap();
+                let title = title(&Action::from_name(&step).unwrap(), "cp1");
                 assert!(
                     title.to_lowercase().replace("api server", "kube-apiserver").contains(value),
                     "{step}: {title}"

@@ -11,8 +11,8 @@ use crate::report::status_screen::CauseTree;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let state = ctx.state;
-    let has_main_root_cause = |incident: &&IncidentJson| Some(&incident.root_cause) == state.root_cause.as_ref();
-    let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(has_main_root_cause);
+    let is_worst = |incident: &&IncidentJson| Some(&incident.root_cause) == state.root_cause.as_ref();
+    let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(is_worst);
     let incidents: Vec<&IncidentJson> = worst.into_iter().chain(rest).collect();
     let risks = standalone_findings(state, |finding| !is_advice(finding));
     let unchecked = state.outages_not_ruled_out();

@@ -75,9 +75,9 @@ pub(super) fn render_title_and_evidence(title: &str, evidence: &str) -> Markup {
 }
 
 /// Renders the operator's steps as a numbered list.
-pub(super) fn render_operator_steps<'a>(items: impl IntoIterator<Item = &'a String>) -> Markup {
-    let items: Vec<&String> = items.into_iter().collect();
-    html! { @if !items.is_empty() { ol.steps { @for item in items { li { (render_operator_step(item)) } } } } }
+pub(super) fn render_operator_steps(items: impl IntoIterator<Item = impl ToString>) -> Markup {
+    let items = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
+    html! { @if !items.is_empty() { ol.steps { @for item in &items { li { (render_operator_step(item)) } } } } }
 }
 
 /// Renders one operator step. Commands after a colon, up to the end of the sentence, get a copy button, as do those

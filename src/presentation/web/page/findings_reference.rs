@@ -3,7 +3,8 @@
 //!
 //! A *stack layer* is a level of the control plane, such as the machine, etcd or the VIP.
 
-use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, RuleTag, TemplateVars};
+use defib_advice::{TemplateVars, steps_of_rule};
+use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, RuleTag};
 use defib_engine::finding::StackLayer;
 use maud::{Markup, html};
 
@@ -51,13 +52,11 @@ fn causes_to_link(rule: &DiagnosisRule) -> Vec<&'static str> {
 }
 
 /// Returns the rule's steps for each cluster on which the finding can open. Clusters with the same steps are grouped.
-fn steps_by_cluster<'a>(
-    rule: &DiagnosisRule,
-    clusters: &'a [ClusterSummary],
-) -> Vec<(Vec<&'static str>, Vec<&'a str>)> {
+fn steps_by_cluster<'a>(rule: &DiagnosisRule, clusters: &'a [ClusterSummary]) -> Vec<(Vec<String>, Vec<&'a str>)> {
     let affected = clusters.iter().filter(|cluster| rule.can_open_in(cluster.environment));
     group_by_key(
-        affected.map(|cluster| (rule.next_steps(cluster.environment, &TemplateVars::default()), cluster.name.as_str())),
+        affected
+            .map(|cluster| (steps_of_rule(rule, cluster.environment, &TemplateVars::default()), cluster.name.as_str())),
     )
 }
 
@@ -71,8 +70,27 @@ fn required_node_access(rule: &DiagnosisRule) -> &'static str {
     }
 }
 
+/// Renders the steps by position. A step that is not for every cluster names its clusters.
+fn step_list(groups: &[(Vec<String>, Vec<&str>)], cluster_count: usize) -> Markup {
+    let step_count = groups.iter().map(|(steps, _)| steps.len()).max().unwrap_or_default();
+    let variants_at = |index: usize| {
+        let of_groups = groups.iter().filter_map(|(steps, names)| Some((steps.get(index)?, names)));
+        group_by_key(of_groups.flat_map(|(step, names)| names.iter().map(move |name| (step, *name))))
+    };
+    html! {
+        @if step_count > 0 {
+            ol { @for index in 0..step_count { li {
+                @for (position, (step, names)) in variants_at(index).iter().enumerate() {
+                    @if position > 0 { br; }
+                    @if names.len() < cluster_count { "On " (names.join(", ")) ": " }
+                    (components::render_inline_code(step))
+                }
+            } } }
+        }
+    }
+}
+
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
-    let fill_placeholders = |text: &str| TemplateVars::default().render(text);
     let causes = causes_to_link(rule);
     let groups = steps_by_cluster(rule, clusters);
     html! {
@@ -81,16 +99,13 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
                 @if let Some(level) = HealthLevel::implied_by_rule(rule.name) {
                     (components::health_level_symbol(level)) " "
                 }
-                (components::capitalize(&fill_placeholders(rule.title))) " " code { (rule.name) }
+                (components::capitalize(&rule.render_title(&[]))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
             @if groups.is_empty() && !rule.can_open_in(ClusterEnvironment::default()) {
                 p.quiet { "Requires " (required_node_access(rule)) "." }
             }
-            @for (steps, names) in &groups {
-                @if names.len() < clusters.len() { p { "On " (names.join(", ")) ":" } }
-                ol { @for step in steps { li { (components::render_inline_code(&fill_placeholders(step))) } } }
-            }
+            (step_list(&groups, clusters.len()))
             @if !causes.is_empty() {
                 small {
                     "Possible causes:"

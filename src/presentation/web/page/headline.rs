@@ -54,10 +54,9 @@ fn contact_links(state: &ClusterStateJson) -> Markup {
                 }
             }
         }),
+        Some(html! { a href=(urls::incident_list_url(&state.cluster)) { "All incidents" } }),
     ];
-    html! {
-        @if items.iter().any(Option::is_some) { ul.about { @for item in items.iter().flatten() { li { (item) } } } }
-    }
+    html! { ul.about { @for item in items.iter().flatten() { li { (item) } } } }
 }
 
 /// Links only HTTP(S) URLs: another scheme could run a script or an application.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::report::incidents::INCIDENT_LIST_HEADINGS;
 use defib_engine::interface::record::IncidentCloseReason;
 use defib_engine::interface::settings::OperatingMode;
 use maud::{Markup, html};
@@ -12,8 +13,9 @@ use super::{
 };
 use crate::api::{IncidentKeyFacts, IncidentReport, MonitoredClusterInfo, ReportStatement};
 use crate::plural::pluralize;
-use crate::report::incidents::IncidentListEntry;
+use crate::report::incidents::IncidentSummary;
 
+const MAX_LISTED_INCIDENTS: usize = 500;
 /// Maximum number of links to other incidents.
 const MAX_OTHER_INCIDENTS: usize = 12;
 /// Deeper causes are not indented further.
@@ -29,7 +31,7 @@ pub(in super::super) fn render_incident_page(
     cluster_summaries: &[ClusterSummary],
     timestamps: PageTimestamps,
     report: &IncidentReport,
-    incidents: &[IncidentListEntry],
+    incidents: &[IncidentSummary],
     graphs: Option<&MetricGraphsResult>,
 ) -> String {
     let card = |heading: &str, class: &str, statements: &[ReportStatement]| {
@@ -83,7 +85,7 @@ fn timeline_card(report: &IncidentReport) -> Markup {
     }
 }
 
-fn collapsed_sections(report: &IncidentReport, incidents: &[IncidentListEntry]) -> Markup {
+fn collapsed_sections(report: &IncidentReport, incidents: &[IncidentSummary]) -> Markup {
     let sections = [
         ("impact", "Impact details", "plain", &report.impact),
         ("done", "Actions taken", "commands", &report.actions_taken),
@@ -92,8 +94,8 @@ fn collapsed_sections(report: &IncidentReport, incidents: &[IncidentListEntry]) 
         ("chain", "Causal chain", "plain", &report.causal_chain),
         ("before", "Events before the incident", "plain", &report.preceding_changes),
     ];
-    let other_incidents: Vec<&IncidentListEntry> =
-        incidents.iter().filter(|incident| incident.id != report.incident).take(MAX_OTHER_INCIDENTS).collect();
+    let other_incidents: Vec<&IncidentSummary> =
+        incidents.iter().filter(|incident| incident.incident != report.incident).take(MAX_OTHER_INCIDENTS).collect();
     html! {
         div.folds {
             @for (id, heading, class, statements) in sections {
@@ -103,7 +105,7 @@ fn collapsed_sections(report: &IncidentReport, incidents: &[IncidentListEntry]) 
             }
             @if !other_incidents.is_empty() {
                 @let heading = html! { "Other incidents in cluster " (report.cluster) };
-                section { (collapsed_details("others", &heading, &incident_links(&other_incidents))) }
+                section { (collapsed_details("others", &heading, &incident_table(&other_incidents))) }
             }
         }
     }
@@ -199,14 +201,38 @@ fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
     }
 }
 
-fn incident_links(other_incidents: &[&IncidentListEntry]) -> Markup {
+/// Renders the page that lists a cluster's incidents.
+pub(in super::super) fn render_incident_list_page(
+    cluster: &MonitoredClusterInfo,
+    mode: OperatingMode,
+    cluster_summaries: &[ClusterSummary],
+    timestamps: PageTimestamps,
+    incidents: &[IncidentSummary],
+) -> String {
+    let main = html! {
+        h1.title { "Incidents in " (cluster.name) }
+        section.card {
+            @if incidents.is_empty() { p { "The journal has no incidents." } } @else {
+                (incident_table(&Vec::from_iter(incidents.iter().take(MAX_LISTED_INCIDENTS))))
+            }
+            @if incidents.len() > MAX_LISTED_INCIDENTS { p.quiet { "Older incidents are not listed." } }
+        }
+    };
+    let title = format!("incidents in {}", cluster.name);
+    layout::render_page(&title, cluster_summaries, Some((cluster, mode)), timestamps, None, &main)
+}
+
+fn incident_table(incidents: &[&IncidentSummary]) -> Markup {
     html! {
-        ul.statements {
-            @for incident in other_incidents {
-                li {
-                    a href=(urls::incident_url(&incident.cluster, &incident.id)) { (incident.id) }
-                    " on " (components::format_date(incident.first_record_at_ms))
-                    @if incident.had_outage { " (outage)" }
+        table.incidents {
+            thead { tr { @for heading in INCIDENT_LIST_HEADINGS { th scope="col" { (heading) } } } }
+            tbody {
+                @for incident in incidents {
+                    @let [id, cells @ ..] = incident.cells();
+                    tr {
+                        th scope="row" { a href=(urls::incident_url(&incident.cluster, &id)) { (id) } }
+                        @for cell in cells { td { (cell) } }
+                    }
                 }
             }
         }

@@ -7,8 +7,7 @@ use maud::{Markup, html};
 
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{
-    ApiRouteJson, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel, MANUAL_ALTERNATIVE_SUFFIX,
-    RECOVER_SUGGESTION_PREFIX, cause_heading_and_detail,
+    ApiRouteJson, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel, cause_heading_and_detail,
 };
 use crate::report::finding_title_for_scopes;
 
@@ -38,7 +37,7 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
                 h2 { (cause_heading(ctx.state, cause_confidence.as_deref())) }
                 @let (title, detail) = cause_text_parts
                     .as_ref()
-                    .map_or_else(|| (cause.clone(), String::new()), cause_heading_and_detail);
+                    .map_or_else(|| (cause.to_string(), String::new()), cause_heading_and_detail);
                 (components::render_title_and_evidence(&title, &detail))
                 (consequences(ctx.state))
             }
@@ -129,9 +128,10 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 /// Renders defib's repair and the manual steps as two alternatives.
 fn render_repair_and_manual_steps(ctx: &ClusterPageContext<'_>, recommends_repair: bool) -> Markup {
     let state = ctx.state;
-    let (repair_steps, manual_steps): (Vec<&String>, Vec<&String>) =
-        state.headline.next_steps.iter().partition(|step| step.starts_with(RECOVER_SUGGESTION_PREFIX));
-    let has_repair = recommends_repair || !repair_steps.is_empty();
+    let mut manual = state.headline.clone();
+    let repair = manual.take_suggested_repair();
+    let manual_steps = &manual.next_steps;
+    let has_repair = recommends_repair || repair.is_some();
     // If a run modifies its node, the first step already says to wait for it.
     let is_repairing = match &state.active_run {
         Some(run) => !run.modifies_node && !ctx.cluster.playbooks.is_read_only(&run.playbook),
@@ -149,9 +149,8 @@ fn render_repair_and_manual_steps(ctx: &ClusterPageContext<'_>, recommends_repai
                     h2 { "Let defib repair it" }
                     a.button.primary href=(urls::recovery_url(&state.cluster)) { "Review repair…" }
                 }
-                @for step in repair_steps {
-                    @let text = step.trim_start_matches(RECOVER_SUGGESTION_PREFIX).trim_start();
-                    p { (components::render_operator_step(text.trim_end_matches(MANUAL_ALTERNATIVE_SUFFIX))) }
+                @if let Some(repair) = &repair {
+                    p { (components::render_operator_step(&repair.description.to_string())) }
                 }
             }
         }

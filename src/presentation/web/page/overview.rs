@@ -87,7 +87,7 @@ fn cluster_row(
             span.what {
                 span.sentence { (cluster_summary.state_description) }
                 @if let Some(cause) = &cluster_summary.cause {
-                    " " span.quiet { b { "Root cause: " } (components::render_inline_code(cause)) }
+                    " " span.quiet { b { "Root cause: " } (components::render_inline_code(&cause.to_string())) }
                 }
             }
             @if let Some(since) = unhealthy_since {

@@ -19,9 +19,7 @@ use super::super::forms::{FOLLOW_UPS_FIELD, RecoverOptions};
 use super::action_description::PlanDescription;
 use super::forms::{self, FormToken};
 use super::{ClusterSummary, PageTimestamps, collapsed_details, components, layout, urls};
-use crate::api::{
-    ClusterWithOperatingMode, HealthLevel, MonitoredClusterInfo, RECOVER_SUGGESTION_PREFIX, build_headline,
-};
+use crate::api::{ClusterWithOperatingMode, HealthLevel, MonitoredClusterInfo, build_headline};
 use crate::report::finding_title;
 use crate::status_hub::StatusHubSettings;
 
@@ -64,11 +62,12 @@ pub(in super::super) fn render_recovery_page(
         plans.iter().enumerate().filter(|(index, _)| recommended.is_none_or(|(recommended, _)| recommended != *index));
     let (triggered, untriggered): (Vec<IndexedPlan<'_>>, Vec<IndexedPlan<'_>>) =
         rest.partition(|(_, plan)| plan.trigger_finding.is_some());
-    let headline = build_headline(recovery_page.cluster_with_mode, status);
+    let mut headline = build_headline(recovery_page.cluster_with_mode, status);
     // Omit the step that suggests `defib recover`, because the top card offers the same repair.
-    let manual_steps =
-        headline.next_steps.iter().filter(|step| recommended.is_none() || !step.starts_with(RECOVER_SUGGESTION_PREFIX));
-    let manual_steps: Vec<&String> = manual_steps.collect();
+    if recommended.is_some() {
+        headline.take_suggested_repair();
+    }
+    let manual_steps = &headline.next_steps;
     let is_repairing = status.is_some_and(|status| status.active_run.is_some());
     let main = html! {
         div.narrow {

@@ -10,6 +10,10 @@ pub(super) fn recovery_url(name: &str) -> String {
     cluster_url(name) + "/recover"
 }
 
+pub(super) fn incident_list_url(name: &str) -> String {
+    cluster_url(name) + "/incidents"
+}
+
 pub(super) fn incident_url(name: &str, id: &str) -> String {
-    format!("{}/incidents/{}", cluster_url(name), url_encode(id))
+    format!("{}/{}", incident_list_url(name), url_encode(id))
 }

@@ -14,7 +14,8 @@ use super::ScenarioRunner;
 const VIP: &str = "192.0.2.100:6443";
 
 impl ScenarioRunner {
-    fn cluster_state(&self) -> api::ClusterStateJson {
+    /// Returns what `defib status` would read from the daemon.
+    pub fn cluster_state(&self) -> api::ClusterStateJson {
         let cluster_info = self.build_cluster_info();
         api::build_cluster_state(
             ClusterStateContext::without_daemon(
@@ -30,9 +31,15 @@ impl ScenarioRunner {
         defib::cli::applicable_guided_repairs(&self.cluster_state()).into_iter().map(|offer| offer.arguments).collect()
     }
 
-    /// Returns the lines of the status screen, each with the prefix `| `.
-    pub(crate) fn status_screen_lines(&self) -> Vec<String> {
-        let state = self.cluster_state();
+    pub(crate) fn check_steps(&self) -> Result<(), String> {
+        crate::check_steps_against_warnings(&self.build_cluster_info(), &self.cluster_state())
+    }
+
+    pub(crate) fn check_incident_views(&self) -> Result<(), String> {
+        crate::check_incident_views(&self.build_cluster_info(), self.settings.mode, &self.journal_rows())
+    }
+
+    fn journal_rows(&self) -> Vec<RecordRow> {
         let as_stored = |(seq, row): (i64, &NewRecord)| RecordRow {
             seq,
             at_ms: row.at_ms,
@@ -40,7 +47,13 @@ impl ScenarioRunner {
             body: row.body.clone(),
             ..RecordRow::from_columns(0, 0, "", "", Default::default())
         };
-        let rows: Vec<RecordRow> = (1..).zip(&self.journal_records).map(as_stored).collect();
+        (1..).zip(&self.journal_records).map(as_stored).collect()
+    }
+
+    /// Returns the lines of the status screen, each with the prefix `| `.
+    pub(crate) fn status_screen_lines(&self) -> Vec<String> {
+        let state = self.cluster_state();
+        let rows = self.journal_rows();
         let lines = defib::cli::render_status(vec![state], Vec::new(), &JournalHistory::from_rows(&rows), "defib");
         lines.iter().flat_map(|line| line.split('\n')).map(|line| format!("| {line}")).collect()
     }

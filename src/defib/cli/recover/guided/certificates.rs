@@ -1,5 +1,8 @@
 //! `defib recover --reissue-certificates`.
 
+use super::run_recorded;
+use defib_config::Config;
+use defib_engine::interface::command::GuidedRepairKind;
 use defib_engine::reason::join_with_and;
 
 use super::{RecoverArgs, confirm};
@@ -7,7 +10,7 @@ use crate::cli::{CliExit, print_error, print_error_chain, print_line, print_wrap
 use crate::guided_recovery::certificates::ReissuePlan;
 use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
-pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>) -> Result<CliExit, RecoveryError> {
+pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>, config: &Config) -> Result<CliExit, RecoveryError> {
     print_error("… inspecting the certificates on each node");
     let plan = ReissuePlan::make(access)?;
     plan.unreachable_nodes.iter().for_each(|error| print_error_chain(error));
@@ -21,9 +24,11 @@ pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>) -> Result<Cli
         return Ok(exit);
     }
     confirm("the cluster name", &access.cluster.name)?;
-    plan.apply(access, |node| print_line(&format!("Reissuing the certificates on {}", node.name)))?;
-    print_line("Verifying the served certificates, the API servers and the leases");
-    plan.verify(access)?;
+    run_recorded((GuidedRepairKind::ReissueCertificates, None), access.cluster, config, || {
+        plan.apply(access, |node| print_line(&format!("Reissuing the certificates on {}", node.name)))?;
+        print_line("Verifying the served certificates, the API servers and the leases");
+        Ok(plan.verify(access)?)
+    })?;
     print_line("✓ The new certificates are in use, and the Kubernetes API accepts writes.");
     Ok(exit)
 }

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
+use super::run_recorded;
 use defib_clusters::guided_recovery::config_revert_script::FailingComponent;
+use defib_config::Config;
 use defib_config::NodeConfig;
+use defib_engine::interface::command::GuidedRepairKind;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 use defib_formats::sanitize::escape_invisible_chars;
@@ -21,6 +24,7 @@ pub(super) fn run(
     args: &RecoverArgs,
     access: &AdminSshAccess<'_>,
     node: &NodeConfig,
+    config: &Config,
 ) -> Result<CliExit, RecoveryError> {
     let revert = ConfigRevert::find(access, node)?;
     let subject = format!("{} on {}", revert.component.name, node.name);
@@ -38,10 +42,12 @@ pub(super) fn run(
         return Ok(CliExit::Success);
     }
     confirm("the node name", &node.name)?;
-    revert.apply()?;
-    print_wrapped_text("Reverted. From here on, defib only verifies the result, so you can safely interrupt it.");
     let time = HumanDuration(VERIFICATION_TIME);
-    revert.verify(|| print_line(&format!("{subject} is ready. Watching it for {time}")))?;
+    run_recorded((GuidedRepairKind::RevertConfig, Some(&node.name)), access.cluster, config, || {
+        revert.apply()?;
+        print_wrapped_text("Reverted. From here on, defib only verifies the result, so you can safely interrupt it.");
+        Ok(revert.verify(|| print_line(&format!("{subject} is ready. Watching it for {time}")))?)
+    })?;
     print_line(&format!("✓ {subject} stayed ready for {time}, without a restart."));
     Ok(CliExit::Success)
 }

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::{run_recorded, tell_daemon};
 use defib_clusters::client::cluster_api::ClusterApiClient;
 use defib_config::{ClusterConfig, Config};
+use defib_engine::interface::command::GuidedRepairKind;
 use defib_presentation::api::OperatorCommandRequest;
 
 use super::{RecoverArgs, confirm, etcd_plan_text, report_error};
-use crate::cli::daemon_client::DaemonClient;
 use crate::cli::{
     CliExit, build_tokio_runtime, defib_command_prefix, print_error, print_line, print_wrapped_lines,
     print_wrapped_text, report_usage_error,
@@ -119,9 +120,12 @@ fn recover(
     }
     confirm_plan(&plan, access.cluster)?;
     let mut execution = PlanExecution { access, store, plan };
-    execution.run(|plan, step| {
-        let text = etcd_plan_text::describe_step(plan, step, store);
-        print_line(&format!("[{}/{}] {text}", plan.completed_steps + 1, plan.steps.len()));
+    let kind = if args.restore_etcd { GuidedRepairKind::RestoreEtcd } else { GuidedRepairKind::ReplaceEtcdMember };
+    run_recorded((kind, args.replace_etcd_member.as_ref()), access.cluster, config, || {
+        execution.run(|plan, step| {
+            let text = etcd_plan_text::describe_step(plan, step, store);
+            print_line(&format!("[{}/{}] {text}", plan.completed_steps + 1, plan.steps.len()));
+        })
     })?;
     print_wrapped_lines(etcd_plan_text::result_lines(&execution.plan).into_iter());
     if args.restore_etcd || args.source_node.is_some() {
@@ -145,9 +149,7 @@ fn read_cluster_api_pause(cluster: &ClusterConfig) -> ClusterApiPause {
 fn accept_data_in_daemon(cluster: &ClusterConfig, config: &Config) {
     let request =
         OperatorCommandRequest { cluster: Some(cluster.name.clone()), accepts_etcd_data: true, ..Default::default() };
-    if let Ok(runtime) = build_tokio_runtime() {
-        let _ = runtime.block_on(DaemonClient::new(&config.journal_dir).send_command("ack", &request));
-    }
+    tell_daemon(config, "ack", &request);
 }
 
 /// Whether an unfinished plan is the one that the arguments ask for. Two configurations may use one cluster name.

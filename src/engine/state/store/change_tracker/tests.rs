@@ -71,7 +71,10 @@ fn records_membership_change_once_despite_late_reports() {
     for node in ["cp1", "cp2"] {
         assert_eq!(changes_after(changes, 0, node, list(7, &[1, 2, 3])), NO_CHANGES);
     }
-    let both = ["0..10 etcd member cp3 was removed", "0..10 etcd member cp4 was added"];
+    let both = [
+        "0..10 etcd member cp3 disappeared from the member list on cp1",
+        "0..10 etcd member cp4 appeared in the member list on cp1",
+    ];
     assert_eq!(changes_after(changes, 10, "cp1", list(7, &[1, 2, 4])), both);
     assert_eq!(changes_after(changes, 11, "cp2", list(7, &[1, 2, 3])), NO_CHANGES, "cp2 is partitioned");
     assert_eq!(changes_after(changes, 9_000, "cp2", list(7, &[1, 2, 4])), NO_CHANGES, "cp2 has caught up");
@@ -128,7 +131,7 @@ fn keeps_pre_fault_changes_during_a_flood() {
     let changes = &mut ChangeTracker::default();
     assert_eq!(
         changes_after(changes, 4_000, "cp1", workload("namespace a".to_owned())),
-        ["3940..4000 namespace a and 2 more were created"]
+        ["3940..4000 namespace a and 2 more appeared"]
     );
     for minute in 0..1_000 {
         assert_eq!(
@@ -139,7 +142,7 @@ fn keeps_pre_fault_changes_during_a_flood() {
     let history = changes.history();
     assert_eq!(
         (history.len(), history[0].description.as_str()),
-        (MAX_TRACKED_CHANGES, "namespace a and 2 more were created")
+        (MAX_TRACKED_CHANGES, "namespace a and 2 more appeared")
     );
     assert!(history[MAX_TRACKED_CHANGES - 1].description.contains("ci-999"));
 }
@@ -151,7 +154,7 @@ fn tracks_own_action_without_journaling() {
     let outcome_record = |action: String, outcome| JournalRecord::StepEnded {
         run_id: empty(),
         step_id: step.clone(),
-        action_description: action,
+        action: crate::action::ActionOnNode::from_name(&action).unwrap(),
         outcome,
     };
     let mut records = vec![
@@ -175,6 +178,6 @@ fn verb_agrees_with_the_number_of_new_workloads() {
         let added = NewWorkloads { names, omitted_name_count: 0, created_within: Duration::from_secs(60) };
         changes_after(&mut ChangeTracker::default(), 4_000, "cp1", ProbeData::NewWorkloads(added))
     };
-    assert_eq!(describe(&["a"]), ["3940..4000 namespace a was created"]);
-    assert_eq!(describe(&["a", "b"]), ["3940..4000 namespace a and namespace b were created"]);
+    assert_eq!(describe(&["a"]), ["3940..4000 namespace a appeared"]);
+    assert_eq!(describe(&["a", "b"]), ["3940..4000 namespace a and namespace b appeared"]);
 }

@@ -7,9 +7,7 @@ use defib_engine::interface::status::NodeMetrics;
 
 use super::super::super::long_term_history::DAY_MS;
 use super::*;
-use crate::api::{
-    IncidentKeyFacts, IncidentReport, MANUAL_ALTERNATIVE_SUFFIX, RECOVER_SUGGESTION_PREFIX, ReportStatement,
-};
+use crate::api::{IncidentKeyFacts, IncidentReport, ReportStatement};
 
 fn render_outage_page_with_headline(change: impl FnOnce(&mut ClusterHeadline)) -> String {
     with_page_context(&prod_cluster(), Some(&outage_status()), &[], Duration::ZERO, |ctx| {
@@ -57,7 +55,7 @@ fn report_filled_with(text: &str) -> IncidentReport {
 #[test]
 fn impact_cause_and_steps_come_first() {
     let page = render_outage_page_with_headline(|headline| {
-        (headline.impact, headline.owner_contact) = (Some("Pods go on.".to_owned()), Some("ann".to_owned()));
+        (headline.impact, headline.owner_contact) = (Some("Pods go on.".into()), Some("ann".to_owned()));
         (headline.cause_confidence, headline.recent_changes) =
             (Some("likely".to_owned()), Some("a roll-out".to_owned()));
     });
@@ -90,8 +88,14 @@ fn recovery_link_precedes_steps_and_grid_marks_cause() {
 #[test]
 fn repair_is_an_alternative_to_the_numbered_steps_and_the_causal_chain_is_collapsed() {
     let page = render_outage_page_with_headline(|headline| {
-        let repair = format!("{RECOVER_SUGGESTION_PREFIX} Confirm: `defib recover`.{MANUAL_ALTERNATIVE_SUFFIX}");
-        headline.next_steps = vec![repair, "Start cp3.".to_owned()];
+        headline.suggested_repair = Some(crate::api::SuggestedRepair {
+            step_index: 0,
+            playbook: "revive-vm".to_owned(),
+            command: "defib recover".to_owned(),
+            needs_approval: false,
+            description: "Confirm: `defib recover`.".into(),
+        });
+        headline.next_steps = vec!["Let defib repair this.".into(), "Start cp3.".into()];
     });
     assert!(
         page.contains(r#"<h2>Or repair it manually</h2></div><ol class="steps"><li>Start cp3.</li></ol>"#),
