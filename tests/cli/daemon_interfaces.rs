@@ -227,7 +227,16 @@ fn closed_incident_has_a_url_with_the_cli_report() {
         text.contains("text/plain") && text.contains("# Incident I-1 in cluster \"model\"") && text.contains(outage),
         "{text}"
     );
-    for missing in ["/clusters/model/incidents/I-99", "/clusters/other/incidents/I-1"] {
+    assert!(get("/clusters/model").contains("href=\"/clusters/model/incidents\""));
+    let list = get("/clusters/model/incidents");
+    assert!(list.contains(address) && list.contains("<td>resolved</td>"), "{list}");
+    let mut socket = std::os::unix::net::UnixStream::connect(journal_dir.join("defib.sock")).unwrap();
+    let body = r#"{"repair": "revert-config", "node": "cp1", "succeeded": true}"#;
+    let request = format!("POST /api/v1/guided-repair HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    std::io::Write::write_all(&mut socket, request.as_bytes()).unwrap();
+    assert!(std::io::read_to_string(socket).unwrap().contains("recorded the repair"));
+    assert!(defib(&["history"]).1.contains("reverted the configuration on cp1"));
+    for missing in ["/clusters/other/incidents", "/clusters/model/incidents/I-99", "/clusters/other/incidents/I-1"] {
         assert!(get(missing).starts_with("HTTP/1.0 404"), "{missing}");
     }
 }

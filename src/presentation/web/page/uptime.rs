@@ -70,7 +70,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     h2 #days-heading { "Uptime" @if let Some(vip) = &ctx.cluster.vip { " of " (vip) } }
                     p.quiet {
                         @if monitored > 0.0 {
-                            @if outage > 0.0 { (format_minutes(outage)) " of downtime" } @else { "No downtime" }
+                            @if outage > 0.0 { (format_downtime(outage)) " of downtime" } @else { "No downtime" }
                             " in " (format_minutes(monitored)) " of monitoring."
                         } @else {
                             "No data yet. Uptime is updated every minute."
@@ -159,6 +159,11 @@ pub(super) fn format_uptime(days: &[DailyUptime]) -> Option<String> {
     } else {
         None
     }
+}
+
+/// Rounds to minutes, because uptime counts from the confirmation of an outage, and a report from its first evidence.
+fn format_downtime(minutes: f64) -> String {
+    if minutes < 1.0 { "Less than 1m".to_owned() } else { format!("About {}", format_minutes(minutes.round())) }
 }
 
 fn format_minutes(minutes: f64) -> String {

@@ -27,7 +27,7 @@ pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>, config: &Conf
     run_recorded((GuidedRepairKind::ReissueCertificates, None), access.cluster, config, || {
         plan.apply(access, |node| print_line(&format!("Reissuing the certificates on {}", node.name)))?;
         print_line("Verifying the served certificates, the API servers and the leases");
-        Ok(plan.verify(access)?)
+        plan.verify(access)
     })?;
     print_line("✓ The new certificates are in use, and the Kubernetes API accepts writes.");
     Ok(exit)

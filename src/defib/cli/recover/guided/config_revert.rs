@@ -46,7 +46,7 @@ pub(super) fn run(
     run_recorded((GuidedRepairKind::RevertConfig, Some(&node.name)), access.cluster, config, || {
         revert.apply()?;
         print_wrapped_text("Reverted. From here on, defib only verifies the result, so you can safely interrupt it.");
-        Ok(revert.verify(|| print_line(&format!("{subject} is ready. Watching it for {time}")))?)
+        revert.verify(|| print_line(&format!("{subject} is ready. Watching it for {time}")))
     })?;
     print_line(&format!("✓ {subject} stayed ready for {time}, without a restart."));
     Ok(CliExit::Success)

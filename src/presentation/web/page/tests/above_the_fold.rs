@@ -246,7 +246,7 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
     });
     for expected in [
         "Uptime of 192.0.2.100:6443",
-        "6m12s of downtime in 24h of monitoring.99.56%",
+        "About 6m of downtime in 24h of monitoring.99.56%",
         "Last outageStarted 3d ago, lasted 6m12s",
         "Incident report I-7",
         "Expires in 41 daysThe certificate on cp2 has the earliest expiry date, 2027-01-06.",
