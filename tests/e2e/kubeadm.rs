@@ -190,6 +190,9 @@ pub(crate) fn restores_etcd() {
         ssh_repairs::allow_every_playbook(cluster);
         cluster.with_new_daemon(|daemon| {
             etcd_recovery::restores_from_survivor(cluster);
+            let report = cluster.defib_command(&["report", "--output", "json"]).output().unwrap();
+            let report = String::from_utf8_lossy(&report.stdout);
+            assert!(report.contains("restored etcd with defib's guided repair"), "{report}");
             cluster.await_recovery();
             assert_eq!(daemon.journaled_actions(), [""; 0]);
         });
