@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use defib_advice::TemplateVars;
 use defib_engine::diagnosis::{self, ClusterEnvironment};
+use defib_engine::platform::Platform;
 
 /// A text that begins with one of these is a command.
 pub(crate) const RECOGNIZED_PROGRAMS: [&str; 30] = [
@@ -102,7 +103,8 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
         {
             add(&step.command, address, "the restore plan");
         }
-        for step in defib_advice::all_step_texts(&vars) {
+        // The steps that name the distribution's binary are for k3s and its relatives.
+        for step in defib_advice::all_step_texts(&TemplateVars { platform: Platform::K3s, ..vars }) {
             quoted_spans(&step, '`').for_each(|text| add(text, address, "the advice catalog"));
         }
     }

@@ -175,7 +175,7 @@ impl TrackedIncident {
         other.outages.iter().for_each(|outage| explanation.add_outage(*outage));
         explanation.earlier_outage_count += other.earlier_outage_count;
         explanation.earlier_downtime += other.earlier_downtime;
-        explanation.repairs.extend(other.repairs.iter().cloned());
+        other.repairs.iter().for_each(|repair| explanation.add_repair(repair.clone()));
     }
 }
 

@@ -77,7 +77,7 @@ impl IncidentTracker {
         let has_id = |tracked: &TrackedIncident| Some(&tracked.current.id) == run.incident_id.as_ref();
         let index = self.tracked.iter().position(has_trigger).or_else(|| self.tracked.iter().position(has_id));
         if let Some(tracked) = index.and_then(|index| self.tracked.get_mut(index)) {
-            tracked.explanation_mut().repairs.push(run.to_repair());
+            tracked.explanation_mut().add_repair(run.to_repair());
         }
     }
 
@@ -173,7 +173,7 @@ impl IncidentTracker {
             };
             let earlier = self.tracked.iter().position(has_same_playbook).map(|index| self.tracked.remove(index));
             let mut tracked = earlier.unwrap_or_else(|| self.new_incident(root, None, now));
-            tracked.explanation_mut().repairs.push(run.to_repair());
+            tracked.explanation_mut().add_repair(run.to_repair());
             self.tracked.push(tracked);
         }
         if let Some(tracked) = self.tracked.iter_mut().find(|tracked| tracked.has_run(&run.run_id)) {

@@ -10,6 +10,8 @@ use crate::time::UnixMs;
 
 /// An incident lists this many outages. Earlier ones are only counted.
 const MAX_LISTED_OUTAGES: usize = 32;
+/// Earlier runs still have their own journal records.
+const MAX_LISTED_REPAIRS: usize = 64;
 
 /// What caused an incident, what followed from that, and what defib did. It covers all occurrences of the incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub struct Explanation {
     pub outages: Vec<OutagePeriod>,
     pub earlier_outage_count: u32,
     pub earlier_downtime: Duration,
-    /// The oldest first.
+    /// The latest repairs, the oldest first.
     pub repairs: Vec<Repair>,
 }
 
@@ -142,6 +144,11 @@ impl Explanation {
         if let Some(outage) = self.outages.last_mut() {
             outage.ended_at.get_or_insert(at.max(outage.started_at));
         }
+    }
+
+    pub(crate) fn add_repair(&mut self, repair: Repair) {
+        self.repairs.drain(..self.repairs.len().saturating_sub(MAX_LISTED_REPAIRS - 1));
+        self.repairs.push(repair);
     }
 
     /// Adds an outage, and joins it with those that it touches.

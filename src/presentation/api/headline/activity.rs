@@ -299,11 +299,12 @@ fn override_hint(status: &ClusterStatus, plan: &PlaybookDecisionJson) -> Option<
             _ => return None,
         }
     }
-    let flags = [(skips_wait, " --skip-wait"), (ignores_limits, " --ignore-limits")];
-    let command = format!(
-        "`defib recover{}`",
-        String::from_iter(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag))
-    );
+    let command = match (skips_wait, ignores_limits) {
+        (true, true) => "`defib recover --skip-wait --ignore-limits`",
+        (true, false) => "`defib recover --skip-wait`",
+        (false, true) => "`defib recover --ignore-limits`",
+        (false, false) => "`defib recover`",
+    };
     Some(match (may_be_maintenance, ignores_limits, skips_wait) {
         (true, ..) => format!("If nobody is working on the nodes, try {command}."),
         (_, true, _) => format!("To override the limit, run {command}."),
