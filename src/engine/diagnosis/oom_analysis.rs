@@ -24,6 +24,8 @@ const GIB_DISPLAY_MIN: u64 = 2 * GIB;
 const MAX_LISTED_PROCESSES: usize = 4;
 /// The display names of processes that take "the" in a sentence.
 const NAMES_WITH_ARTICLE: [&str; 4] = ["API server", "controller manager", "scheduler", "kubelet"];
+/// Kills that are this close together belong to one shortage.
+const SAME_SHORTAGE_WINDOW: Duration = Duration::from_secs(60);
 /// This share of the memory should stay available: `machine-memory-short` clears there by default.
 const SHORTAGE_CLEAR_AVAILABLE_PERCENT: u64 = 15;
 /// This share must be left if the killed process doubles: `machine-memory-short` opens below it by default.
@@ -173,6 +175,20 @@ pub(crate) fn is_apiserver_or_etcd_kill(kill: &OomKill) -> bool {
     [APISERVER_POD_NAME, ETCD_PROCESS_NAME].contains(&kill.process_name.as_str())
 }
 
+/// Returns the last kill of the API server or etcd whose process table shows the shortage. While one victim is still
+/// releasing its memory, the kernel may kill another, with a table that lacks the first or with no table at all.
+fn last_critical_kill<'a>(kills: &[(&'a OomKill, Duration)], window: Duration) -> Option<&'a OomKill> {
+    let mut newest_first = kills.iter().rev().filter(|(kill, age)| *age < window && is_apiserver_or_etcd_kill(kill));
+    let (newest, newest_age) = newest_first.clone().next()?;
+    let shows_shortage =
+        |report: &OomReport| Some(report.used_bytes.saturating_mul(2)) >= report.exceeded_memory_limit_bytes;
+    let complete = newest_first.find(|(kill, age)| {
+        age.saturating_sub(*newest_age) <= SAME_SHORTAGE_WINDOW
+            && kill.kernel_report.as_ref().is_some_and(shows_shortage)
+    });
+    Some(complete.map_or(newest, |(kill, _)| kill))
+}
+
 /// Returns the placeholder values for the steps about a node's memory. Ignores kills older than `window`.
 pub(crate) fn memory_placeholder_values(
     view: &ClusterView<'_>,
@@ -182,7 +198,7 @@ pub(crate) fn memory_placeholder_values(
     let history = view.observations.memory_histories.get(node);
     let kills = oom_kills_since_memory_increase(view, node).unwrap_or_default();
     let recent_kills = || kills.iter().rev().filter(|(_, age)| *age < window).map(|(kill, _)| *kill);
-    let critical_kill = recent_kills().find(|kill| is_apiserver_or_etcd_kill(kill));
+    let critical_kill = last_critical_kill(&kills, window);
     let Some(total) =
         history.and_then(|history| history.total_bytes()).or_else(|| reported_machine_size(critical_kill?))
     else {
@@ -357,6 +373,24 @@ mod tests {
             "Give cp1 more memory (3 GiB → 6 GiB). At the last OOM kill, etcd used 2.5 GiB"
         );
         assert_eq!(format_memory_advice("w1", &OomKill::default(), total), "Give w1 more memory (3 GiB → 5 GiB)");
+    }
+
+    #[test]
+    fn second_kill_of_one_shortage_does_not_hide_the_largest_process() {
+        let on_small_machine = |mut kill: OomKill| {
+            kill.kernel_report.as_mut().unwrap().exceeded_memory_limit_bytes = Some(768 * MIB);
+            kill
+        };
+        let first = on_small_machine(oom_kill(&[(APISERVER_POD_NAME, 480), (ETCD_PROCESS_NAME, 144)], 701));
+        let without_apiserver = on_small_machine(oom_kill(&[(ETCD_PROCESS_NAME, 144)], 221));
+        let without_report = OomKill { kernel_report: None, ..without_apiserver.clone() };
+        for second in [&without_apiserver, &without_report] {
+            let choose = |gap_s| {
+                let kills = [(&first, Duration::from_secs(gap_s)), (second, Duration::ZERO)];
+                last_critical_kill(&kills, Duration::from_secs(600))
+            };
+            assert_eq!((choose(1), choose(300)), (Some(&first), Some(second)));
+        }
     }
 
     #[test]
