@@ -20,6 +20,7 @@ RESTARTABLE_PODS="$PODS kube-vip"
 COMPONENTS="$PODS kube-vip kubelet k3s rke2-server containerd crio haproxy keepalived"
 KUBERNETES=/etc/kubernetes
 MANIFESTS=$KUBERNETES/manifests
+PKI=$KUBERNETES/pki
 RKE2=/var/lib/rancher/rke2/agent
 [ ! -f $RKE2/etc/crictl.yaml ] || export CRI_CONFIG_FILE=$RKE2/etc/crictl.yaml
 CERTIFICATES='/etc/kubernetes/pki/*.crt /etc/kubernetes/pki/etcd/*.crt /etc/kubernetes/*.conf
@@ -36,6 +37,9 @@ DATA_DIRS='/var /var/log /var/lib/etcd /var/lib/kubelet /var/lib/containerd /var
   /var/lib/rancher/*/server/db /var/lib/rancher/*/server/db/etcd'
 ETCD_CONFIGS="$MANIFESTS/etcd.yaml /etc/etcd.env"
 POD_LOGS=/var/log/pods
+SHARED_FLAGS='service-account-issuer|api-audiences|service-cluster-ip-range|etcd-prefix|cluster-cidr'
+LIMIT_FILES='/proc/loadavg /proc/sys/kernel/pid_max /proc/sys/kernel/threads-max /proc/sys/fs/file-nr
+  /proc/sys/net/netfilter/nf_conntrack_count /proc/sys/net/netfilter/nf_conntrack_max'
 CURL_OPTIONS='--silent --show-error --fail --max-time 0.8'
 KUBELET_HEALTH="$CURL_OPTIONS http://127.0.0.1:10248/healthz"
 CONTAINERD_HEALTH="$CURL_OPTIONS --unix-socket /run/containerd/containerd.sock http://localhost/"
@@ -220,6 +224,96 @@ print_swap() {
     echo kubelet_rejects_swap=yes
 }
 
+# Prints "PID NAME" for these programs. A workload that runs the same program has another network namespace.
+find_servers() { limited pgrep -l --ns $$ --nslist net -x "$1" 2> /dev/null; }
+
+# Prints the names of the flags that differ between a process and its manifest, and the values of SHARED_FLAGS. Does
+# not compare a value that YAML or the kubelet would rewrite. Arguments: POD PID.
+# shellcheck disable=SC2016
+compare_flags() {
+  tr '\0' '\n' < "/proc/$2/cmdline" | limited awk -v pod="$1" -v shared="^--($SHARED_FLAGS)=" '
+    function name(flag) { sub(/[= ].*/, "", flag); return flag }
+    NR == FNR { if (/^--/) running[$0]; if ($0 ~ shared) print "flag=" pod, $0; next }
+    /^ *#/ { next }
+    { text = text $0; sub(/^ *- +["\047]?/, ""); sub(/["\047]?\r?$/, "") }
+    /^--[a-z]/ { listed++; if (!/[ $"\047\\]/ && !($0 in running)) differs[name($0)] }
+    END {
+      for (flag in running) if (listed && !index(text, name(flag))) differs[name(flag)]
+      for (flag in differs) print "differs=" pod, flag
+    }' - "$MANIFESTS/$1.yaml"
+}
+
+# Prints what defib compares with the other nodes, or with a limit.
+# shellcheck disable=SC2086
+print_consistency() {
+  print_time
+  limited stat -Lc 'changed=%n %Z' $MANIFESTS/*.yaml $PKI/* $PKI/etcd/* $KUBERNETES/*.conf /var/lib/kubelet/pki/*
+  limited grep -sHE '^  name: (etcd|kube-[a-z-]+)$' $MANIFESTS/* | sed 's/^/defines=/'
+  find_servers 'etcd|kube-(apiserver|controller|scheduler)|kubelet|containerd' | while read -r pid name; do
+    [ "$name" != kube-controller ] || name=kube-controller-manager
+    [ ! -f "$MANIFESTS/$name.yaml" ] || compare_flags "$name" "$pid"
+    set -- "/proc/$pid/fd"/*
+    echo "open_files=$name $# $(grep '^Max open files' "/proc/$pid/limits")"
+  done
+  limited df -Pi $DATA_DIRS | sed 's/^/inodes=/'
+  for root in /sys/fs/cgroup /sys/fs/cgroup/pids; do
+    for group in "$root" "$root"/kubepods* "$root"/system.slice/kubelet.service \
+      "$root"/system.slice/containerd.service; do
+      set -- "$@" "$group/pids.current" "$group/pids.max"
+    done
+  done
+  grep -sH . $LIMIT_FILES "$@" || true
+} 2> /dev/null
+
+print_certificate() { case $1 in *.conf) kubeconfig_data "$1" client-certificate ;; *) cat "$1" ;; esac; }
+kubeconfig_data() { sed -n "s/^ *$2-data: *//p" "$1" | base64 -d; }
+# Whether the CA has not signed the certificate on stdin. Other probes check the dates.
+is_unsigned_by() {
+  limited openssl verify -no_check_time -partial_chain -CAfile "$@" 2>&1 | grep -qE '^error [0-9]+ at'
+}
+
+# Prints the problems of a certificate in kubeadm's layout. Arguments: CA CERTIFICATE.
+verify_certificate() {
+  [ -f "$1" ] && [ -f "$2" ] && certificate=$(print_certificate "$2") && [ -n "$certificate" ] || return 0
+  # The file may include intermediate CAs.
+  case $2 in *.crt) set -- "$1" "$2" -untrusted "$2" ;; esac
+  ! echo "$certificate" | is_unsigned_by "$1" ${3:+"$3" "$4"} || echo "unsigned=$2 $1"
+  key=${2%.crt}.key
+  [ ! -f "$key" ] || ! public=$(limited openssl pkey -passin pass: -in "$key" -pubout) ||
+    [ "$public" = "$(limited openssl x509 -noout -pubkey -in "$2")" ] || echo "wrong_key=$2 $key"
+}
+
+# Prints no part of a private key.
+verify_certificates() {
+  kubelet=/var/lib/kubelet/pki/kubelet-client-current.pem
+  for file in $PKI/apiserver.crt $PKI/apiserver-kubelet-client.crt "$KUBERNETES"/*.conf $kubelet; do
+    verify_certificate $PKI/ca.crt "$file"
+  done
+  verify_certificate $PKI/front-proxy-ca.crt $PKI/front-proxy-client.crt
+  for name in apiserver-etcd-client etcd/server etcd/peer etcd/healthcheck-client; do
+    verify_certificate $PKI/etcd/ca.crt $PKI/$name.crt
+  done
+  for ca in $PKI/ca.crt $PKI/front-proxy-ca.crt $PKI/etcd/ca.crt; do
+    [ ! -f "$ca" ] || limited awk -v hash="openssl x509 -noout -pubkey | sha256sum | sed 's|^|ca=$ca |'" \
+      '/BEGIN CERT/, /END CERT/ { print | hash } /END CERT/ { close(hash) }' "$ca"
+  done
+  limited openssl x509 -noout -subject -in $kubelet
+  key=$(sed -n 's/^ *- --service-account-signing-key-file=//p' $MANIFESTS/kube-apiserver.yaml)
+  [ ! -f "$key" ] || ! public=$(limited openssl pkey -passin pass: -in "$key" -pubout) ||
+    echo "signing_key=$(echo "$public" | grep -v '^-' | base64 -d | openssl dgst -sha256 -binary | base64)"
+} 2> /dev/null
+
+# Prints the nanoseconds for which each server ran and waited for a CPU, and the counters of the servers' connections.
+print_counters() {
+  find_servers 'etcd|kube-apiserver' | while read -r pid name; do
+    awk -v process="$name $pid" '{ ran += $1; waited += $2 }
+      END { printf "cpu=%s %.0f %.0f\n", process, ran, waited }' "/proc/$pid/task"/*/schedstat
+  done
+  for ports in 'sport = :2380 or dport = :2380' 'sport = :2379 or sport = :6443'; do
+    limited ss -Htin state established "( $ports )" | head -n 600
+  done | grep -oE '^[0-9].*|(bytes_acked|data_segs_out):[0-9]+| retrans:[0-9/]+' || true
+} 2> /dev/null
+
 print_watchdogs() {
   [ -e /dev/watchdog ] || echo watchdog=missing
   for file in /sys/class/watchdog/*/state; do read -r state < "$file" && echo "watchdog=$state"; done 2> /dev/null
@@ -273,6 +367,9 @@ read_state() {
       limited systemctl show $UNITS -p Id,LoadState,UnitFileState,ConditionResult,ActiveState,SubState,Result \
         -p NRestarts,ExecMainStatus,ExecMainStartTimestampMonotonic ;;
     certificates) requires openssl && list_certificates ;;
+    verify-certificates) requires openssl && verify_certificates ;;
+    consistency) print_consistency ;;
+    counters) requires ss && print_counters ;;
     configs) print_time && list_configs ;;
     component-log) is_listed "$2" "$COMPONENTS" && print_component_log "$2" ;;
     watch) watch_changes ;;

@@ -242,6 +242,14 @@ groups:
             On the Proxmox host, give NODE CPU priority over the workers: `qm set VMID --cpuunits 1024`.
           runbook_url: http://127.0.0.1:9870/findings#host-starved
 
+      - alert: ControlPlaneMachineCpuShort
+        expr: defib:incident{root="machine-cpu-short"}
+        annotations:
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is short of CPU'
+          description: |-
+            On NODE, stop or limit the processes that use the most CPU, or raise the CPU limit. Do not restart etcd, because that adds load.
+          runbook_url: http://127.0.0.1:9870/findings#machine-cpu-short
+
       - alert: ControlPlaneMachineLeaving
         expr: defib:incident{root="machine-leaving"}
         annotations:
@@ -340,6 +348,14 @@ groups:
             If the disk is failing, take an etcd snapshot: `defib snapshot`. Then replace the disk.
           runbook_url: http://127.0.0.1:9870/findings#disk-failing
 
+      - alert: ControlPlaneMachineLimitReached
+        expr: defib:incident{root="machine-limit-reached"}
+        annotations:
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is running out of a kernel resource'
+          description: |-
+            On NODE, find what uses that resource, such as many small files or a process leak. Stop it, or raise the limit.
+          runbook_url: http://127.0.0.1:9870/findings#machine-limit-reached
+
       - alert: ControlPlaneKernelStalled
         expr: defib:incident{root="kernel-stalled"}
         annotations:
@@ -375,6 +391,14 @@ groups:
             Test the path MTU from defib's host and from another node: `ping -M do -s 1472 ADDRESS`.
             Set the same MTU on the node, its bridge, its switch and every tunnel on the path.
           runbook_url: http://127.0.0.1:9870/findings#large-packets-lost
+
+      - alert: ControlPlanePacketLoss
+        expr: defib:incident{root="packet-loss"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the network of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is losing packets'
+          description: |-
+            On NODE, check the network interface for errors and drops, and the firewall for rate limits. Then check the cable, the bond and the switch port. Restarts do not help.
+          runbook_url: http://127.0.0.1:9870/findings#packet-loss
 
       - alert: ControlPlaneClockSourceUnstable
         expr: defib:incident{root="clock-source-unstable"}
@@ -822,6 +846,15 @@ groups:
             Check whether the API server reached its own memory limit: `kubectl -n kube-system describe pod kube-apiserver-NODE`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 
+      - alert: ControlPlaneApiserverOverloaded
+        expr: defib:incident{root="apiserver-overloaded"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is overloaded'
+          description: |-
+            If a client is overloading the API server, for example with large LIST requests, stop or throttle that client. To find the client, list the current requests: `kubectl get --raw /debug/api_priority_and_fairness/dump_requests`.
+            If no client stands out, check for a slow datastore, a slow disk or an overloaded host: `defib check`. Do not restart the API servers, because that adds load.
+          runbook_url: http://127.0.0.1:9870/findings#apiserver-overloaded
+
       - alert: ControlPlaneApiserverSlow
         expr: defib:incident{root="apiserver-slow"}
         annotations:
@@ -912,6 +945,65 @@ groups:
             Check whether the API server on NODE is overloaded (rejected or queued requests): `kubectl -s https://ADDRESS:6443 get --raw /metrics | grep flowcontrol`.
             If a proxy is in front of the API server, check the proxy and its backends.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-refuses
+
+      - alert: ControlPlaneServiceAccountKeysDiffer
+        expr: defib:incident{root="service-account-keys-differ"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the service account keys on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} do not match'
+          description: |-
+            On Talos:
+            Restore the previous `cluster.serviceAccount.key` in the machine configuration of NODE.
+            On kubeadm:
+            Restore the previous service account key pair on NODE, or copy it from a node that works. To rotate it, first add the new public key on every node.
+            Then restart the API server on NODE, which reads the keys only when it starts.
+          runbook_url: http://127.0.0.1:9870/findings#service-account-keys-differ
+
+      - alert: ControlPlaneTokenFlagsDiffer
+        expr: defib:incident{root="token-flags-differ"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} rejects valid tokens'
+          description: |-
+            Restore the previous value of that API server flag on NODE. To change it, first add the new value on every node.
+          runbook_url: http://127.0.0.1:9870/findings#token-flags-differ
+
+      - alert: ControlPlaneApiserverCannotDecrypt
+        expr: defib:incident{root="apiserver-cannot-decrypt"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot decrypt stored objects'
+          description: |-
+            On Talos:
+            Restore the previous `secretboxEncryptionSecret` in the machine configuration of NODE. Do not delete the encrypted data.
+            On kubeadm:
+            Add the missing key to the encryption configuration on NODE, from a node that has it, or repair its KMS plugin. Remove no key, and do not delete the encrypted data.
+            Then restart the API server on NODE, which reads the keys only when it starts.
+          runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-decrypt
+
+      - alert: ControlPlaneAdmissionWebhookFailing
+        expr: defib:incident{root="admission-webhook-failing"}
+        annotations:
+          summary: '{{ $labels.cluster }}: a failing admission webhook blocks writes on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          description: |-
+            Restore the webhook's backend, or remove the webhook until its backend works. To find its configuration, list the webhooks: `kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations`.
+          runbook_url: http://127.0.0.1:9870/findings#admission-webhook-failing
+
+      - alert: ControlPlaneApiserverWebhookCallsFailing
+        expr: defib:incident{root="apiserver-webhook-calls-failing"}
+        annotations:
+          summary: '{{ $labels.cluster }}: webhook calls from the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
+          description: |-
+            Check that the webhook at that address is running, and that NODE can reach it and trusts its certificate.
+          runbook_url: http://127.0.0.1:9870/findings#apiserver-webhook-calls-failing
+
+      - alert: ControlPlaneApiserverRequestsFailing
+        expr: defib:incident{root="apiserver-requests-failing"}
+        annotations:
+          summary: '{{ $labels.cluster }}: requests to the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
+          description: |-
+            On Talos:
+            Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
+            On kubeadm:
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
+          runbook_url: http://127.0.0.1:9870/findings#apiserver-requests-failing
 
       - alert: ControlPlaneNodeLeasesStopped
         expr: defib:incident{root="node-leases-stopped"}

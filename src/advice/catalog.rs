@@ -12,7 +12,8 @@ use defib_formats::yaml::YamlErrors;
 use crate::conditions::Conditions;
 use crate::parse;
 
-const FILES: [(&str, &str); 10] = [
+const FILES: [(&str, &str); 11] = [
+    ("function.yaml", include_str!("catalog/function.yaml")),
     ("general.yaml", include_str!("catalog/general.yaml")),
     ("defib.yaml", include_str!("catalog/defib.yaml")),
     ("host.yaml", include_str!("catalog/host.yaml")),

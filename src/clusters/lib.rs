@@ -9,6 +9,7 @@ pub mod action_execution;
 pub mod api_fallback;
 pub mod certificate_authority;
 pub mod client;
+mod counter_deltas;
 pub mod credential_setup;
 pub mod discovery;
 pub mod etcd_snapshot;

@@ -3,6 +3,7 @@
 //! A driver translates its platform's terms into the engine's neutral types. Watches are specific to each driver, and
 //! erasing a member uses the Talos client directly.
 
+mod compared_flags;
 mod component_report;
 mod kernel_log;
 pub mod ssh;

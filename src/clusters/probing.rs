@@ -7,6 +7,7 @@
 
 pub mod adaptive_timeout;
 pub mod api_permissions;
+mod apiserver_function;
 mod apiserver_startup;
 mod control_plane_objects;
 pub mod protocol_probes;
@@ -44,6 +45,7 @@ use protocol_probes::serving_certificates::NodeTlsEndpoints;
 use tokio::sync::{Mutex, mpsc};
 
 use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts, min_conclusive_wait};
+use self::apiserver_function::ApiserverFunctionProbe;
 use self::apiserver_startup::ApiServerStartupTracker;
 use self::control_plane_objects::ControlPlaneObjectsProbe;
 use self::ssh_watch_cache::SshWatchCache;
@@ -104,6 +106,7 @@ enum ProbeClient {
     Node(Arc<dyn NodeDriver>),
     Etcd(Arc<EtcdMemberClient>),
     Apiserver(Arc<ApiServerClient>),
+    ApiserverFunction(Box<ApiserverFunctionProbe>),
     Vip(Arc<ControlPlaneEndpoint>),
     EtcdMetrics(Arc<EtcdMetricsClient>),
     Credentials(ClusterCredentials),
@@ -397,7 +400,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
         ProbeConfigPrerequisite::EtcdCredential => etcd(),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => etcd().or_else(|| node?.talos.as_ref().and(node_driver())),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
-        ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos => {
+        ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource => {
             Some(ProbeClient::ControlPlaneObjects(Arc::new(ControlPlaneObjectsProbe::new(cluster))))
         }
         ProbeConfigPrerequisite::EtcdMetricsPort => {
@@ -407,7 +410,13 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
             Some(ProbeClient::Vip(Arc::clone(cluster.control_plane_endpoint.as_ref()?)))
         }
         ProbeConfigPrerequisite::KubernetesCredential => {
-            Some(ProbeClient::Apiserver(Arc::clone(node?.apiserver.as_ref()?)))
+            let client = Arc::clone(node?.apiserver.as_ref()?);
+            Some(match spec.kind {
+                ProbeKind::ApiserverCounters | ProbeKind::ServiceAccountKeys => {
+                    ProbeClient::ApiserverFunction(Box::new(ApiserverFunctionProbe::new(client)))
+                }
+                _ => ProbeClient::Apiserver(client),
+            })
         }
         ProbeConfigPrerequisite::AnyCredential => Some(ProbeClient::Credentials(ClusterCredentials {
             kubernetes: cluster.kubernetes_credential.clone(),
@@ -496,6 +505,7 @@ impl ProbeClient {
             ProbeClient::Node(client) => client.probe(kind, bypass_cache, timeout).await,
             ProbeClient::Etcd(client) => protocol_probes::etcd::probe_etcd_member(client, kind, timeout).await,
             ProbeClient::Apiserver(client) => protocol_probes::apiserver::probe_apiserver(client, kind, timeouts).await,
+            ProbeClient::ApiserverFunction(probe) => probe.probe(kind, timeout).await,
             ProbeClient::Vip(client) => {
                 protocol_probes::vip::probe_control_plane_endpoint(client, kind, timeouts).await
             }

@@ -75,10 +75,7 @@ pub(super) fn parse_cluster(
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
     let (allowed, simulation_only) = parse_playbook_lists(reader, &map);
     let maintenance = map.get("maintenance").map(|node| maintenance_windows::parse_maintenance_windows(reader, node));
-    let thresholds = match map.get("thresholds") {
-        Some(node) => thresholds::parse_thresholds(reader, node, default_thresholds),
-        None => default_thresholds.clone(),
-    };
+    let thresholds = map.get("thresholds").map(|node| thresholds::parse_thresholds(reader, node, default_thresholds));
     let has = |key| map.get(key).is_some();
     let api_fallback =
         map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has("kubernetes")));
@@ -100,6 +97,7 @@ pub(super) fn parse_cluster(
             cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
             distribution: topology::parse_distribution(reader, &map),
+            is_checked_once: false,
             datastore: topology::parse_datastore(reader, &map),
             is_etcd_service: topology::parse_is_etcd_service(reader, &map),
             vip,
@@ -114,7 +112,7 @@ pub(super) fn parse_cluster(
             allowed_playbooks: playbook_names(allowed),
             allowed_simulation_only_playbooks: playbook_names(simulation_only),
             maintenance_windows: maintenance.unwrap_or_default(),
-            threshold_overrides: thresholds,
+            threshold_overrides: thresholds.unwrap_or_else(|| default_thresholds.clone()),
             snapshot_schedule,
             api_fallback,
             journal_dir_if_receiving_logs: globals.journal_dir_if_receiving_logs.map(Path::to_owned),

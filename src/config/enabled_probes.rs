@@ -51,8 +51,9 @@ impl ClusterConfig {
                     || self.talos_credential.is_some()
             }
             ProbeConfigPrerequisite::KubernetesCredential => self.kubernetes_credential.is_some(),
-            ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos => {
-                self.kubernetes_credential.is_some() && self.talos_credential.is_none()
+            ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource => {
+                let has_other_sources = self.talos_credential.is_some() && self.etcd_credential.is_some();
+                self.kubernetes_credential.is_some() && (self.is_checked_once || !has_other_sources)
             }
             ProbeConfigPrerequisite::NodeAccess => self.talos_credential.is_some() || self.ssh.is_some(),
             ProbeConfigPrerequisite::SshAccess => self.ssh.is_some(),

@@ -104,6 +104,8 @@ pub struct Config {
 pub struct ClusterConfig {
     /// Unique within the file.
     pub name: String,
+    /// Set by a one-time check. It has seen no history, so it reads the ages and restart counts that the API holds.
+    pub is_checked_once: bool,
     /// `None` if the file does not specify it; see [`ClusterConfig::platform`].
     pub distribution: Option<Platform>,
     /// `None` if the file does not specify it; see [`ClusterConfig::topology`].

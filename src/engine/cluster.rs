@@ -21,6 +21,7 @@ mod escalation;
 mod finding_context;
 mod finding_recurrence;
 mod finding_table;
+mod follow_up_probes;
 mod incident_updates;
 mod journal_outbox;
 mod leadership_transfer;
@@ -126,7 +127,7 @@ struct ObservationState {
     ignore_probes_sent_before: MonotonicTime,
     removed_probes: reconfigure::RemovedProbes,
     probe_bursts: BurstScheduler,
-    /// For each probe expedited for a playbook, the time of the observation that it is meant to replace.
+    /// For each probe that was expedited, the time of the observation that it is meant to replace.
     expedited_probes: BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime>,
 }
 
@@ -407,6 +408,7 @@ impl ClusterEngine {
             output.probes_to_send.extend(
                 self.observation_state.probe_bursts.due_expired_certificate_probes(&self.observation_state.store, now),
             );
+            self.request_follow_up_probes(&mut output, now.monotonic);
         }
         // A different timestamp alone is not a status change.
         self.status.evaluated_at = status.evaluated_at;

@@ -5,6 +5,7 @@
 
 pub(crate) mod apiserver;
 pub mod causal_map;
+mod counter_evidence;
 pub(crate) mod defib_self;
 mod environment;
 pub(crate) mod etcd;
@@ -14,6 +15,7 @@ pub(crate) mod machine;
 mod observed_node_condition;
 pub mod oom_analysis;
 pub mod placeholders;
+mod replica_comparison;
 pub mod root_cause_context;
 mod rule;
 mod service_evidence;
@@ -36,6 +38,7 @@ pub use workers::worker_placeholder_values;
 pub static ALL_RULES: &[&DiagnosisRule] = &[
     &defib_self::network_isolated::RULE,
     &defib_self::overloaded::RULE,
+    &machine::packet_loss::OWN_NETWORK_RULE,
     &defib_self::credential_expiring::RULE,
     &defib_self::credentials_refused::RULE,
     &defib_self::server_certificate_untrusted::RULE,
@@ -68,6 +71,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &host::voters_share_host::RULE,
     &host::runs_defib::RULE,
     &machine::cpu_starved_by_host::RULE,
+    &machine::resource_shortage::CPU_RULE,
     &machine::being_removed::RULE,
     &machine::reboot_loop::RULE,
     &machine::unreachable::RULE,
@@ -84,10 +88,12 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::disk_space_low::RULE,
     &machine::disk_full::RULE,
     &machine::disk_failing::RULE,
+    &machine::resource_shortage::LIMIT_RULE,
     &machine::kernel_stalled::RULE,
     &machine::network_card_hangs::RULE,
     &machine::conntrack_full::RULE,
     &machine::large_packets_lost::RULE,
+    &machine::packet_loss::RULE,
     &machine::clock_source_unstable::RULE,
     &machine::clock_skewed::RULE,
     &machine::container_runtime_unhealthy::RULE,
@@ -101,6 +107,10 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::certificate_file_expiring::SELF_SIGNED_RULE,
     &machine::node_not_ready::RULE,
     &apiserver::static_pod_failing::RULE,
+    &machine::consistency::NOT_APPLIED_RULE,
+    &machine::consistency::DIFFERS_RULE,
+    &machine::consistency::INVALID_CERTIFICATE_RULE,
+    &machine::consistency::HOSTNAME_RULE,
     &machine::haproxy_or_keepalived_down::HAPROXY_RULE,
     &machine::haproxy_or_keepalived_down::KEEPALIVED_RULE,
     &machine::watchdog_off::RULE,
@@ -138,6 +148,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &apiserver::all_failed_after_node_loss::RULE,
     &apiserver::none_ready::RULE,
     &apiserver::oom_killed::RULE,
+    &apiserver::request_handling::OVERLOAD_RULE,
     &apiserver::slow::RULE,
     &apiserver::port_taken::RULE,
     &apiserver::cannot_use_etcd::RULE,
@@ -147,6 +158,13 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &apiserver::not_ready::RULE,
     &apiserver::rejects_requests::RULE,
     &apiserver::stale_after_etcd_restore::RULE,
+    &apiserver::service_account_keys::RULE,
+    &machine::consistency::TOKEN_FLAGS_RULE,
+    &apiserver::request_handling::DECRYPTION_RULE,
+    &apiserver::request_handling::ADMISSION_RULE,
+    &apiserver::request_handling::OUTBOUND_CALLS_RULE,
+    &apiserver::request_handling::SERVER_ERRORS_RULE,
+    &apiserver::request_handling::KUBELET_CALLS_RULE,
     &apiserver::node_leases_stopped::RULE,
     &workers::vm_exited_unexpectedly::RULE,
     &workers::cpu_starved::RULE,
@@ -164,6 +182,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &apiserver::scheduler_crash_looping::RULE,
     &apiserver::scheduler_down::RULE,
     &vip::multiple_holders::RULE,
+    &vip::multiple_holders::ADDRESS_RULE,
     &vip::load_balancer_down::RULE,
     &vip::lost::RULE,
     &vip::holder_unreachable_from_defib::RULE,
@@ -186,6 +205,7 @@ pub const ETCD_NO_LEADER_FINDING: &str = etcd::no_leader::RULE.name;
 
 pub const NODE_NOT_READY_FINDING: &str = machine::node_not_ready::RULE.name;
 pub const OBSERVER_ISOLATED_FINDING: &str = defib_self::network_isolated::RULE.name;
+pub const APISERVER_OVERLOADED_FINDING: &str = apiserver::request_handling::OVERLOAD_RULE.name;
 pub const NODES_FLAPPING_FINDING: &str = workers::flapping::RULE.name;
 pub const NODES_LOST_FINDING: &str = workers::many_not_reporting::RULE.name;
 pub const WORKERS_MEMORY_SHORT_FINDING: &str = workers::memory_short::RULE.name;

@@ -48,6 +48,8 @@ impl Severity {
 pub enum NodeImpact {
     /// Its API server. If all nodes lose it, that is an outage.
     LosesApiServer,
+    /// One of its API server's functions. The server is ready, but fails some requests.
+    FailsSomeRequests,
     /// Redundancy: the cluster survives fewer further failures. Users notice nothing.
     ReducesRedundancy,
 }
@@ -204,6 +206,13 @@ impl RuleVerdict {
     /// The condition is present, with this evidence.
     pub fn raised(text: String) -> RuleVerdict {
         RuleVerdict::Raised(Evidence { text, ..Evidence::default() })
+    }
+
+    /// The condition is present if there is a clause that describes it.
+    pub fn raised_if_any(clauses: impl IntoIterator<Item = String>) -> RuleVerdict {
+        const MAX_CLAUSES: usize = 3;
+        let clauses = Vec::from_iter(clauses.into_iter().take(MAX_CLAUSES));
+        if clauses.is_empty() { RuleVerdict::ConditionAbsent } else { RuleVerdict::raised(clauses.join("; ")) }
     }
 
     /// Sets how long ago the condition began.

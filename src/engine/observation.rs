@@ -13,8 +13,10 @@ mod certificate;
 mod cluster_api;
 mod cluster_change;
 mod component_report;
+mod consistency;
 mod container_exit;
 mod control_plane_objects;
+mod counters;
 mod etcd_data_version;
 mod hypervisor;
 mod leader_election_leases;
@@ -23,6 +25,7 @@ mod machine_identity;
 mod node;
 mod node_leases;
 mod oom_kills;
+mod probe_data;
 mod probe_kind;
 mod probe_samples;
 mod required_probe;
@@ -33,8 +36,10 @@ pub use certificate::{CertificateFile, ServerCertificate, TlsServer, certificate
 pub use cluster_api::{ClusterApiState, MachineReplacement};
 pub use cluster_change::{ClusterChange, ClusterChangeKind, NewWorkloads, StartedHostTask};
 pub use component_report::{ComponentReport, ConfigSummary, ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram};
+pub use consistency::{NodeConsistency, ResourceUsage, ServiceAccountKeys, are_disjoint};
 pub use container_exit::{ContainerExit, ExitCause};
 pub use control_plane_objects::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit};
+pub use counters::{CounterIncrease, CounterKind, CounterSample};
 pub use etcd_data_version::{ClusterUid, EtcdDataVersion};
 pub use hypervisor::{
     DefibLocation, GuestUsage, HA_STATE_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions,
@@ -46,7 +51,8 @@ pub use machine_identity::{MachineIdentity, is_same_hostname};
 pub use node::{LifecycleStage, ManualChange, NodeAccessLevel, NodeService, NodeServices, ServiceRole, ServiceState};
 pub use node_leases::NodeLeases;
 pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
-pub use probe_kind::{FromProbeData, PROBES, ProbeConfigPrerequisite, ProbeData, ProbeKind, ProbeScope, ProbeSpec};
+pub use probe_data::{FromProbeData, ProbeData};
+pub use probe_kind::{PROBES, ProbeConfigPrerequisite, ProbeKind, ProbeScope, ProbeSpec};
 pub use probe_samples::{
     CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage,
     HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, SwapStatus,
@@ -176,6 +182,7 @@ impl ProbeOutcome {
             | ProbeOutcome::Unknown(
                 UnknownStateCause::Unauthorized(_)
                 | UnknownStateCause::NoCredential
+                | UnknownStateCause::OutdatedAccess(_)
                 | UnknownStateCause::UnsupportedStorageFormat(_),
             ) => true,
             ProbeOutcome::Failed(failure) => failure.proves_machine_up(),
@@ -202,6 +209,8 @@ pub enum UnknownStateCause {
     NoCredential,
     /// The target responded, but stores the data in a place or format that defib cannot read. Counts as not configured.
     UnsupportedStorageFormat(String),
+    /// defib's role or node script predates this probe. Counts as not configured.
+    OutdatedAccess(String),
     /// The SSH login or the node script does not work: a changed host key, no sudo, a missing program.
     SshSetup(String),
     /// The probe timed out while defib itself was late, so the target may have responded in time.
@@ -215,9 +224,9 @@ impl fmt::Display for UnknownStateCause {
             UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host with \"{detail}\""),
             UnknownStateCause::DefibOverloaded => f.write_str("defib is overloaded"),
             UnknownStateCause::NoCredential => f.write_str("the port is open but no credential is configured"),
-            UnknownStateCause::UnsupportedStorageFormat(detail) | UnknownStateCause::SshSetup(detail) => {
-                f.write_str(detail)
-            }
+            UnknownStateCause::UnsupportedStorageFormat(detail)
+            | UnknownStateCause::OutdatedAccess(detail)
+            | UnknownStateCause::SshSetup(detail) => f.write_str(detail),
         }
     }
 }

@@ -65,9 +65,10 @@ impl UnknownVerdictReason {
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
             UnknownVerdictReason::NotConfigured(probe) => Some(*probe),
-            UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnsupportedStorageFormat(_) } => {
-                Some(*probe)
-            }
+            UnknownVerdictReason::DefibSideFailure {
+                probe,
+                cause: UnknownStateCause::UnsupportedStorageFormat(_) | UnknownStateCause::OutdatedAccess(_),
+            } => Some(*probe),
             UnknownVerdictReason::OnNode(_, cause) => cause.unconfigured_probe(),
             _ => None,
         }

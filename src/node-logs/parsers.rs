@@ -12,6 +12,7 @@ pub mod log_summary;
 pub mod log_time;
 pub mod secrets;
 pub mod talos_config_apply;
+pub mod talos_controller_failures;
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -18,8 +18,8 @@ use crate::{playbooks, printed_commands, talos_client};
 
 /// The time for the VIP to move, or for the API server to come back by itself, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
-/// Calls to one healthy node in a minute.
-const MAX_CALLS_PER_MINUTE: usize = 20;
+/// Calls to one healthy node in a minute, of which `node.consistency` makes four.
+const MAX_CALLS_PER_MINUTE: usize = 24;
 /// The configuration edit that makes defib receive logs on every address of its host.
 const LOG_RECEIVER_EDIT: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050\" }\nclusters:");
 

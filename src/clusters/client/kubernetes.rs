@@ -11,6 +11,7 @@
 //! `probing::protocol_probes` interprets the responses.
 
 mod routed_connection;
+pub(crate) mod streamed_response;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -19,7 +20,7 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_engine::time::UnixMs;
@@ -37,7 +38,7 @@ use hyper::Method;
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{
-    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, RETRY_AFTER, USER_AGENT,
+    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, DATE, HOST, HeaderMap, HeaderValue, RETRY_AFTER, USER_AGENT,
 };
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA256, digest};
@@ -295,6 +296,8 @@ pub struct ApiServerConnection {
     pub tls_handshake_duration: Duration,
     /// The certificate that the server presented.
     pub server_certificate: PresentedCertificate,
+    /// The server's time, from the `Date` header of the last response.
+    pub(super) server_time: Option<SystemTime>,
 }
 
 impl Drop for ApiServerConnection {
@@ -388,6 +391,7 @@ async fn establish_connection(
         tcp_connect_duration: connected_at.saturating_duration_since(started_at),
         tls_handshake_duration: handshake_end.saturating_duration_since(handshake_start),
         server_certificate: certificate.unwrap_or_default(),
+        server_time: None,
     })
 }
 
@@ -475,6 +479,8 @@ impl ApiServerConnection {
             let response = self.sender.send_request(request).await.map_err(|error| classify_hyper_error(&error))?;
             let status = response.status().as_u16();
             let retry_after = parse_retry_after(response.headers());
+            let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
+            self.server_time = date.and_then(|date| httpdate::parse_http_date(date).ok());
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
                 self.disconnect_notifier.mark_closed_without_notifying();
             }

@@ -1,5 +1,7 @@
 //! Reads several Kubernetes objects from one API server, one after the other, over one connection with one deadline.
 
+use std::time::SystemTime;
+
 use defib_engine::observation::ProbeFailure;
 use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
@@ -36,6 +38,11 @@ impl ObjectReader<'_> {
             404 => Ok(None),
             _ => Err(response.into_failure().into()),
         }
+    }
+
+    /// The server's time at the last response.
+    pub(crate) fn server_time(&self) -> Option<SystemTime> {
+        self.connection.as_ref()?.server_time
     }
 
     async fn get(&mut self, path: &str) -> Result<ApiServerResponse, ProbeError> {

@@ -5,6 +5,8 @@
 //! with the operator key.
 
 pub mod component_report;
+pub mod consistency;
+pub mod counters;
 pub mod installation;
 #[cfg(test)]
 mod installation_tests;
@@ -49,11 +51,14 @@ pub struct SshDriver {
     config: SshConfig,
     node: NodeConfig,
     other_nodes: Vec<String>,
+    node_addresses: Vec<(IpAddr, String)>,
     platform: Platform,
     vip: Option<IpAddr>,
     fast_query_session: PersistentSshSession,
     /// For the container runtime and for logs, so that neither delays the other requests if it hangs.
     slow_query_session: PersistentSshSession,
+    verified_certificates: consistency::VerifiedCertificates,
+    counters: tokio::sync::Mutex<counters::NodeCounterTracker>,
 }
 
 impl SshDriver {
@@ -66,6 +71,9 @@ impl SshDriver {
             node: node.clone(),
             other_nodes: names.filter(|name| !is_same_hostname(name, &node.name)).collect(),
             platform: cluster.platform(),
+            node_addresses: cluster.nodes.iter().map(|node| (node.address, node.name.clone())).collect(),
+            verified_certificates: Default::default(),
+            counters: Default::default(),
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
             slow_query_session: fast_query_session.new_session_to_same_node(),
             fast_query_session,

@@ -4,6 +4,7 @@
 //! later observations.
 
 mod component_report;
+mod consistency;
 mod evidence;
 mod probes;
 

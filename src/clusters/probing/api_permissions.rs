@@ -59,5 +59,8 @@ pub const API_PERMISSIONS: &[ApiPermission] = &[
     },
 ];
 
-/// The non-resource URLs that the probes `get`. Kubernetes allows them to every user, unless an operator changed that.
-pub const NON_RESOURCE_URLS: &[&str] = &["/livez", "/readyz", "/version"];
+/// The non-resource URLs that the probes `get`. By default, Kubernetes allows the first three to every user.
+pub const NON_RESOURCE_URLS: &[&str] = &["/livez", "/readyz", "/version", METRICS_PATH, JWKS_PATH];
+pub(super) const METRICS_PATH: &str = "/metrics";
+/// The public keys for service account tokens.
+pub(super) const JWKS_PATH: &str = "/openid/v1/jwks";

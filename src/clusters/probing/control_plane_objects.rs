@@ -1,5 +1,4 @@
-//! The `apiserver.objects` probe: the control plane's leases, Node conditions and mirror pods, for clusters without
-//! Talos.
+//! The `apiserver.objects` probe: the control plane's leases, Node conditions and mirror pods.
 //!
 //! All requests go to one API server that the `apiserver` probe has found ready. One that has lost etcd would still
 //! respond from its cache, with leases that seem to have stopped. [`object_poller`] sends the requests.
@@ -57,10 +56,12 @@ impl ControlPlaneObjectsProbe {
         };
         let ssh_access = cluster.config.ssh.as_ref().map(defib_config::SshConfig::access_level);
         let can_remove_vip = cluster.config.vip.is_some() && ssh_access > Some(NodeAccessLevel::Read);
+        // The first read from etcd cannot show how old the node leases are.
+        let reads_leases_from_etcd = cluster.etcd_credential.is_some() && !cluster.config.is_checked_once;
         ControlPlaneObjectsProbe {
             apiservers: cluster.config.nodes.iter().filter_map(with_client).collect(),
             readiness: watch::Sender::new(BTreeMap::new()),
-            state: Mutex::new((ObjectPoller::new(cluster.etcd_credential.is_some(), can_remove_vip), 0)),
+            state: Mutex::new((ObjectPoller::new(reads_leases_from_etcd, can_remove_vip), 0)),
         }
     }
 

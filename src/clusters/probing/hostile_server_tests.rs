@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
+use crate::client::kubernetes::streamed_response::STREAMED_BYTES_MAX;
 use crate::client::metrics_scrape;
 
 /// Allowance for the bytes in both socket buffers, in addition to those that were read.
@@ -206,6 +207,10 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
         let port = start_hostile_server(behavior, &ca, Arc::clone(&max_sent)).await;
         clusters.push(cluster_config(behavior, port, &credential, talosconfig.clone()));
     }
+    let large_sent = Arc::new(AtomicU64::new(0));
+    let port = start_hostile_server(HostileBehavior::EndlessResponse, &ca, Arc::clone(&large_sent)).await;
+    let large = cluster_config(HostileBehavior::EndlessResponse, port, &credential, talosconfig.clone());
+    let large_observer = Arc::new(ClusterObserver::new(&[large], &[], Clock::start()));
     let mut healthy_cluster = cluster_config(HostileBehavior::Unresponsive, 1, &credential, talosconfig);
     healthy_cluster.name = "healthy".to_owned();
     healthy_cluster.etcd_metrics = Some(EtcdMetricsConfig { uses_tls: false, port: start_healthy_server().await });
@@ -228,7 +233,15 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
             let in_cluster = |target: &ProbeTarget| target.cluster() == Some(&name);
             for (target, access_route, kind) in observer.configured_probes() {
                 if in_cluster(&target) && access_route != ProbeAccessRoute::LocalDisk {
-                    probes.spawn(expect_failure(Arc::clone(&observer), *behavior, target, kind));
+                    // This probe has a larger limit, so it gets a server of its own.
+                    let is_large =
+                        kind == ProbeKind::ApiserverCounters && matches!(behavior, HostileBehavior::EndlessResponse);
+                    probes.spawn(expect_failure(
+                        Arc::clone(if is_large { &large_observer } else { &observer }),
+                        *behavior,
+                        target,
+                        kind,
+                    ));
                 }
             }
         }
@@ -243,9 +256,10 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
         }
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
-    let max_sent = max_sent.load(Ordering::Relaxed);
-    let bound = metrics_scrape::BODY_BYTES_MAX as u64 + SOCKET_BUFFER_ALLOWANCE_BYTES;
-    assert!(max_sent > 0 && max_sent <= bound, "{max_sent} bytes of one endless answer");
+    for (sent, limit) in [(max_sent, metrics_scrape::BODY_BYTES_MAX), (large_sent, STREAMED_BYTES_MAX)] {
+        let sent = sent.load(Ordering::Relaxed);
+        assert!(sent > 0 && sent <= limit as u64 + SOCKET_BUFFER_ALLOWANCE_BYTES, "{sent} bytes of one endless answer");
+    }
 }
 
 /// Probes until the server's behavior shows. Returns the observation as an error if the failure is unexpected.

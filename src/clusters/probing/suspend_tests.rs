@@ -26,7 +26,7 @@ const LATENCY: Duration = Duration::from_millis(100);
 const PAUSES_MS: [u64; 6] = [300, 680, 1_060, 1_440, 1_820, 2_200];
 
 /// The response body for every request. For readiness only the status matters.
-const RESPONSE_BODY: &[u8] = b"{\"gitVersion\": \"v1.34.4\"}";
+const RESPONSE_BODY: &[u8] = br#"{"gitVersion": "v1.34.4", "keys": []}"#;
 
 /// Proxies a connection and delays the server's responses.
 async fn proxy_with_latency(client: TcpStream, upstream: SocketAddr) -> std::io::Result<()> {

@@ -258,7 +258,7 @@ fn detection_delay(kind: ProbeKind) -> Duration {
         ProbeKind::MachineMetrics => kind.interval() / 2,
         // A watch reports a change at once.
         ProbeKind::MachineIdentity => Duration::ZERO,
-        // Never enabled together with Talos, which repairs on nodes require.
+        // A second source, for which no verification has to wait.
         ProbeKind::ControlPlaneObjects => Duration::ZERO,
         _ => kind.interval(),
     }

@@ -16,10 +16,10 @@ use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, GroupingIn
 use crate::interface::record::JournalRecord;
 use crate::interface::status;
 use crate::interface::status::FaultOnSeveralNodes;
-use crate::observation::{ClusterChangeKind, NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{ClusterChangeKind, NodeName, ProbeKind, ProbeScope, ProbeTarget};
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_failures::ApiserverFailure;
-use crate::state::view::ClusterView;
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::ClockReading;
 
 /// A fault that begins on most nodes within this window is one shared fault.
@@ -36,7 +36,10 @@ pub(super) fn evaluate_rule(
     if !is_rule_applicable(view, rule, subject) {
         return RuleVerdict::ConditionAbsent;
     }
-    let verdict = rule.assess(view, subject, finding_was_open);
+    let verdict = match rule.assess(view, subject, finding_was_open) {
+        RuleVerdict::ConditionAbsent => absent_unless_unobserved(view, rule, subject),
+        verdict => verdict,
+    };
     let layer = rule.layer();
     let lacks_credential = || {
         let applies = layer == StackLayer::Etcd
@@ -53,6 +56,31 @@ pub(super) fn evaluate_rule(
             RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(layer.layer_health_probe()))
         }
         verdict => verdict,
+    }
+}
+
+/// No rule can call its condition absent while none of its configured probes has a current result.
+fn absent_unless_unobserved(view: &ClusterView<'_>, rule: &DiagnosisRule, subject: &FindingSubject) -> RuleVerdict {
+    let nodes = subject.node().map_or(view.nodes(), std::slice::from_ref);
+    let mut unobserved = None;
+    for &kind in rule.probe_kinds {
+        for node in nodes {
+            let lookup = match kind.spec().scope {
+                ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost => view.lookup_node_probe(node, kind),
+                ProbeScope::Vip => view.lookup_vip_probe(),
+                ProbeScope::Cluster => view.lookup_cluster_probe(kind),
+                ProbeScope::DefibNetwork => return RuleVerdict::ConditionAbsent,
+            };
+            match lookup {
+                ProbeLookup::Fresh(_) => return RuleVerdict::ConditionAbsent,
+                ProbeLookup::NotConfigured => {}
+                ProbeLookup::NoResultYet | ProbeLookup::Stale(_) => unobserved = unobserved.or(Some((lookup, kind))),
+            }
+        }
+    }
+    match unobserved {
+        Some((lookup, kind)) => RuleVerdict::Unknown(lookup.missing_data_reason(kind)),
+        None => RuleVerdict::ConditionAbsent,
     }
 }
 

@@ -70,6 +70,8 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         | (ProbeData::MachineMetrics(_), ProbeData::MachineMetrics(_))
         | (ProbeData::ControlPlaneObjects(_), ProbeData::ControlPlaneObjects(_))
         | (ProbeData::ReceivedLogs(_), ProbeData::ReceivedLogs(_))
+        | (ProbeData::Counters(_), ProbeData::Counters(_))
+        | (ProbeData::NodeConsistency(_), ProbeData::NodeConsistency(_))
         | (ProbeData::HypervisorHost(_), ProbeData::HypervisorHost(_)) => false,
         (ProbeData::EtcdStatus(old), ProbeData::EtcdStatus(new)) => {
             (old.cluster_id, old.member_id, old.leader_id, old.raft_term, old.is_learner)

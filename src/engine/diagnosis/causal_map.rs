@@ -110,6 +110,8 @@ components! {
         Transitive [Machine, EtcdQuorum, EtcdMembership, ApiserverEtcdAccess, ApiserverCerts],
         Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal],
         NeededToKeepRunning [ContainerRuntime, Kubelet, ApiserverMemory];
+    ApiserverRequests "API request handling", Apiserver, AnyNode, Transitive [EtcdQuorum, Apiserver],
+        Direct [Cpu, Memory, Disk, Network, EtcdWal];
     ControllerManager "kube-controller-manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
         Direct [Cpu, Memory, EtcdWal], NeededToKeepRunning [ContainerRuntime, Kubelet];
     Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
@@ -273,6 +275,25 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         effects: &[&apiserver::not_ready::RULE, &apiserver::hung::RULE],
         replacement_link: Some(CausalLink::IfCauseRecentOrSevere),
         rationale: "An OOM-killed API server restarts, and startup is slow on a node that is low on memory.",
+    },
+    LinkOverride {
+        causes: &[&apiserver::request_handling::ADMISSION_RULE],
+        effects: &[
+            &machine::node_not_ready::RULE,
+            &apiserver::node_leases_stopped::RULE,
+            &apiserver::controller_manager_crash_looping::RULE,
+            &apiserver::controller_manager_down::RULE,
+            &apiserver::scheduler_crash_looping::RULE,
+            &apiserver::scheduler_down::RULE,
+        ],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "A webhook that covers leases keeps the kubelets and the controllers from renewing theirs.",
+    },
+    LinkOverride {
+        causes: &[&vip::multiple_holders::RULE],
+        effects: &[&vip::multiple_holders::ADDRESS_RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "Both report the same fault. The repair belongs to the one that clients can notice.",
     },
     LinkOverride {
         causes: &[&host::vm_under_maintenance::RULE],

@@ -1,8 +1,7 @@
 //! What the Kubernetes API says about the control plane itself: its leases, Node conditions and mirror pods.
 //!
 //! These objects show the state of a node without access to it. They describe the past once their writer has stopped,
-//! so no safety check passes because of them, except for a lease that is still being renewed. They are read only in
-//! clusters without Talos.
+//! so no safety check passes because of them, except for a lease that is still being renewed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -12,6 +12,8 @@ pub struct MachineIdentity {
     pub etcd_member_id: Option<u64>,
     /// Whether the machine has the cluster's VIP; `None`: unknown, or the cluster has none.
     pub holds_vip: Option<bool>,
+    /// The VIP is on the loopback interface, where all nodes have it with BGP or direct server return.
+    pub is_vip_on_loopback: bool,
     /// The UUID in its firmware, in lower case; `None`: it has none, or does not report it.
     pub firmware_uuid: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The table of probe kinds, and the data that each kind returns.
+//! The table of probe kinds.
 //!
 //! The settings, the probe scheduler, the simulation and the reference all read this table. To add a kind, add a row.
 //! `probing::protocol_probes` implements the probes.
@@ -8,13 +8,7 @@
 
 use std::time::Duration;
 
-use super::{
-    ApiserverStatus, CertificateFile, ClusterApiState, ClusterId, ComponentReport, ControlPlaneObjects, CredentialInfo,
-    DefibSubsystemHealth, EtcdDataVersion, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog,
-    LeaderElectionLeases, LifecycleStage, MachineIdentity, MachineMetrics, NewWorkloads, NodeLeases, NodeName,
-    NodeServices, PodContainer, ProbeAccessRoute, ProbeTarget, ReceivedLogsSummary, ServerCertificate, SnapshotStatus,
-    TargetInCluster, VipStatus, VirtualMachine, WorkerPool,
-};
+use super::{ClusterId, LifecycleStage, NodeName, ProbeAccessRoute, ProbeData, ProbeTarget, TargetInCluster};
 
 /// One kind of probe.
 #[derive(Clone, Copy, Debug)]
@@ -76,8 +70,8 @@ pub enum ProbeConfigPrerequisite {
     EtcdOrTalosCredential,
     /// The credential for the API servers, or the one for etcd.
     KubernetesOrEtcdCredential,
-    /// The credential for the API servers, and none for Talos, which gives better facts about the nodes.
-    KubernetesCredentialWithoutTalos,
+    /// The credential for the API servers. A daemon that has those for Talos and etcd gets the same facts from them.
+    KubernetesCredentialAsOnlySource,
     /// A port with etcd's metrics.
     EtcdMetricsPort,
     /// A schedule for snapshots.
@@ -331,7 +325,7 @@ probes! {
     ControlPlaneObjects {
         subject_text: "the control plane leases and pods",
         name: "apiserver.objects", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
-        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource,
         interval: ms(10_000), timeout: ms(4_000),
         empty_probe_data: || ProbeData::ControlPlaneObjects(Default::default()),
     }
@@ -350,109 +344,35 @@ probes! {
         interval: ms(3_600_000), timeout: ms(6_000),
         empty_probe_data: || ProbeData::ComponentReport(Default::default()),
     }
-}
-
-/// The content of a successful probe response.
-#[derive(Clone, Debug, PartialEq)]
-pub enum ProbeData {
-    /// The services of the machine and its Talos version.
-    NodeServices(NodeServices),
-    /// The containers of the static pods.
-    NodeContainers(Vec<PodContainer>),
-    /// What a machine's logs say about an API server that does not run.
-    KubeletLog(KubeletLog),
-    /// What the kernel log says about killed processes, failing disks and hangs.
-    KernelLog(KernelLog),
-    /// The status of one etcd member.
-    EtcdStatus(EtcdStatus),
-    /// A read succeeded.
-    EtcdRead {
-        /// How long it took.
-        latency: Duration,
-        /// `None` through Talos, and in older recordings.
-        version: Option<EtcdDataVersion>,
-    },
-    /// The members of etcd, as one member lists them.
-    EtcdMembers(EtcdMembers),
-    /// One scrape of a member's metrics.
-    EtcdMetrics(Box<EtcdMetrics>),
-    /// One sample of a machine's metrics.
-    MachineMetrics(Box<MachineMetrics>),
-    /// The state of an API server.
-    Apiserver(ApiserverStatus),
-    /// The response at the VIP.
-    Vip(VipStatus),
-    /// defib's own certificates for a cluster.
-    Credentials(Vec<CredentialInfo>),
-    /// The etcd snapshots on the disk of defib's host.
-    Snapshots(SnapshotStatus),
-    /// The log lines that machines send to defib.
-    ReceivedLogs(ReceivedLogsSummary),
-    /// The connectivity test address responded.
-    NetworkCheck,
-    /// The host of a node's virtual machine.
-    HypervisorHost(Box<HypervisorHost>),
-    /// The virtual machine of a node.
-    HypervisorVm(Box<VirtualMachine>),
-    /// The node's stage, such as `running` or `upgrading`.
-    LifecycleStage(LifecycleStage),
-    ClusterApi(ClusterApiState),
-    MachineIdentity(MachineIdentity),
-    /// The Kubernetes version, such as `v1.34.4`.
-    ApiserverVersion(String),
-    EtcdNodeLeases(NodeLeases),
-    /// One entry for each server that presented a certificate.
-    Certificates(Vec<ServerCertificate>),
-    LeaderLeasesFromEtcd(LeaderElectionLeases),
-    DefibSubsystems(DefibSubsystemHealth),
-    Workers(WorkerPool),
-    NewWorkloads(NewWorkloads),
-    ControlPlaneObjects(ControlPlaneObjects),
-    CertificateFiles(Vec<CertificateFile>),
-    ComponentReport(ComponentReport),
-}
-
-/// Selects probe data by type, so that a rule cannot mix up the data of two probe kinds.
-pub trait FromProbeData {
-    /// The probe kind that returns this type.
-    const KIND: ProbeKind;
-
-    /// Returns `None` if `data` belongs to another probe kind.
-    fn from_data(data: &ProbeData) -> Option<&Self>;
-}
-
-macro_rules! impl_from_probe_data {
-    ($($kind:ident: $data:ty),+ $(,)?) => {$(
-        impl FromProbeData for $data {
-            const KIND: ProbeKind = ProbeKind::$kind;
-
-            fn from_data(data: &ProbeData) -> Option<&Self> {
-                match data {
-                    ProbeData::$kind(data) => Some(data),
-                    _ => None,
-                }
-            }
-        }
-    )+};
-}
-
-// Each entry is a `ProbeData` variant and the type that it holds.
-impl_from_probe_data! {
-    NodeServices: NodeServices,
-    NodeContainers: Vec<PodContainer>,
-    MachineMetrics: MachineMetrics,
-    EtcdStatus: EtcdStatus,
-    EtcdMembers: EtcdMembers,
-    EtcdMetrics: EtcdMetrics,
-    Apiserver: ApiserverStatus,
-    HypervisorHost: HypervisorHost,
-    HypervisorVm: VirtualMachine,
-    MachineIdentity: MachineIdentity,
-    KubeletLog: KubeletLog,
-    EtcdNodeLeases: NodeLeases,
-    Certificates: Vec<ServerCertificate>,
-    CertificateFiles: Vec<CertificateFile>,
-    LeaderLeasesFromEtcd: LeaderElectionLeases,
+    /// The API server's error counters and request times (`/metrics`). Runs more often while they are abnormal.
+    ApiserverCounters {
+        subject_text: "the API server metrics",
+        name: "apiserver.metrics", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
+        interval: ms(60_000), timeout: ms(8_000), empty_probe_data: || ProbeData::Counters(Default::default()),
+    }
+    /// The public keys with which the API server verifies service account tokens (`/openid/v1/jwks`).
+    ServiceAccountKeys {
+        subject_text: "the service account keys",
+        name: "apiserver.keys", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
+        interval: ms(30_000), timeout: ms(3_000),
+        empty_probe_data: || ProbeData::ServiceAccountKeys(Default::default()),
+    }
+    /// Whether the node's configuration is in effect. Over SSH, also its CAs, certificates and kernel limits.
+    NodeConsistency {
+        subject_text: "the node's configuration",
+        name: "node.consistency", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
+        interval: ms(30_000), timeout: ms(5_000), empty_probe_data: || ProbeData::NodeConsistency(Default::default()),
+    }
+    /// TCP retransmissions and CPU wait of etcd and the API server, over SSH. Runs more often while they are abnormal.
+    NodeCounters {
+        subject_text: "packet loss and CPU wait",
+        name: "node.counters", scope: ProbeScope::Node, access_route: ProbeAccessRoute::Ssh,
+        config_prerequisite: ProbeConfigPrerequisite::SshAccess,
+        interval: ms(20_000), timeout: ms(5_000), empty_probe_data: || ProbeData::Counters(Default::default()),
+    }
 }
 
 impl ProbeKind {
@@ -473,7 +393,7 @@ impl ProbeKind {
             !matches!(
                 spec.config_prerequisite,
                 ProbeConfigPrerequisite::SnapshotSchedule
-                    | ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos
+                    | ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource
                     | ProbeConfigPrerequisite::SshAccess
                     | ProbeConfigPrerequisite::Hypervisor
                     | ProbeConfigPrerequisite::DefibDaemonRunning
@@ -487,6 +407,12 @@ impl ProbeKind {
     /// Whether the engine requests each run of the probe, because the timing depends on the findings.
     pub fn runs_only_on_request(self) -> bool {
         self == ProbeKind::ComponentReport
+    }
+
+    /// Whether a one-shot check repeats the probe for a rule that needs another sample. The rates of the other kinds
+    /// mean little over a few seconds.
+    pub fn is_resampled_by_check(self) -> bool {
+        !matches!(self, ProbeKind::EtcdMetrics | ProbeKind::MachineMetrics)
     }
 
     /// The public name; see [`ProbeSpec::name`].
@@ -517,8 +443,8 @@ impl ProbeKind {
             ProbeConfigPrerequisite::KubernetesCredential if spec.scope == ProbeScope::Vip => {
                 Some("`kubernetes` and `vip`")
             }
-            ProbeConfigPrerequisite::KubernetesCredential => Some("`kubernetes`"),
-            ProbeConfigPrerequisite::KubernetesCredentialWithoutTalos => Some("`kubernetes` without `talos`"),
+            ProbeConfigPrerequisite::KubernetesCredential
+            | ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource => Some("`kubernetes`"),
             ProbeConfigPrerequisite::NodeAccess => Some("`talos` or `ssh`"),
             ProbeConfigPrerequisite::SshAccess => Some("`ssh`"),
             ProbeConfigPrerequisite::EtcdCredential => Some("`etcd`"),

@@ -17,7 +17,11 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
-    ctx.probes_on_target(&[ProbeKind::NodeContainers])
+    // Over SSH, the maintenance check sees a changed manifest.
+    if ctx.view.uses_ssh() || !ctx.view.settings.enabled_probes.contains(&ProbeKind::NodeConsistency) {
+        return ctx.probes_on_target(&[ProbeKind::NodeContainers]);
+    }
+    ctx.probes_on_target(&[ProbeKind::NodeContainers, ProbeKind::NodeConsistency])
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -25,7 +29,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         let reason = reason!("defib has not seen an API server pod on {node}", node = ctx.target_node);
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::NodeContainers));
     };
-    let age = ctx.view.now.duration_since(pod.first_seen_at);
+    let pod_age = ctx.view.now.duration_since(pod.first_seen_at);
+    let age = ctx.view.apiserver_manifest_age(ctx.target_node).map_or(pod_age, |age| age.min(pod_age));
     if age >= ctx.check_duration_argument {
         return Ok(reason!("the API server manifest has not changed for {age}", age));
     }
@@ -35,6 +40,6 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             age,
             asked = ctx.check_duration_argument
         ),
-        UnblockCondition::AtTime(pod.first_seen_at + ctx.check_duration_argument),
+        UnblockCondition::AtTime(ctx.view.now + (ctx.check_duration_argument - age)),
     )
 }

@@ -99,7 +99,7 @@ fn preflight_repeats_every_probe_a_requirement_reads() {
     }
     assert_eq!(probes_of("no-ready-apiserver"), ["cp1 apiserver", "cp2 apiserver", "cp3 apiserver", "vip vip"]);
     assert_eq!(probes_of("memory-suffices"), ["cp2 talos.dmesg"]);
-    assert_eq!(probes_of("pod-settled"), ["cp2 talos.containers"]);
+    assert_eq!(probes_of("pod-settled"), ["cp2 talos.containers", "cp2 node.consistency"]);
     assert_eq!(probes_of("talos-reachable"), ["cp2 talos.services"]);
     let without_probes = OPT_IN_SAFETY_CHECKS.iter().filter(|check| probes_of(check.name).is_empty());
     assert_eq!(without_probes.count(), 0, "every requirement must read at least one probe");

@@ -22,9 +22,11 @@ use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
 use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
+use crate::state::counter_streaks::CounterStreaks;
 use crate::state::etcd_data_history::EtcdDataHistory;
 use crate::state::etcd_member_liveness::MemberLivenessTracker;
 use crate::state::etcd_membership::EtcdMembership;
+use crate::state::node_baselines::NodeBaselines;
 use crate::state::node_map::NodeMap;
 use crate::state::pod_start_failures::PodStartFailures;
 use crate::state::probe_history::{CLOCK_JUMP_THRESHOLD, ProbeHistory};
@@ -64,6 +66,8 @@ pub struct ObservationStore {
     /// The nodes whose etcd manifest had `--force-new-cluster` when they last responded.
     pub(crate) nodes_forcing_new_etcd_cluster: BTreeSet<NodeName>,
     pub(crate) apiserver_failures: ApiserverFailures,
+    pub(crate) counter_streaks: CounterStreaks,
+    pub(crate) node_baselines: NodeBaselines,
     /// When each machine was last seen shutting down on purpose: according to its stage, or because an operator stopped
     /// its VM.
     pub(crate) intentional_shutdowns: NodeMap<MonotonicTime>,
@@ -151,6 +155,10 @@ impl ObservationStore {
         self.host_history.observe(&observation);
         self.memory_histories.observe(&observation);
         self.probe_history.observe(&observation);
+        if let Some(node) = observation.target.node() {
+            self.counter_streaks.record(&observation, self.probe_history.apiserver_readiness_changed_at(node));
+        }
+        self.node_baselines.record(&observation);
         self.pod_start_failures.record(&observation);
         self.apiserver_exits.record(&observation);
         let etcd_serving = self.was_etcd_serving(&observation);

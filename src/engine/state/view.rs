@@ -4,6 +4,7 @@
 //! Interpreting the observations is left to the rules.
 
 mod etcd;
+mod settling;
 mod topology;
 mod unverified_logs;
 mod vip;
@@ -314,7 +315,8 @@ impl<'a> ClusterView<'a> {
     /// Returns why a node's kubelet does not run the API server pod, and how long ago it last logged the reason; `None`
     /// if unknown.
     pub fn apiserver_pod_start_failure(&self, node: &NodeName) -> Option<(&'a PodStartFailure, Duration)> {
-        self.observations.pod_start_failures.recent_failure(node, self.now)
+        let failure = self.observations.pod_start_failures.recent_failure(node, self.now);
+        failure.filter(|(_, age)| self.apiserver_manifest_age(node).is_none_or(|manifest_age| *age <= manifest_age))
     }
 
     /// Returns why a node's API server last exited according to its log, and how long ago; `None` if it is running or

@@ -9,7 +9,7 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{
-    ClusterUid, DefibLocation, ErrorClass, ExitCause, KernelLogFaultKind, LogLevel, MachineReplacement,
+    ClusterUid, CounterKind, DefibLocation, ErrorClass, ExitCause, KernelLogFaultKind, LogLevel, MachineReplacement,
     NodeAccessLevel, NodeProgram, OomScope, PodStartFailureKind, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind,
     ProbeOutcome, ProbeTarget, TimeoutStage, TlsFault, TlsServer, UnknownStateCause, VmPermissions, VmState,
 };
@@ -48,6 +48,7 @@ variants! {
         LocalError(detail: "detail"): "OwnSide",
         NoCredential: "NoCredential",
         UnsupportedStorageFormat(detail: "detail"): "Unreadable",
+        OutdatedAccess(detail: "detail"): "OutdatedAccess",
         SshSetup(detail: "detail"): "SshSetup",
         DefibOverloaded: "DefibOverloaded",
     }
@@ -83,6 +84,10 @@ variants! {
         ControlPlaneObjects: "ControlPlaneObjects",
         CertificateFiles: "CertificateFiles",
         ComponentReport: "ComponentReport",
+        ApiserverCounters: "ApiserverCounters",
+        ServiceAccountKeys: "ServiceAccountKeys",
+        NodeConsistency: "NodeConsistency",
+        NodeCounters: "NodeCounters",
     }
     TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
     ProbeFailure {
@@ -137,6 +142,9 @@ variants! {
         ControlPlaneObjects(data: "facts"): "ControlPlaneObjects",
         CertificateFiles(data: "facts"): "CertificateFiles",
         ComponentReport(data: "facts"): "ComponentReport",
+        Counters(data: "facts"): "Counters",
+        ServiceAccountKeys(data: "facts"): "ServiceAccountKeys",
+        NodeConsistency(data: "facts"): "NodeConsistency",
     }
     VmState {
         Running: "Running",
@@ -150,6 +158,17 @@ variants! {
         MigratingOrSaving(status: "word"): "Busy",
         NoLongerListed: "Unlisted",
         Unknown(status: "word"): "Unknown",
+    }
+    CounterKind {
+        Decryption: "Decryption",
+        Admission: "Admission",
+        ServerErrors: "ServerErrors",
+        KubeletCalls: "KubeletCalls",
+        OutboundCalls: "OutboundCalls",
+        Throttling: "Throttling",
+        RequestTime: "RequestTime",
+        Retransmissions: "Retransmissions",
+        CpuWait: "CpuWait",
     }
     VmPermissions {
         Full: "Yes",

@@ -12,13 +12,14 @@ use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology};
 use defib_engine::observation::{
     ApiserverStatus, CertificateFile, ClusterApiState, ComponentReport, ConfigSummary, ContainerExit,
-    ControlPlaneObjects, CpuTimes, CrashLoopBackOff, CredentialInfo, DefibSubsystemHealth, DiskError, DiskStats,
-    EtcdDataVersion, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample,
-    HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage,
-    LogSummary, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeLeases, NodeService,
-    NodeServices, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind,
-    ReceivedLogsSummary, ServerCertificate, SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipStatus,
-    VirtualMachine, VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
+    ControlPlaneObjects, CounterIncrease, CounterSample, CpuTimes, CrashLoopBackOff, CredentialInfo,
+    DefibSubsystemHealth, DiskError, DiskStats, EtcdDataVersion, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus,
+    FilesystemUsage, GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog,
+    KubeletReport, LeaderElectionLeases, LogMessage, LogSummary, MachineIdentity, MachineMetrics, MemoryConsumer,
+    MirrorPod, NewWorkloads, NodeConsistency, NodeLeases, NodeService, NodeServices, Observation, OomKill, OomReport,
+    PodContainer, PodExit, PodStartFailure, ProbeKind, ReceivedLogsSummary, ResourceUsage, ServerCertificate,
+    ServiceAccountKeys, SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipStatus, VirtualMachine,
+    VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -317,6 +318,7 @@ fields! {
         certificate_common_name: "certificate_name",
         etcd_member_id: "member_id",
         holds_vip: "holds_vip",
+        is_vip_on_loopback: "vip_on_loopback" or false,
         firmware_uuid: "uuid",
     }
     CredentialInfo {
@@ -364,6 +366,19 @@ fields! {
         checksum: "checksum",
         modified_age: "modified_age",
     }
+    CounterSample { period: "period", increases: "increases" }
+    CounterIncrease { kind: "kind", subject: "subject", amount: "amount", total: "total" }
+    ServiceAccountKeys { key_ids: "key_ids" }
+    NodeConsistency {
+        shared_values: "shared_values",
+        token_flags: "token_flags",
+        signing_key_id: "signing_key_id",
+        invalid_certificates: "invalid_certificates",
+        unapplied_config: "unapplied_config",
+        resources: "resources",
+        apiserver_manifest_changed_at: "apiserver_manifest_changed_at",
+    }
+    ResourceUsage { name: "name", used: "used", limit: "limit" }
     SnapshotStatus { interval: "every", newest_snapshot: "newest", last_error: "failed" }
     SnapshotInfo { taken_at: "at", size_bytes: "bytes" }
     DefibSubsystemHealth { problems: "broken" }

@@ -11,6 +11,9 @@ use defib_engine::interface::command::RecoveryRequest;
 use defib_engine::interface::record::{
     IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent,
 };
+use defib_engine::observation::{
+    CounterIncrease, CounterKind, CounterSample, NodeConsistency, ProbeData, ResourceUsage,
+};
 use defib_engine::observation::{DefibLocation, GuestUsage, HostTask, HypervisorHost, LifecycleStage, ProbeKind};
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_simulator::fault::{BASIC_FAULTS, Fault};
@@ -74,7 +77,7 @@ fn busy_host() -> HypervisorHost {
 /// Hypervisor probe results, which this simulation does not produce.
 fn hypervisor_events() -> Vec<EngineEvent> {
     use defib_engine::observation::{
-        ClusterApiState, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, VirtualMachine, VmState,
+        ClusterApiState, Observation, ProbeAccessRoute, ProbeOutcome, ProbeTarget, VirtualMachine, VmState,
         VmStopInitiator,
     };
     let healthy_probe_event = |kind, data| {
@@ -129,9 +132,9 @@ fn hypervisor_events() -> Vec<EngineEvent> {
 }
 
 /// Probe results for a snapshot directory, a log listener and subsystem health, which the simulation does not produce.
-fn optional_probe_events() -> [EngineEvent; 6] {
+fn optional_probe_events() -> [EngineEvent; 8] {
     use defib_engine::observation::{
-        DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, ReceivedLogsSummary,
+        DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeOutcome, ProbeTarget, ReceivedLogsSummary,
         SnapshotInfo, SnapshotStatus,
     };
     let newest_snapshot = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), size_bytes: 40_000_000 });
@@ -163,6 +166,8 @@ fn optional_probe_events() -> [EngineEvent; 6] {
         (ProbeKind::ReceivedLogs, ProbeData::ReceivedLogs(logs)),
         subsystems,
         (ProbeKind::ControlPlaneObjects, control_plane_objects()),
+        (ProbeKind::NodeCounters, counters()),
+        (ProbeKind::NodeConsistency, consistency()),
     ]
     .map(|(kind, data)| {
         let target = ProbeTarget::WholeCluster(SIMULATED_CLUSTER_NAME.to_owned());
@@ -178,8 +183,26 @@ fn optional_probe_events() -> [EngineEvent; 6] {
     })
 }
 
+fn counters() -> ProbeData {
+    let increase = |kind: &CounterKind| CounterIncrease { kind: *kind, subject: "cp2".to_owned(), amount: 3, total: 9 };
+    let increases = CounterKind::ALL.iter().map(increase).collect();
+    ProbeData::Counters(CounterSample { period: std::time::Duration::from_secs(10), increases })
+}
+
+fn consistency() -> ProbeData {
+    ProbeData::NodeConsistency(Box::new(NodeConsistency {
+        shared_values: [("ca.crt".to_owned(), vec!["1f".to_owned()])].into(),
+        token_flags: [("--api-audiences".to_owned(), vec!["vault".to_owned()])].into(),
+        signing_key_id: Some("a".to_owned()),
+        invalid_certificates: vec!["a.crt does not match a.key".to_owned()],
+        unapplied_config: vec!["a and b both define etcd".to_owned()],
+        resources: vec![ResourceUsage { name: "process IDs".to_owned(), used: 9, limit: 10 }],
+        apiserver_manifest_changed_at: Some(defib_engine::time::UnixMs(1_798_452_000_000)),
+    }))
+}
+
 fn control_plane_objects() -> defib_engine::observation::ProbeData {
-    use defib_engine::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit, ProbeData};
+    use defib_engine::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit};
     let age = std::time::Duration::from_secs(20);
     let exit = PodExit { exit_code: 137, reason: "OOMKilled".to_owned(), age, run_duration: age * 2 };
     let pod = MirrorPod { name: "etcd".to_owned(), restart_count: 3, last_exit: Some(exit), ..MirrorPod::default() };
@@ -463,7 +486,7 @@ fn records_minutes_before_incident_with_earlier_state() {
 
 fn component_report() -> defib_engine::observation::ProbeData {
     use defib_engine::observation::{
-        ComponentReport, ConfigSummary, ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram, ProbeData,
+        ComponentReport, ConfigSummary, ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram,
     };
     let [last_line_age, last_occurrence_age, first_occurrence_age, modified_age] =
         [1, 2, 3, 4].map(std::time::Duration::from_secs);

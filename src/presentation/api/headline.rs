@@ -371,6 +371,8 @@ fn risk_findings_by_priority(status: &ClusterStatus) -> Vec<&Finding> {
             !affects_pods,
             status.currently_clear_flapping_findings.contains(&finding.key),
             !finding.explained_by.is_empty(),
+            // The load may also cause risks on other nodes, which the causal map does not link.
+            finding.key.rule_name != diagnosis::APISERVER_OVERLOADED_FINDING,
             rule_index,
         )
     });

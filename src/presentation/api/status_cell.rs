@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use defib_engine::diagnosis::{self, Component};
-use defib_engine::finding::StackLayer;
+use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 
 use super::{
     CLUSTER_SCOPE, ClusterStateJson, ClusterStateSource, HealthLevel, OpenFindingJson, UnevaluatedFindingJson,
@@ -82,12 +82,8 @@ impl ClusterStateJson {
         if !self.topology.has_layer(layer, scope) {
             return StatusCell::new(HealthLevel::Healthy, NOT_APPLICABLE, "does not run on this node");
         }
-        if let Some((level, label)) = self
-            .recorded_state_if_from_journal()
-            .and_then(|recorded| recorded.health_by_layer_and_scope.get(layer.name())?.get(scope))
-        {
-            let label = if label == LEGACY_NOT_MONITORED { NOT_MONITORED } else { label.as_str() };
-            return StatusCell::new(HealthLevel::from_name(level).unwrap_or(HealthLevel::Unknown), label, "");
+        if let Some(cell) = self.recorded_cell(layer.name(), scope) {
+            return cell;
         }
         if self.is_own_network_down {
             return StatusCell::new(HealthLevel::Unknown, "unknown", "defib has lost network connectivity");
@@ -106,6 +102,53 @@ impl ClusterStateJson {
                 StatusCell::new(HealthLevel::Risk, &format!("on unhealthy node {node}"), &apiserver.text)
             }
             _ => StatusCell { label: format!("{} on {node}", cell.label), ..cell },
+        }
+    }
+
+    fn recorded_cell(&self, row: &str, scope: &str) -> Option<StatusCell> {
+        let (level, label) = self.recorded_state_if_from_journal()?.health_by_layer_and_scope.get(row)?.get(scope)?;
+        let label = if label == LEGACY_NOT_MONITORED { NOT_MONITORED } else { label.as_str() };
+        Some(StatusCell::new(HealthLevel::from_name(level).unwrap_or(HealthLevel::Unknown), label, ""))
+    }
+
+    /// Returns the state of the scheduler or the controller manager, of which one instance is active at a time.
+    pub fn controller_cell(&self, component: Component) -> StatusCell {
+        if let Some(cell) = self.recorded_cell(component.spec().name, CLUSTER_SCOPE) {
+            return cell;
+        }
+        let is_about = |finding: &str| diagnosis::find_rule(finding).is_some_and(|rule| rule.component == component);
+        let findings = self.open_findings.iter().filter(|finding| is_about(&finding.key.finding));
+        let levels = findings.filter_map(|finding| Some((finding_level(finding)?, finding)));
+        if let Some((level, finding)) = levels.max_by_key(|(level, _)| *level) {
+            let label = if finding.key.scope == CLUSTER_SCOPE { "down" } else { "restarting" };
+            return StatusCell::new(
+                level,
+                if finding.is_flapping_and_currently_clear { "flapping" } else { label },
+                &finding.evidence,
+            );
+        }
+        let mut unknowns = self.unevaluated_findings.iter();
+        if let Some(unknown) =
+            unknowns.find(|unknown| unknown.key.scope == CLUSTER_SCOPE && is_about(&unknown.key.finding))
+        {
+            let label = if unconfigured_probe(unknown).is_some() { NOT_MONITORED } else { "unknown" };
+            return StatusCell::new(HealthLevel::Unknown, label, &unknown.message);
+        }
+        // Neither works without an API server, and an older journal has only their findings.
+        let loses_apiserver = |finding: &&OpenFindingJson| {
+            let rule = diagnosis::find_rule(&finding.key.finding);
+            rule.is_some_and(|rule| rule.severity == Severity::Degraded(NodeImpact::LosesApiServer))
+        };
+        let may_serve = |node: &String| {
+            self.topology.has_layer(StackLayer::Apiserver, node)
+                && self.open_findings.iter().filter(loses_apiserver).all(|finding| finding.key.scope != *node)
+        };
+        let is_observed =
+            self.is_evaluated() && !self.is_own_network_down && !matches!(self.source, ClusterStateSource::Journal(_));
+        if is_observed && self.nodes.iter().any(may_serve) {
+            StatusCell::new(HealthLevel::Healthy, "ok", "")
+        } else {
+            StatusCell::new(HealthLevel::Unknown, "unknown", "cannot be checked now")
         }
     }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
+use defib_engine::diagnosis::Component;
 use defib_engine::finding::StackLayer;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::reason::ReasonMessage;
@@ -218,10 +219,11 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
         api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(&idle));
     let to_finding_ref =
         |key: &FindingKeyJson| record_body::FindingRef { finding: key.finding.clone(), scope: key.scope.clone() };
-    let cell = |layer: StackLayer, scope: &str| {
-        let cell = state.status_cell(layer, scope);
-        (scope.to_owned(), (cell.level.name().to_owned(), cell.label))
-    };
+    let entry = |scope: &str, cell: api::StatusCell| (scope.to_owned(), (cell.level.name().to_owned(), cell.label));
+    let cell = |layer: StackLayer, scope: &str| entry(scope, state.status_cell(layer, scope));
+    let controllers = [Component::Scheduler, Component::ControllerManager].map(|component| {
+        (component.spec().name.to_owned(), [entry(CLUSTER_SCOPE, state.controller_cell(component))].into())
+    });
     let node_cells = |layer: StackLayer| (layer, state.nodes.iter().map(|node| cell(layer, node)).collect());
     let vip = (StackLayer::Vip, BTreeMap::from([cell(StackLayer::Vip, CLUSTER_SCOPE)]));
     let cells = state.per_node_stack_layers().into_iter().map(node_cells).chain([vip]);
@@ -235,7 +237,10 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
             .iter()
             .map(|key| to_finding_ref(&key.into()))
             .collect(),
-        health_by_layer_and_scope: cells.map(|(layer, cells)| (layer.name().to_owned(), cells)).collect(),
+        health_by_layer_and_scope: cells
+            .map(|(layer, cells)| (layer.name().to_owned(), cells))
+            .chain(controllers)
+            .collect(),
         detected_distribution: status.detected_platform.map(|platform| platform.keyword().to_owned()),
         datastore: if state.topology.has_etcd() { None } else { Some(state.topology.datastore.clone()) },
         outages_not_ruled_out: state.outages_not_ruled_out(),

@@ -7,7 +7,7 @@ use super::describe_overall_cause;
 use crate::api::{DisplayText, FindingKeyJson};
 use defib_engine::diagnosis;
 use defib_engine::finding::{NodeImpact, Severity};
-use defib_engine::interface::record::Explanation;
+use defib_engine::interface::record::{Explanation, IncidentCloseReason};
 use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::RecordBody;
 use defib_journal::record_body::FindingRef;
@@ -43,6 +43,8 @@ pub struct IncidentListEntry {
     closed: bool,
     /// Since when it has had no open findings.
     recovered_at_ms: Option<i64>,
+    /// It was closed because defib stopped monitoring its findings.
+    is_recovery_unconfirmed: bool,
     /// The cluster, or a part of it, was unusable.
     pub had_outage: bool,
     /// The incident that it became part of.
@@ -59,6 +61,9 @@ pub struct IncidentSummary {
     pub began_at_ms: i64,
     /// When its last finding was resolved. `None` while it is open.
     pub ended_at_ms: Option<i64>,
+    /// It ended because defib stopped monitoring its findings.
+    #[serde(rename = "recovery_unconfirmed")]
+    pub is_recovery_unconfirmed: bool,
     pub had_outage: bool,
     /// The total duration of its outages. `None` if there was none, or an older version did not record them.
     pub downtime_ms: Option<u64>,
@@ -75,7 +80,11 @@ impl IncidentSummary {
             None if self.had_outage => "see report".to_owned(),
             None => "none".to_owned(),
         };
-        let state = if self.ended_at_ms.is_some() { "resolved" } else { "open" };
+        let state = match self.ended_at_ms {
+            None => "open",
+            Some(_) if self.is_recovery_unconfirmed => "recovery unconfirmed",
+            Some(_) => "resolved",
+        };
         let began = wall_clock::format_utc_date_time(self.began_at_ms);
         [self.incident.clone(), began, state.to_owned(), downtime, self.cause.to_string()]
     }
@@ -98,6 +107,7 @@ pub fn summarize_incidents(entries: &[IncidentListEntry], journal_end_ms: i64) -
             incident: entry.id.clone(),
             began_at_ms: onsets.fold(entry.first_record_at_ms, i64::min),
             ended_at_ms: entry.recovered_at_ms,
+            is_recovery_unconfirmed: entry.is_recovery_unconfirmed,
             had_outage: entry.had_outage,
             downtime_ms: downtime.and_then(|downtime| downtime.as_millis().try_into().ok()),
             root_cause: explanation.map(|explanation| FindingKeyJson::from(&explanation.cause)),
@@ -179,6 +189,7 @@ pub fn list_incidents(
                 first_record_at_ms: first.at_ms,
                 last_record_at_ms: last.at_ms,
                 closed,
+                is_recovery_unconfirmed: last_record.close_reason() == Some(IncidentCloseReason::Unmonitored),
                 recovered_at_ms: recovered.map(|(row, _)| row.at_ms).or(closed.then_some(last.at_ms)),
                 had_outage,
                 merged_into: last_record.merged_into.clone(),
@@ -238,4 +249,30 @@ pub fn read_incident_records(
     rows.sort_by_key(|row| row.seq);
     rows.dedup_by_key(|row| row.seq);
     Ok(IncidentRecords { rows, unreadable_rows: recent.unreadable_rows, is_truncated })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unmonitored_incident_is_not_listed_as_resolved() {
+        let state = |ended_at_ms, is_recovery_unconfirmed| {
+            let summary = IncidentSummary {
+                cluster: "prod".to_owned(),
+                incident: "I-1".to_owned(),
+                began_at_ms: 0,
+                ended_at_ms,
+                is_recovery_unconfirmed,
+                had_outage: false,
+                downtime_ms: None,
+                root_cause: None,
+                cause: DisplayText::default(),
+            };
+            let [_, _, state, ..] = summary.cells();
+            state
+        };
+        let states = [state(None, false), state(Some(1), false), state(Some(1), true)];
+        assert_eq!(states, ["open", "resolved", "recovery unconfirmed"]);
+    }
 }

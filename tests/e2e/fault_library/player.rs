@@ -125,6 +125,9 @@ impl Player<'_> {
         self.await_working_cluster("undo")?;
         self.log("the cluster works again");
         self.record(Aspect::Recovery, self.grade_recovery(undone_at));
+        if let Some(finding) = self.fault.never_detects.iter().find(|name| daemon.has_finding_change(name, "raised")) {
+            self.record(Aspect::Status, Grade::Wrong(format!("detected {finding}")));
+        }
         self.record(Aspect::Actions, self.fault.grade_actions(&daemon.journaled_actions(), has_ended));
         Ok(())
     }

@@ -51,6 +51,7 @@ start_new_pods() {
   systemctl start kubelet
 }
 restore_pods() { remove_pods "$@"; restore_file; start_new_pods "$@"; }
+restart_pods_and_wait() { remove_pods "$@"; start_new_pods "$@"; retry is_api_ready "$ADDRESS"; }
 # Without etcd, the local API server would block the kubelet for 34 s per request.
 restore_etcd() { restore_pods etcd kube-apiserver; }
 

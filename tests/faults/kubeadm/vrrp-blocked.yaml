@@ -7,5 +7,5 @@ undo:
   cp2: iptables -D INPUT -p 112 -j DROP
 expect:
   state: [risk, degraded, outage]
-  root: vip-split
+  root: [vip-split, vip-assigned-twice]
   shows: cp1.* cp2

@@ -82,6 +82,8 @@ pub struct Fault {
     /// If set, the player types the `defib recover` commands that defib prints. The plan must contain this text.
     pub guided_repair: Option<String>,
     pub(crate) never: Vec<Regex>,
+    /// Findings that the daemon must not open at any time.
+    pub never_detects: Vec<String>,
     /// Each is `PLAYBOOK`, or `PLAYBOOK NODE`.
     pub(crate) allowed_actions: Vec<String>,
 }

@@ -12,7 +12,7 @@ use regex_lite::Regex;
 use crate::answer::Quote;
 use crate::{Answer, Fault, Host, LabKind, Script};
 
-const FAULT_KEYS: [&str; 14] = [
+const FAULT_KEYS: [&str; 15] = [
     "summary",
     "prepare",
     "inject",
@@ -24,6 +24,7 @@ const FAULT_KEYS: [&str; 14] = [
     "within",
     "steady-for",
     "never",
+    "never-detects",
     "actions",
     "repaired-by",
     "guided-repair",
@@ -51,6 +52,7 @@ impl FaultReader<'_> {
         let required = |key| self.0.required_value(&map, key);
         let duration = |key| map.get(key).and_then(|node| self.0.read_duration(node, key));
         let playbooks = Vec::from_iter(BUILTIN_PLAYBOOKS.iter().map(|(name, _)| *name));
+        let findings = Vec::from_iter(ALL_RULES.iter().map(|rule| rule.name));
         let status_answer = self.read_answer(required("expect"), None);
         Some(Fault {
             name,
@@ -71,6 +73,7 @@ impl FaultReader<'_> {
                 .and_then(|node| self.0.read_text(node, "guided-repair"))
                 .map(Into::into),
             never: self.read_patterns(&map, "never").unwrap_or_default(),
+            never_detects: self.read_names(&map, "never-detects", &[&findings]).unwrap_or_default(),
             allowed_actions: self.read_names(&map, "actions", &[&playbooks, &SCOPES]).unwrap_or_default(),
         })
     }

@@ -20,6 +20,7 @@ use super::crash_loop::CrashLoop;
 use super::leases::LeaderElectedPod;
 use super::logs::{NodeLogs, last_service_event, parse_back_off, parse_talos_service_state};
 use super::metrics::SimNodeMetrics;
+use super::node_function::SimNodeFunction;
 use super::node_state_overrides::NodeStateOverrides;
 use super::probe_response::{SimResponse, parse_response};
 use super::systemd_units::SimSystemdUnits;
@@ -80,6 +81,7 @@ pub(super) struct SimNode {
     oom_kills: Vec<(&'static str, MonotonicTime)>,
     /// Faults that only a few scenarios use, such as a changed etcd peer address.
     pub(super) state_overrides: NodeStateOverrides,
+    function: SimNodeFunction,
     kube_vip: LeaderElectedPod,
     kube_vip_crash_loop: Option<CrashLoop>,
     controller_manager: LeaderElectedPod,
@@ -129,6 +131,7 @@ impl SimNode {
             logs: NodeLogs::default(),
             oom_kills: Vec::new(),
             state_overrides: NodeStateOverrides::default(),
+            function: SimNodeFunction::default(),
             kube_vip: LeaderElectedPod::ABSENT,
             kube_vip_crash_loop: None,
             controller_manager: LeaderElectedPod::RUNNING,
@@ -177,6 +180,7 @@ impl SimNode {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
             ("systemd", _) => return Ok(self.systemd_units.apply_clause(clause, now)),
             ("machine", "cordoned" | "uncordoned") => self.is_cordoned = clause == "cordoned",
+            ("counters" | "consistency", _) => return self.function.apply_clause(clause, now),
             ("address", _) => return self.identity_overrides.apply_clause(clause),
             ("cluster-api", "unmarked") => self.cluster_api = ClusterApiState::default(),
             ("cluster-api", "about to replace it") => self.cluster_api.is_remediation_requested = true,
@@ -354,7 +358,11 @@ impl SimNode {
 
     /// Sets the response for every probe kind of this component.
     fn set_responses_by_prefix(&mut self, prefix: &str, clause: &str) -> Result<(), String> {
-        let kinds: Vec<_> = ProbeKind::ALL.into_iter().filter(|kind| kind.name().starts_with(prefix)).collect();
+        // The newer probes of a node also use the Talos API or SSH.
+        let has_prefix = |kind: &ProbeKind| {
+            kind.name().starts_with(prefix) || prefix == "talos." && kind.name().starts_with("node.")
+        };
+        let kinds: Vec<_> = ProbeKind::ALL.into_iter().filter(has_prefix).collect();
         self.set_response(&kinds, clause)
     }
 
@@ -427,6 +435,10 @@ impl SimNode {
                 ProbeData::Certificates(self.certificates.served_certificates(&self.name, sent_at))
             }
             ProbeKind::CertificateFiles => ProbeData::CertificateFiles(self.certificates.certificate_files()),
+            ProbeKind::ApiserverCounters
+            | ProbeKind::NodeCounters
+            | ProbeKind::ServiceAccountKeys
+            | ProbeKind::NodeConsistency => self.function.probe_data(kind, sent_at),
             _ => kind.empty_probe_data(),
         }
     }

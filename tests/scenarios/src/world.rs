@@ -362,7 +362,10 @@ impl ScenarioWorld {
     }
 
     fn node_response(&self, node: &NodeName, kind: ProbeKind) -> SimResponse {
-        let configured = self.nodes.get(node).and_then(|node| node.unhealthy_responses.get(&kind)).cloned();
+        let response_to = |kind| self.nodes.get(node).and_then(|node| node.unhealthy_responses.get(&kind)).cloned();
+        let is_sent_to_apiserver = matches!(kind, ProbeKind::ApiserverCounters | ProbeKind::ServiceAccountKeys);
+        let configured =
+            response_to(kind).or_else(|| response_to(ProbeKind::Apiserver).filter(|_| is_sent_to_apiserver));
         match configured {
             Some(response) => response,
             None if self.is_quorum_lost && PROBES_NEEDING_QUORUM.contains(&kind) => {

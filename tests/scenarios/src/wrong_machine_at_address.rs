@@ -40,7 +40,7 @@ impl MachineIdentityOverrides {
             certificate_common_name,
             etcd_member_id,
             holds_vip: self.holds_vip,
-            firmware_uuid: None,
+            ..MachineIdentity::default()
         }
     }
 }

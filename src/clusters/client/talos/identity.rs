@@ -63,6 +63,7 @@ impl TalosClient {
             certificate_common_name,
             etcd_member_id,
             holds_vip,
+            is_vip_on_loopback: false,
             firmware_uuid,
         })
     }

@@ -69,6 +69,17 @@ impl PersistentSshSession {
         connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
         on_line: impl Fn(&str),
     ) -> Result<String, ProbeError> {
+        self.response_to(request, deadline, connect, on_line).await?.into_output()
+    }
+
+    /// Like [`Self::stream`], but returns the response whatever its status.
+    pub(super) async fn response_to(
+        &self,
+        request: &str,
+        deadline: StallExcludingInstant,
+        connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
+        on_line: impl Fn(&str),
+    ) -> Result<ScriptResponse, ProbeError> {
         let exchange = self.exchange(request, connect, on_line);
         // Always a connect timeout: a later stage would mean that the node's kernel responds, which ssh does not show.
         timeout_at(deadline, exchange).await.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
@@ -79,7 +90,7 @@ impl PersistentSshSession {
         request: &str,
         connect: impl FnOnce() -> Result<NodeScriptSession, ProbeError>,
         on_line: impl Fn(&str),
-    ) -> Result<String, ProbeError> {
+    ) -> Result<ScriptResponse, ProbeError> {
         let state = &mut *self.state.lock().await;
         state.session.take_if(|session| session.has_closed() || session.pending_request_age() > STUCK_REQUEST_AGE);
         let session = match &mut state.session {
@@ -92,7 +103,7 @@ impl PersistentSshSession {
         let error = match self.log_in_and_stream(session, request, on_line).await {
             Ok(response) => {
                 state.backoff = Duration::ZERO;
-                return response.into_output();
+                return Ok(response);
             }
             Err(error) => error,
         };

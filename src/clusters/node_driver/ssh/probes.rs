@@ -1,11 +1,11 @@
 //! The read-only requests of the SSH driver.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::observation::{
     APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, ContainerExit, KubeletLog, NodeServices, ProbeData, ProbeKind,
-    SCHEDULER_POD_NAME,
+    SCHEDULER_POD_NAME, UnknownStateCause,
 };
 use defib_engine::platform::Platform;
 use defib_engine::platform::systemd::ETCD_POD_ID;
@@ -14,7 +14,7 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::persistent_session::PersistentSshSession;
-use super::session::ssh_setup_error;
+use super::session::{INVALID_REQUEST_STATUS, sanitized_last_line, ssh_setup_error};
 use super::{SshDriver, SshRole, responses, units};
 
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -41,6 +41,24 @@ impl SshDriver {
         session.request(request, deadline, || self.start_session(SshRole::Reader)).await
     }
 
+    /// Sends a request that the script of an older version refuses.
+    pub(super) async fn query_if_supported(
+        &self,
+        request: &str,
+        deadline: StallExcludingInstant,
+    ) -> Result<String, ProbeError> {
+        let connect = || self.start_session(SshRole::Reader);
+        let response = self.slow_query_session.response_to(request, deadline, connect, |_| {}).await?;
+        if !response.is_refused() {
+            return response.into_output();
+        }
+        let reason = match response.status {
+            INVALID_REQUEST_STATUS => "the node script is outdated; `defib node install` updates it".to_owned(),
+            _ => format!("on the node, {}", sanitized_last_line(&response.output)),
+        };
+        Err(ProbeError::ServerStateUnknown(UnknownStateCause::OutdatedAccess(reason)))
+    }
+
     pub(super) async fn fetch_probe_data(
         &self,
         kind: ProbeKind,
@@ -57,6 +75,12 @@ impl SshDriver {
                 ProbeData::CertificateFiles(responses::parse_certificate_files(&output))
             }
             ProbeKind::ComponentReport => ProbeData::ComponentReport(self.fetch_component_report(deadline).await?),
+            ProbeKind::NodeConsistency => ProbeData::NodeConsistency(Box::new(self.fetch_consistency(deadline).await?)),
+            ProbeKind::NodeCounters => {
+                let output = self.query_if_supported("counters", deadline).await?;
+                let mut tracker = self.counters.lock().await;
+                ProbeData::Counters(tracker.advance(&output, self.node.address, &self.node_addresses, Instant::now()))
+            }
             ProbeKind::KubeletLog => ProbeData::KubeletLog(self.fetch_kubelet_log(deadline).await?),
             ProbeKind::KernelLog => {
                 ProbeData::KernelLog(responses::parse_kernel_log(&query_state("kernel-log").await?)?)

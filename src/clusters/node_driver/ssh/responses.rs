@@ -117,6 +117,8 @@ pub fn parse_identity(output: &str, vip: Option<IpAddr>) -> Result<MachineIdenti
     Ok(MachineIdentity {
         host_name: sanitize_server_text(host_name),
         holds_vip: vip.filter(|_| !addresses.is_empty()).map(|vip| addresses.contains(&vip)),
+        is_vip_on_loopback: vip.is_some()
+            && output.lines().any(|line| parse_address(line) == vip && line.split_whitespace().nth(1) == Some("lo")),
         firmware_uuid: value_for_key(output, "uuid").filter(|uuid| defib_config::is_uuid(uuid)).map(str::to_lowercase),
         ..MachineIdentity::default()
     })

@@ -24,7 +24,8 @@ pub(super) const REQUEST_BYTES: usize = 64;
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_STDERR_BYTES: u64 = 16 << 10;
 /// The statuses with which the script refuses a request before it changes anything: invalid, unavailable, forbidden.
-const REFUSAL_STATUSES: [u16; 3] = [64, 69, 77];
+const REFUSAL_STATUSES: [u16; 3] = [INVALID_REQUEST_STATUS, 69, 77];
+pub(super) const INVALID_REQUEST_STATUS: u16 = 64;
 
 #[derive(Debug)]
 pub(super) struct NodeScriptSession {

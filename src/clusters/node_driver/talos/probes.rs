@@ -16,6 +16,7 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::component_report::fetch_component_report;
+use super::consistency::fetch_consistency;
 use crate::client::talos::TalosClient;
 use crate::node_driver::kernel_log::KernelLogParsers;
 
@@ -53,6 +54,9 @@ async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, timeout: Durati
         ProbeKind::KubeletLog => fetch_kubelet_log(client, timeout).await.map(ProbeData::KubeletLog),
         ProbeKind::ComponentReport => {
             fetch_component_report(client, current_unix_ms(), timeout).await.map(ProbeData::ComponentReport)
+        }
+        ProbeKind::NodeConsistency => {
+            Ok(ProbeData::NodeConsistency(Box::new(fetch_consistency(client, current_unix_ms(), timeout).await?)))
         }
         ProbeKind::KernelLog => fetch_kernel_log(client, timeout).await.map(ProbeData::KernelLog),
         ProbeKind::EtcdStatus => client.etcd_status(timeout).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),

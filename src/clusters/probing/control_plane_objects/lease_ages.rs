@@ -2,7 +2,8 @@
 //!
 //! From the second read on, a changed renewal time shows a renewal. At the first read, the renewal time is compared
 //! with the identity lease of the ready API server on the same node, which the same clock wrote at most 10 s ago. If
-//! there is none, it is compared with the newest of the control plane's leases.
+//! there is none, it is compared with the newest of the control plane's leases. If all writes fail, all leases stop
+//! together, and only the time in the API server's response shows for how long.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -11,6 +12,9 @@ use defib_engine::observation::NodeLeases;
 
 use super::api_types::{Lease, time_between};
 
+/// An API server renews its identity lease at least this often.
+const IDENTITY_RENEWAL_INTERVAL: Duration = Duration::from_secs(11);
+
 /// The leases of one probe.
 #[derive(Debug, Default)]
 pub(super) struct ControlPlaneLeases {
@@ -18,6 +22,8 @@ pub(super) struct ControlPlaneLeases {
     pub(super) apiservers: Vec<Lease>,
     pub(super) leaders: Vec<Lease>,
     pub(super) kubelets: Vec<Lease>,
+    /// The time of the API server that returned them.
+    pub(super) server_time: Option<SystemTime>,
 }
 
 /// The three groups of [`ControlPlaneLeases`]. Names are unique only within a group.
@@ -47,7 +53,9 @@ impl ControlPlaneLeases {
     fn writer_time(&self, lease: &Lease, ready_nodes: &[&str]) -> Option<SystemTime> {
         let writer = ready_nodes.iter().find(|node| lease.is_written_by(node));
         let same_clock = writer.and_then(|node| self.apiserver_on(node)?.spec.renew_time.0);
-        same_clock.or_else(|| self.iter().filter_map(|(_, lease)| lease.spec.renew_time.0).max())
+        let newest = self.iter().filter_map(|(_, lease)| lease.spec.renew_time.0).max()?;
+        let since_newest = time_between(newest, self.server_time.unwrap_or(newest));
+        same_clock.unwrap_or(newest).checked_add(since_newest.saturating_sub(IDENTITY_RENEWAL_INTERVAL))
     }
 }
 
@@ -123,6 +131,7 @@ mod tests {
             apiservers: vec![lease("a1", "cp1", "30:00", 3_600), lease("a2", "CP2.example.org", "10:00", 3_600)],
             leaders: vec![lease("kube-scheduler", "cp2_4f1c", leader, 15)],
             kubelets: vec![lease("cp2", "cp2", cp2_kubelet, 40)],
+            server_time: None,
         }
     }
 
@@ -142,6 +151,10 @@ mod tests {
         assert_eq!(first_read(leases("08:00", "09:00"), &["cp1", "cp2"]), [Some(120), Some(60)]);
         // The identity lease of an API server that is down has stopped, too.
         assert_eq!(first_read(leases("10:00", "10:00"), &["cp1"]), [Some(1_200), Some(1_200)]);
+        // No lease has been renewed for 91 s.
+        let server_time = humantime::parse_rfc3339("2026-01-01T00:31:31Z").ok();
+        let stalled = ControlPlaneLeases { server_time, ..leases("10:00", "10:00") };
+        assert_eq!(first_read(stalled, &["cp1", "cp2"]), [Some(80), Some(80)]);
     }
 
     #[test]

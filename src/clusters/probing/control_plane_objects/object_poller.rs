@@ -60,7 +60,7 @@ struct MatchedNode<'a> {
 #[derive(Debug, Default)]
 pub(super) struct ObjectPoller {
     /// The etcd probes report the leader leases and the leases of all nodes.
-    has_etcd_credential: bool,
+    reads_leases_from_etcd: bool,
     reads_vip_lease: bool,
     /// When each denied collection may be requested again.
     denied_until: BTreeMap<&'static str, Instant>,
@@ -70,8 +70,8 @@ pub(super) struct ObjectPoller {
 }
 
 impl ObjectPoller {
-    pub(super) fn new(has_etcd_credential: bool, reads_vip_lease: bool) -> ObjectPoller {
-        ObjectPoller { has_etcd_credential, reads_vip_lease, ..ObjectPoller::default() }
+    pub(super) fn new(reads_leases_from_etcd: bool, reads_vip_lease: bool) -> ObjectPoller {
+        ObjectPoller { reads_leases_from_etcd, reads_vip_lease, ..ObjectPoller::default() }
     }
 
     /// Whether the first request was denied recently. No other request is sent then.
@@ -88,8 +88,9 @@ impl ObjectPoller {
         let Some(apiservers) = self.list(reader, KUBE_SYSTEM_LEASES_PATH, APISERVER_LEASES_QUERY).await? else {
             return Ok(ControlPlaneObjects::default());
         };
-        let mut leases = ControlPlaneLeases { apiservers, ..ControlPlaneLeases::default() };
-        if !self.has_etcd_credential {
+        let mut leases =
+            ControlPlaneLeases { apiservers, server_time: reader.server_time(), ..ControlPlaneLeases::default() };
+        if !self.reads_leases_from_etcd {
             for name in [CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME] {
                 leases.leaders.extend(self.get_lease(reader, KUBE_SYSTEM_LEASES_PATH, name).await?);
             }
@@ -110,7 +111,7 @@ impl ObjectPoller {
         for node in &nodes {
             objects.kubelets.insert(node.configured.name.clone(), self.kubelet_report(node, &leases));
         }
-        if !self.has_etcd_credential {
+        if !self.reads_leases_from_etcd {
             objects.leader_leases = Some(LeaderElectionLeases {
                 scheduler_renewal_age: self.lease_ages.age(LeaseKind::Leader, SCHEDULER_POD_NAME),
                 controller_manager_renewal_age: self.lease_ages.age(LeaseKind::Leader, CONTROLLER_MANAGER_POD_NAME),
@@ -146,7 +147,7 @@ impl ObjectPoller {
         if nodes.is_empty() {
             return Ok(());
         }
-        if !self.has_etcd_credential {
+        if !self.reads_leases_from_etcd {
             objects.node_leases = self.summarize_node_leases(reader, nodes).await?;
         }
         let pods: Vec<Pod> = self.list(reader, PODS_PATH, PODS_QUERY).await?.unwrap_or_default();

@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_pod};
+use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_pod, lookup_control_plane_objects};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, ProbeKind};
-use crate::reason::join_with_and;
+use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -77,8 +77,15 @@ fn mirror_pod_state<'a>(view: &ClusterView<'a>, name: &str) -> ComponentPods<'a>
 }
 
 fn lease_reports<'a>(view: &ClusterView<'a>) -> Vec<&'a LeaderElectionLeases> {
-    let from_etcd = view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok());
-    from_etcd.chain(control_plane_objects(view).and_then(|objects| objects.leader_leases.as_ref())).collect()
+    // The API is read besides etcd only in a one-shot check, because it shows the ages even if all leases have stopped.
+    match control_plane_objects(view).and_then(|objects| objects.leader_leases.as_ref()) {
+        Some(from_api) if view.is_one_shot_check => vec![from_api],
+        from_api => {
+            let from_etcd =
+                view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok());
+            from_etcd.chain(from_api).collect()
+        }
+    }
 }
 
 fn is_lease_renewed(view: &ClusterView<'_>, name: &str) -> bool {
@@ -111,26 +118,41 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> O
     })
 }
 
-/// Evaluates the component by its lease, once every API server has been ready for a lease duration. Without a
-/// Kubernetes credential, readiness is unknown and a running API server container must suffice.
-fn assess_by_lease_once_api_is_ready(
-    view: &ClusterView<'_>,
-    name: &str,
-    finding_was_open: bool,
-) -> Option<RuleVerdict> {
-    let is_ready_long_enough = |node| {
-        if !view.settings.enabled_probes.contains(&ProbeKind::Apiserver) {
-            return view.is_apiserver_running(node) == Some(true);
+/// Evaluates the component by its lease. An instance may depend on its own node's API server, so each node that runs
+/// one first gets a lease duration with a ready API server. A node whose API server is down has no working instance.
+fn assess_by_lease_once_api_is_ready(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> RuleVerdict {
+    let verdict = match assess_lease(view, name, finding_was_open) {
+        Some(verdict @ RuleVerdict::Raised(_)) => verdict,
+        None if finding_was_open && lease_reports(view).is_empty() && has_lease_source(view) => {
+            return RuleVerdict::Unknown(reason!("the leader lease cannot be read").into());
         }
-        view.observations
-            .probe_history
-            .apiserver_ready_since(node)
-            .is_some_and(|since| view.now.duration_since(since) > LEASE_DURATION)
+        // The lease is renewed or unused. If it has no source, the status lists the rule as not evaluated.
+        _ => return RuleVerdict::ConditionAbsent,
     };
-    if !view.apiserver_nodes().all(is_ready_long_enough) {
-        return None;
+    // Without a Kubernetes credential, readiness is unknown and a running API server container must suffice.
+    let knows_readiness = view.settings.enabled_probes.contains(&ProbeKind::Apiserver);
+    let is_serving = |node| {
+        if knows_readiness { view.is_apiserver_ready(node) } else { view.is_apiserver_running(node) == Some(true) }
+    };
+    let has_settled = |node| !knows_readiness || view.has_apiserver_been_ready_for(node, LEASE_DURATION);
+    let mut serving = view.apiserver_nodes().filter(|node| is_serving(node)).peekable();
+    if serving.peek().is_none() {
+        // Other findings report this outage.
+        return if finding_was_open { verdict } else { RuleVerdict::ConditionAbsent };
     }
-    assess_lease(view, name, finding_was_open)
+    if finding_was_open || serving.all(has_settled) {
+        verdict
+    } else if view.is_one_shot_check {
+        RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::ControlPlaneObjects))
+    } else {
+        // The finding's opening delay starts once the instances have had their chance.
+        RuleVerdict::ConditionAbsent
+    }
+}
+
+fn has_lease_source(view: &ClusterView<'_>) -> bool {
+    view.settings.enabled_probes.contains(&ProbeKind::LeaderLeasesFromEtcd)
+        || lookup_control_plane_objects(view).failure().is_some()
 }
 
 /// Raises the finding if the container with this name has exited on some node and runs on none, or if its leader
@@ -150,8 +172,7 @@ pub(super) fn assess_pod_down_on_all_nodes(view: &ClusterView<'_>, name: &str, f
         let mut matching = containers.iter().filter(|container| container.name == name);
         match matching.next() {
             Some(first) if first.is_running || matching.any(|container| container.is_running) => {
-                return assess_by_lease_once_api_is_ready(view, name, finding_was_open)
-                    .unwrap_or(RuleVerdict::ConditionAbsent);
+                return assess_by_lease_once_api_is_ready(view, name, finding_was_open);
             }
             Some(_) => exited.push(node.as_str()),
             None => runs_elsewhere = true,
@@ -159,7 +180,9 @@ pub(super) fn assess_pod_down_on_all_nodes(view: &ClusterView<'_>, name: &str, f
     }
     match (unknown, exited.is_empty()) {
         // If the cluster runs it elsewhere, no control-plane node lists it, so the unknown nodes do not matter.
-        (Some(_), true) if runs_elsewhere && !finding_was_open => RuleVerdict::ConditionAbsent,
+        (Some(_), true) if runs_elsewhere && !finding_was_open => {
+            assess_by_lease_once_api_is_ready(view, name, finding_was_open)
+        }
         (Some(reason), _) => assess_lease(view, name, finding_was_open).unwrap_or(RuleVerdict::Unknown(reason)),
         (None, false) => {
             RuleVerdict::raised(format!("{name} exited on {} and is not running on any node", join_with_and(&exited)))
@@ -167,8 +190,6 @@ pub(super) fn assess_pod_down_on_all_nodes(view: &ClusterView<'_>, name: &str, f
         (None, true) if finding_was_open && !is_lease_renewed(view, name) => {
             RuleVerdict::raised(format!("no node has a {name} container anymore"))
         }
-        (None, true) => {
-            assess_by_lease_once_api_is_ready(view, name, finding_was_open).unwrap_or(RuleVerdict::ConditionAbsent)
-        }
+        (None, true) => assess_by_lease_once_api_is_ready(view, name, finding_was_open),
     }
 }

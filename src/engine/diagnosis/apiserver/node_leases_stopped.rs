@@ -42,6 +42,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
+    let reported = control_plane_objects(view).and_then(|objects| objects.node_leases.as_ref());
+    if view.is_one_shot_check
+        && reported.is_some_and(NodeLeases::have_most_leases_stopped)
+        && leases_from_api(view).is_none()
+    {
+        return RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::ControlPlaneObjects));
+    }
     if !view.settings.enabled_probes.contains(&ProbeKind::EtcdNodeLeases) && leases_from_api(view).is_none() {
         if finding_was_open {
             return RuleVerdict::Unknown(reason!("no API server is reporting the node leases").into());
@@ -57,7 +64,10 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         Ok(None) if finding_was_open && is_hidden_by_later_outage(view) => RuleVerdict::Unknown(
             reason!("the kubelets cannot renew their leases while their API server is down").into(),
         ),
-        Ok(None) => RuleVerdict::ConditionAbsent,
+        Ok(None) => match best_node_lease_summary(view) {
+            Err(reason) if finding_was_open => RuleVerdict::Unknown(reason),
+            _ => RuleVerdict::ConditionAbsent,
+        },
         Ok(Some(leases)) => stopped_leases_verdict(leases),
         Err(reason) => RuleVerdict::Unknown(reason),
     }
@@ -94,7 +104,7 @@ pub(crate) fn remaining_lease_grace_period(view: &ClusterView<'_>) -> Option<Dur
     let ready_nodes = view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
     let ready_since =
         ready_nodes.filter_map(|node| view.observations.probe_history.apiserver_ready_since(node)).min()?;
-    let remaining = MAX_LEASE_RENEWAL_DELAY.saturating_sub(view.now.duration_since(ready_since));
+    let remaining = view.settling_time(MAX_LEASE_RENEWAL_DELAY).saturating_sub(view.now.duration_since(ready_since));
     if remaining.is_zero() {
         return None;
     }
@@ -112,12 +122,9 @@ pub(crate) fn leases_if_most_stopped<'a>(
     view: &ClusterView<'a>,
 ) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {
     // If the API servers were down a moment ago, the kubelets have not caught up yet.
-    let is_ready_long_enough = |node: &NodeName| match view.observations.probe_history.apiserver_ready_since(node) {
-        Some(since) => {
-            view.node_probe_data::<ApiserverStatus>(node).is_ok()
-                && view.now.duration_since(since) >= MAX_LEASE_RENEWAL_DELAY
-        }
-        None => false,
+    let is_ready_long_enough = |node: &NodeName| {
+        view.node_probe_data::<ApiserverStatus>(node).is_ok()
+            && view.has_apiserver_been_ready_for(node, MAX_LEASE_RENEWAL_DELAY)
     };
     if !view.nodes().iter().any(is_ready_long_enough) {
         // Some API servers just became ready. Give the kubelets time, also in a one-shot check.
@@ -140,8 +147,9 @@ pub(crate) fn leases_if_most_stopped<'a>(
 fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
     let history = &view.observations.probe_history;
     let is_recent = |at| view.now.duration_since(at) < MAX_LEASE_RENEWAL_DELAY;
-    let lacks_local_apiserver =
-        |node: &&NodeName| view.nodes().contains(node) && history.apiserver_ready_since(node).is_none_or(is_recent);
+    let lacks_local_apiserver = |node: &&NodeName| {
+        view.nodes().contains(node) && !view.has_apiserver_been_ready_for(node, MAX_LEASE_RENEWAL_DELAY)
+    };
     let is_explained_by_endpoint = history.control_plane_endpoint.last_refused_or_unready_at.is_some_and(is_recent)
         && !history.control_plane_endpoint.leases_stale_despite_endpoint_up();
     leases.have_most_leases_stopped()
@@ -151,12 +159,10 @@ fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeL
 }
 
 /// Returns the leases that the API reports, once an API server has been ready for long enough for the kubelets to renew
-/// them. Until then, and in a one-shot check, each stale lease is left to `node-not-ready`.
+/// them. Until then, each stale lease is left to `node-not-ready`.
 fn leases_from_api<'a>(view: &ClusterView<'a>) -> Option<&'a NodeLeases> {
     let leases = control_plane_objects(view)?.node_leases.as_ref()?;
-    let ready_since =
-        view.nodes().iter().filter_map(|node| view.observations.probe_history.apiserver_ready_since(node));
-    if view.now.duration_since(ready_since.min()?) >= MAX_LEASE_RENEWAL_DELAY { Some(leases) } else { None }
+    view.nodes().iter().any(|node| view.has_apiserver_been_ready_for(node, MAX_LEASE_RENEWAL_DELAY)).then_some(leases)
 }
 
 /// Each etcd member is probed separately. Returns the report that has seen the most leases renewed.

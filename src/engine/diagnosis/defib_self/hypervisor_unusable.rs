@@ -70,6 +70,7 @@ fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
         | ProbeOutcome::Unknown(
             UnknownStateCause::NoCredential
             | UnknownStateCause::UnsupportedStorageFormat(_)
+            | UnknownStateCause::OutdatedAccess(_)
             | UnknownStateCause::SshSetup(_)
             | UnknownStateCause::DefibOverloaded,
         ) => None,

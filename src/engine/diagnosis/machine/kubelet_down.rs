@@ -4,7 +4,7 @@ use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
-use crate::reason::reason;
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -30,12 +30,27 @@ pub(super) fn kubelet_starts_etcd(view: &ClusterView<'_>, services: &NodeService
     view.uses_ssh() && services.etcd().is_none_or(|etcd| etcd.id != "etcd.service")
 }
 
-fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match services.kubelet() {
+        // In a crash loop, Talos lists the kubelet as running for a moment after each start.
+        Some(kubelet)
+            if kubelet.is_running()
+                && !view.uses_ssh()
+                && kubelet.is_healthy.is_none()
+                && !kubelet.was_healthy_since_start =>
+        {
+            if finding_was_open {
+                RuleVerdict::raised("the kubelet has restarted and has not passed a health check yet".to_owned())
+            } else if view.is_one_shot_check {
+                RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::NodeServices))
+            } else {
+                RuleVerdict::ConditionAbsent
+            }
+        }
         Some(kubelet) if kubelet.is_running() => RuleVerdict::ConditionAbsent,
         Some(kubelet) => {
             // Unless the kubelet failed, its state explains why it is not running, so no other finding is blamed.

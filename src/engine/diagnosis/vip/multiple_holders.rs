@@ -2,15 +2,17 @@
 //!
 //! defib detects this from the certificates of new connections, if each API server has its own. The finding opens at
 //! [`CHANGES_OPEN_THRESHOLD`] changes within [`HOLDER_CHANGE_WINDOW`] and closes below [`CHANGES_CLEAR_THRESHOLD`].
-//! A failover and a failback are not enough. defib probes from one location only, so it misses a second holder that its
-//! connections never reach.
+//! A failover and a failback are not enough. defib's connections may never reach the second holder, so with access to
+//! the nodes, a second rule compares their addresses. That rule triggers no built-in playbook.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::observation::{MachineIdentity, ProbeKind};
+use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -30,6 +32,24 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     thresholds: &[&CHANGES_OPEN_THRESHOLD, &CHANGES_CLEAR_THRESHOLD, &HOLDER_CHANGE_WINDOW],
     assessor: Assessor::Cluster(assess),
 };
+
+pub(crate) static ADDRESS_RULE: DiagnosisRule = DiagnosisRule {
+    name: "vip-assigned-twice",
+    description: "more than one node has had the VIP on a network interface for 20s",
+    title: "the VIP is assigned to more than one node",
+    past_title: "the VIP was assigned to more than one node",
+    component: Component::Vip,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[RuleTag::Label("IP conflict"), RuleTag::RequiresNodeAccess],
+    probe_kinds: &[ProbeKind::MachineIdentity],
+    debounce_timing: DebounceTiming::IMMEDIATE,
+    thresholds: &[],
+    assessor: Assessor::Cluster(assess_addresses),
+};
+
+/// After a failover, the previous holder's last report is replaced within this time.
+const FAILOVER_OVERLAP: Duration = Duration::from_secs(20);
 
 pub(crate) static CHANGES_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "vip-split",
@@ -84,4 +104,29 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         ));
     }
     super::absent_if_vip_holder_known(view)
+}
+
+fn assess_addresses(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
+    let mut holders = Vec::new();
+    let mut overlap = Duration::MAX;
+    let mut unknown = None;
+    for node in view.nodes() {
+        let since = view.observations.node_baselines.get(node).and_then(|baseline| baseline.holds_vip_since);
+        match (view.node_probe_data::<MachineIdentity>(node), since) {
+            (Ok(_), Some(since)) => {
+                holders.push(node);
+                overlap = overlap.min(view.now.duration_since(since));
+            }
+            (Ok(_), None) => {}
+            (Err(reason), _) => unknown = Some(reason),
+        }
+    }
+    match unknown {
+        _ if holders.len() > 1 && (finding_was_open || overlap >= view.settling_time(FAILOVER_OVERLAP)) => {
+            RuleVerdict::raised(format!("{} have the address", join_with_and(&holders))).with_time_since_onset(overlap)
+        }
+        _ if holders.len() > 1 => RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::MachineIdentity)),
+        Some(reason) => RuleVerdict::Unknown(reason),
+        None => RuleVerdict::ConditionAbsent,
+    }
 }

@@ -281,8 +281,8 @@ fn how_to_check(
         UnknownVerdictReason::NotConfigured(probe) => {
             format!("add {} to defib.yaml so that defib can check {component}", probe.enabling_config_keys()?)
         }
-        UnknownVerdictReason::DefibSideFailure { probe, .. } => {
-            format!("fix defib's access to {} (`defib check` shows the error)", probe.probed_subject_text())
+        UnknownVerdictReason::DefibSideFailure { probe, cause } => {
+            format!("fix defib's access to {}: {cause}", probe.probed_subject_text())
         }
         _ => return None,
     })

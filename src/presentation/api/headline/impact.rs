@@ -153,6 +153,10 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         "rollouts, scaling and pod replacement may stall, but kubectl works"
     } else if fails_on_every_node(status, Component::Scheduler) {
         "new pods may stay Pending, but kubectl works"
+    } else if active_rules.iter().any(|rule| rule.severity == Severity::Degraded(NodeImpact::FailsSomeRequests)) {
+        "some API requests fail"
+    } else if active_rules.iter().any(|rule| rule.component == Component::ApiserverRequests) {
+        "some API requests may fail"
     } else if has_slow_apiserver {
         "rollouts and kubectl may be slow"
     } else {

@@ -129,9 +129,11 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
             }
         });
     }
-    let has_outage_or_degradation =
-        status.currently_occurring_findings().any(|finding| finding.severity.is_outage_or_degraded());
-    if !has_outage_or_degradation || health_level::has_apiserver_in_unknown_state(status) {
+    let has_lost_replica = status.currently_occurring_findings().any(|finding| {
+        finding.severity.is_outage_or_degraded()
+            && finding.severity != Severity::Degraded(NodeImpact::FailsSomeRequests)
+    });
+    if !has_lost_replica || health_level::has_apiserver_in_unknown_state(status) {
         return None;
     }
     let needed: Vec<&String> = status.apiserver_nodes().filter(|node| status.is_apiserver_needed(node)).collect();

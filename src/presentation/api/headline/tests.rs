@@ -235,6 +235,12 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     let (confidence, hint) =
         cause_with("machine-memory-short cp1", UnknownVerdictReason::PendingDebounce(String::new()));
     assert!(confidence == CauseConfidence::Unsure && hint.contains("whether cp1 is low on memory"), "{hint}");
+    let cause = defib_engine::observation::UnknownStateCause::SshSetup("the host is named cp9".to_owned());
+    let (_, hint) = cause_with(
+        "kubelet-down cp1",
+        UnknownVerdictReason::DefibSideFailure { probe: ProbeKind::NodeServices, cause },
+    );
+    assert!(hint.ends_with(": the host is named cp9"), "{hint}");
     // These do not lower the confidence: a finding on another node, a risk, and an effect of the root cause.
     for unknown in ["kubelet-down cp2", "machine-memory-short cp1", "scheduler-down"] {
         let reason = UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices);

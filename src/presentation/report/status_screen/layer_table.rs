@@ -1,8 +1,8 @@
-//! The status table: layers as rows from the bottom up, nodes as columns, and the VIP below them.
+//! The status table: layers as rows from the bottom up, nodes as columns, then the controllers and the VIP.
 //!
 //! A layer is one level of the control plane stack: hypervisor host, machine, etcd or API server.
 
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::StackLayer;
 
 use super::TerminalPage;
@@ -65,6 +65,12 @@ impl ClusterStateJson {
                 ));
             }
         }
+        let [scheduler, manager] =
+            [Component::Scheduler, Component::ControllerManager].map(|of| self.controller_cell(of));
+        rows.push((
+            scheduler.level.max(manager.level) <= HealthLevel::Unknown,
+            format!("{:<10} {:<MIN_COLUMN_WIDTH$}controller manager {manager}", "scheduler", format!("{scheduler} ")),
+        ));
         if self.is_finding_active(diagnosis::ETCD_QUORUM_LOST_FINDING) {
             rows.push((false, format!("{:<10} ✗ lost", "quorum")));
         } else if let Some(root) = &self.root_cause

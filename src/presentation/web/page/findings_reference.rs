@@ -4,7 +4,7 @@
 //! A *stack layer* is a level of the control plane, such as the machine, etcd or the VIP.
 
 use defib_advice::{TemplateVars, steps_of_rule};
-use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, RuleTag};
+use defib_engine::diagnosis::{self, ClusterEnvironment, Component, DiagnosisRule, RuleTag};
 use defib_engine::finding::StackLayer;
 use maud::{Markup, html};
 
@@ -40,15 +40,20 @@ fn own_and_dependency_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &Diag
     causes.map(|(cause, _)| cause)
 }
 
-/// Returns the causes to link to. Omits those that another cause in the same component links to in turn.
-fn causes_to_link(rule: &DiagnosisRule) -> Vec<&'static str> {
+/// Returns the links to the possible causes, as an anchor and a text. Several findings of another component share one.
+fn cause_links(rule: &DiagnosisRule) -> Vec<(&'static str, &'static str)> {
     let causes: Vec<&DiagnosisRule> = own_and_dependency_causes(rule).collect();
     let links =
         |from: &DiagnosisRule, to: &DiagnosisRule| own_and_dependency_causes(from).any(|cause| cause.name == to.name);
     let is_indirect = |cause: &DiagnosisRule| {
         causes.iter().any(|other| other.component == cause.component && links(other, cause) && !links(cause, other))
     };
-    causes.iter().filter(|cause| !is_indirect(cause)).map(|cause| cause.name).collect()
+    let direct = causes.iter().filter(|cause| !is_indirect(cause)).map(|cause| (cause.component, cause.name));
+    let to_links = |(component, names): (Component, Vec<&'static str>)| match names[..] {
+        [first, _, ..] if component != rule.component => vec![(first, component.spec().name)],
+        _ => names.iter().map(|name| (*name, *name)).collect(),
+    };
+    group_by_key(direct).into_iter().flat_map(to_links).collect()
 }
 
 /// Returns the rule's steps for each cluster on which the finding can open. Clusters with the same steps are grouped.
@@ -91,7 +96,7 @@ fn step_list(groups: &[(Vec<String>, Vec<&str>)], cluster_count: usize) -> Marku
 }
 
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
-    let causes = causes_to_link(rule);
+    let causes = cause_links(rule);
     let groups = steps_by_cluster(rule, clusters);
     html! {
         section id=(rule.name) {
@@ -109,7 +114,9 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
             @if !causes.is_empty() {
                 small {
                     "Possible causes:"
-                    @for cause in &causes { " " a href={ "#" (cause) } { (cause) } }
+                    @for (index, (anchor, text)) in causes.iter().enumerate() {
+                        (if index == 0 { " " } else { ", " }) a href={ "#" (anchor) } { (text) }
+                    }
                 }
             }
         }

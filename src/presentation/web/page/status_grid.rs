@@ -3,6 +3,7 @@
 //!
 //! A layer is one level of the control plane stack: hypervisor host, machine, etcd or API server.
 
+use defib_engine::diagnosis::Component;
 use defib_engine::finding::StackLayer;
 use defib_system::wall_clock;
 use maud::{Markup, html};
@@ -26,6 +27,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                 }
                 tbody {
                     @for layer in ctx.state.per_node_stack_layers() { (layer_row(ctx, layer)) }
+                    (controller_row(ctx, "scheduler", Component::Scheduler))
+                    (controller_row(ctx, "controller manager", Component::ControllerManager))
                     (vip_row(ctx))
                     @if !ctx.node_log_links.is_empty() { (logs_row(ctx)) }
                 }
@@ -51,6 +54,12 @@ fn layer_row(ctx: &ClusterPageContext<'_>, layer: StackLayer) -> Markup {
         }
         @if has_cluster_row { tr.whole { (cell(&cluster_cell, nodes.len(), true)) } }
     }
+}
+
+fn controller_row(ctx: &ClusterPageContext<'_>, name: &str, component: Component) -> Markup {
+    let state = ctx.state.controller_cell(component);
+    let is_failing = state.level > HealthLevel::Unknown;
+    html! { tr.whole { th scope="row" { (name) } (cell(&state, ctx.cluster.nodes.len(), is_failing)) } }
 }
 
 /// Returns the lowest layer of the root cause. `None` if defib is unsure or there is no outage or degradation.

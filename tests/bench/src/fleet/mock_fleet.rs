@@ -32,7 +32,7 @@ use super::responses;
 use crate::error::BenchError;
 
 /// An API server's response to every request. For readiness only the status code is read.
-const APISERVER_VERSION_RESPONSE: &[u8] = b"{\"gitVersion\": \"v1.34.4\"}";
+const APISERVER_VERSION_RESPONSE: &[u8] = br#"{"gitVersion": "v1.34.4", "keys": []}"#;
 /// The number of clusters that share the second byte of their addresses.
 const CLUSTERS_PER_SECOND_OCTET: u16 = 250;
 

@@ -122,7 +122,11 @@ impl ClusterSetup {
         self.configured_credentials.retain(|name| *name != "talos");
         self.can_read_api_objects = true;
         self.cluster_settings.ssh_access = Some(access);
-        self.cluster_settings.enabled_probes.extend([ProbeKind::ControlPlaneObjects, ProbeKind::CertificateFiles]);
+        self.cluster_settings.enabled_probes.extend([
+            ProbeKind::ControlPlaneObjects,
+            ProbeKind::CertificateFiles,
+            ProbeKind::NodeCounters,
+        ]);
     }
 
     /// Keeps only the probes that are possible with these credentials.

@@ -14,6 +14,7 @@ mod causal_chains;
 mod confidence_calibration;
 mod diagnosis;
 mod explanation_violations;
+mod monotonicity;
 mod repair_coverage;
 mod score;
 mod unrelated_fault_cases;

@@ -1,0 +1,236 @@
+//! Reduces an API server's metrics to the increases of a few counters.
+
+use std::cmp::Reverse;
+use std::time::Instant;
+
+use defib_engine::observation::{CounterIncrease, CounterKind, CounterSample};
+use defib_formats::prometheus_text::PrometheusSample;
+use defib_formats::sanitize::sanitize_server_text;
+
+use crate::counter_deltas::{CounterDeltas, CounterReading};
+
+const REQUESTS: &str = "apiserver_request_total";
+const REQUEST_SECONDS: &str = "apiserver_request_duration_seconds_sum";
+const TIMED_REQUESTS: &str = "apiserver_request_duration_seconds_count";
+const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total";
+const WEBHOOK_REJECTIONS: &str = "apiserver_admission_webhook_rejection_count";
+const THROTTLED_REQUESTS: &str = "apiserver_flowcontrol_rejected_requests_total";
+const OUTBOUND_REQUESTS: &str = "rest_client_requests_total";
+const START_TIME: &str = "process_start_time_seconds";
+pub(super) const METRIC_NAMES: [&str; 8] = [
+    REQUESTS,
+    REQUEST_SECONDS,
+    TIMED_REQUESTS,
+    TRANSFORMATIONS,
+    WEBHOOK_REJECTIONS,
+    THROTTLED_REQUESTS,
+    OUTBOUND_REQUESTS,
+    START_TIME,
+];
+
+const KUBELET_SUBRESOURCES: [&str; 4] = ["log", "exec", "attach", "portforward"];
+/// These fail with a server error if a workload is down, or has two disruption budgets.
+const WORKLOAD_SUBRESOURCES: [&str; 2] = ["proxy", "eviction"];
+const MAX_SUBJECTS_PER_KIND: usize = 4;
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum CounterKey {
+    Reported(CounterKind, String),
+    /// Responses with status 429 or a server error, as a watch cache that cannot fill causes.
+    UnservedRequests,
+}
+
+/// The amount and the total of each counter.
+pub(super) struct Scrape {
+    reading: CounterReading<CounterKey, 2>,
+    start_time_s: u64,
+}
+
+impl Scrape {
+    pub(super) fn new() -> Scrape {
+        Scrape { reading: CounterReading::new(), start_time_s: 0 }
+    }
+
+    pub(super) fn add(&mut self, sample: &PrometheusSample<'_>) {
+        let label = |name| sample.label(name).unwrap_or_default();
+        let count = sample.value as u64;
+        let mut add = |kind, subject: &str, has_failed: bool| {
+            self.reading
+                .add(CounterKey::Reported(kind, subject.to_owned()), [if has_failed { count } else { 0 }, count]);
+        };
+        match sample.name {
+            START_TIME => self.start_time_s = count,
+            TRANSFORMATIONS
+                if label("transformation_type") == "from_storage" && label("transformer_prefix") != "identity" =>
+            {
+                let resource = label("resource");
+                add(
+                    CounterKind::Decryption,
+                    if resource.is_empty() { "objects" } else { &resource },
+                    label("status") != "OK",
+                );
+            }
+            // With `no_error`, the webhook has answered and denied the request.
+            WEBHOOK_REJECTIONS if label("error_type") != "no_error" => {
+                add(CounterKind::Admission, &label("name"), true)
+            }
+            THROTTLED_REQUESTS => add(CounterKind::Throttling, &label("flow_schema"), true),
+            OUTBOUND_REQUESTS => {
+                let code = label("code");
+                let has_failed = code == "<error>" || code.starts_with('5');
+                add(CounterKind::OutboundCalls, &label("host"), has_failed);
+            }
+            REQUESTS | REQUEST_SECONDS | TIMED_REQUESTS if label("component") == "apiserver" => {
+                self.add_requests(sample)
+            }
+            _ => {}
+        }
+    }
+
+    fn add_requests(&mut self, sample: &PrometheusSample<'_>) {
+        let [verb, resource, subresource, code] =
+            ["verb", "resource", "subresource", "code"].map(|name| sample.label(name).unwrap_or_default());
+        if resource.is_empty() || WORKLOAD_SUBRESOURCES.contains(&&*subresource) {
+            return;
+        }
+        let count = sample.value as u64;
+        let share = |has_failed: bool| [if has_failed { count } else { 0 }, count];
+        let is_server_error = code.starts_with('5');
+        if is_server_error || code == "429" {
+            self.reading.add(CounterKey::UnservedRequests, share(true));
+        }
+        let action = || match &*verb {
+            "POST" => format!("create {resource}"),
+            "PUT" => format!("update {resource}"),
+            _ => format!("{} {resource}", verb.to_lowercase()),
+        };
+        let (kind, subject, values) = match sample.name {
+            // The API server counts no request that it rejects itself here, so a 401 is from the kubelet. So is a 403
+            // for logs, which no admission plugin sees.
+            REQUESTS if KUBELET_SUBRESOURCES.contains(&&*subresource) => {
+                let is_rejected = code == "401" || code == "403" && subresource == "log";
+                (CounterKind::KubeletCalls, format!("{resource}/{subresource}"), share(is_server_error || is_rejected))
+            }
+            _ if verb == "WATCH" || KUBELET_SUBRESOURCES.contains(&&*subresource) => return,
+            // Server-side apply answers an invalid object with status 500.
+            REQUESTS => (CounterKind::ServerErrors, action(), share(is_server_error && verb != "APPLY")),
+            REQUEST_SECONDS => (CounterKind::RequestTime, action(), [(sample.value * 1_000.0) as u64, 0]),
+            _ => (CounterKind::RequestTime, action(), [0, count]),
+        };
+        self.reading.add(CounterKey::Reported(kind, subject), values);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct CounterTracker {
+    deltas: CounterDeltas<2>,
+    start_time_s: u64,
+}
+
+impl CounterTracker {
+    pub(super) fn advance(&mut self, scrape: Scrape, now: Instant) -> CounterSample {
+        // The start time is derived from the boot time, which may move by a second.
+        if std::mem::replace(&mut self.start_time_s, scrape.start_time_s).abs_diff(scrape.start_time_s) > 1 {
+            self.deltas.reset();
+        }
+        let (period, deltas) = self.deltas.advance(scrape.reading, now);
+        let mut has_unserved_requests = false;
+        let mut increases = Vec::new();
+        for (key, [amount, total]) in deltas.into_entries().filter(|(_, [amount, _])| *amount > 0) {
+            match key {
+                CounterKey::UnservedRequests => has_unserved_requests = true,
+                CounterKey::Reported(kind, subject) => {
+                    increases.push(CounterIncrease { kind, subject: sanitize_server_text(&subject), amount, total });
+                }
+            }
+        }
+        // If a provider is listed twice, its first entry fails for every object that its second entry decrypts.
+        increases.retain(|increase| {
+            increase.kind != CounterKind::Decryption || has_unserved_requests || increase.amount > increase.total / 2
+        });
+        increases.sort_by_key(|increase| (increase.kind, !increase.is_abnormal(period), Reverse(increase.amount)));
+        let by_kind = increases.chunk_by(|left, right| left.kind == right.kind);
+        let increases = by_kind.flat_map(|of_kind| of_kind.iter().take(MAX_SUBJECTS_PER_KIND)).cloned().collect();
+        CounterSample { period, increases }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use defib_formats::prometheus_text::MetricsScanner;
+
+    use super::*;
+
+    /// Returns the abnormal increases between two scrapes that are 10 s apart. `N` in a line is 100, then 200.
+    fn abnormal_increases(lines: &[String]) -> Vec<(CounterKind, String)> {
+        let mut tracker = CounterTracker::default();
+        let start = Instant::now();
+        let [_, sample] = [1, 2].map(|number: u64| {
+            let mut scrape = Scrape::new();
+            let text = (lines.join("\n") + "\n").replace("} N", &format!("}} {}", number * 100));
+            MetricsScanner::new(&METRIC_NAMES).feed(text.as_bytes(), |sample| scrape.add(&sample));
+            tracker.advance(scrape, start + Duration::from_secs(number * 10))
+        });
+        let abnormal = sample.increases.into_iter().filter(|increase| increase.is_abnormal(sample.period));
+        abnormal.map(|increase| (increase.kind, increase.subject)).collect()
+    }
+
+    fn requests(metric: &str, verb: &str, path: &str, code: u16) -> String {
+        let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
+        let labels = format!(r#"resource="{resource}",subresource="{subresource}",verb="{verb}""#);
+        format!(r#"{metric}{{code="{code}",component="apiserver",{labels}}} N"#)
+    }
+
+    fn decryptions(status: &str) -> String {
+        format!(r#"{TRANSFORMATIONS}{{resource="secrets",status="{status}",transformation_type="from_storage"}} N"#)
+    }
+
+    #[test]
+    fn names_what_fails() {
+        let cases = [
+            (decryptions("unknown-non-grpc"), CounterKind::Decryption, "secrets"),
+            (
+                format!(r#"{WEBHOOK_REJECTIONS}{{error_type="calling_webhook_error",name="policy"}} N"#),
+                CounterKind::Admission,
+                "policy",
+            ),
+            (requests(REQUESTS, "PUT", "leases", 500), CounterKind::ServerErrors, "update leases"),
+            (requests(REQUESTS, "CONNECT", "pods/log", 401), CounterKind::KubeletCalls, "pods/log"),
+            (
+                format!(r#"{OUTBOUND_REQUESTS}{{code="<error>",host="auth:443"}} N"#),
+                CounterKind::OutboundCalls,
+                "auth:443",
+            ),
+            (format!(r#"{THROTTLED_REQUESTS}{{flow_schema="batch"}} N"#), CounterKind::Throttling, "batch"),
+            (requests(REQUEST_SECONDS, "LIST", "pods", 200), CounterKind::RequestTime, "list pods"),
+        ];
+        for (line, kind, subject) in cases {
+            assert_eq!(abnormal_increases(&[line]), [(kind, subject.to_owned())]);
+        }
+    }
+
+    #[test]
+    fn ordinary_rejections_and_old_errors_are_normal() {
+        let lines = [
+            requests(REQUESTS, "POST", "pods", 403),
+            requests(REQUESTS, "PUT", "leases", 409),
+            requests(REQUESTS, "CONNECT", "pods/exec", 403),
+            requests(REQUESTS, "GET", "services/proxy", 503),
+            requests(REQUESTS, "APPLY", "deployments", 500),
+            requests(REQUESTS, "GET", "secrets", 500).replace("} N", "} 7"),
+            requests(REQUEST_SECONDS, "WATCH", "pods", 200),
+            format!(r#"{WEBHOOK_REJECTIONS}{{error_type="no_error",name="policy"}} N"#),
+        ];
+        assert_eq!(abnormal_increases(&lines), []);
+    }
+
+    #[test]
+    fn provider_that_is_listed_twice_counts_only_if_requests_fail() {
+        let mut lines = vec![decryptions("unknown-non-grpc"), decryptions("OK")];
+        assert_eq!(abnormal_increases(&lines), []);
+        lines.push(requests(REQUESTS, "WATCH", "secrets", 429));
+        assert_eq!(abnormal_increases(&lines), [(CounterKind::Decryption, "secrets".to_owned())]);
+    }
+}

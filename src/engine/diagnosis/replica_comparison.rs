@@ -1,0 +1,38 @@
+//! Finds the node that disagrees with the others.
+
+use crate::observation::{NodeName, are_disjoint};
+
+/// Returns the nodes with which `node` shares no value, unless `node` is on the larger side. `values` has an entry for
+/// each node whose values are known.
+pub(super) fn nodes_outvoting<'a>(
+    node: &NodeName,
+    values: impl Iterator<Item = (&'a NodeName, &'a [String])> + Clone,
+) -> Vec<&'a NodeName> {
+    let Some((_, own)) = values.clone().find(|(name, _)| *name == node) else { return Vec::new() };
+    let differing = values.clone().filter(|(_, other)| are_disjoint(own, other)).map(|(name, _)| name);
+    if differing.clone().count() * 2 >= values.count() { differing.collect() } else { Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter of a word is one value of a node.
+    fn outvoted(words: &str) -> Vec<usize> {
+        let nodes = words.split(' ').enumerate();
+        let nodes =
+            Vec::from_iter(nodes.map(|(n, word)| (n.to_string(), Vec::from_iter(word.chars().map(String::from)))));
+        let values = nodes.iter().map(|(name, values)| (name, values.as_slice()));
+        (0..nodes.len()).filter(|n| !nodes_outvoting(&nodes[*n].0, values.clone()).is_empty()).collect()
+    }
+
+    #[test]
+    fn blames_the_minority_or_both_halves_and_accepts_a_rotation() {
+        assert_eq!(outvoted("a b a"), [1]);
+        assert_eq!(outvoted("a b"), [0, 1]);
+        assert_eq!(outvoted("a b c"), [0, 1, 2]);
+        for rotation in ["a", "ab a a", "ab ab ab", "b ab ab", "b b ab"] {
+            assert_eq!(outvoted(rotation), [0; 0], "{rotation}");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What each node used to be, and how reliably defib reaches it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::observation::{
+    NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage, are_disjoint,
+};
+use crate::state::node_map::NodeMap;
+use crate::time::MonotonicTime;
+
+/// The kubelet replaces a pod's token within this time, so replaced keys stop mattering then.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(3_600);
+/// Connection timeouts that last longer are an outage of the node or of its link, not lost packets.
+const MAX_DROPOUT: Duration = Duration::from_secs(4);
+const MAX_DROPOUTS: usize = 16;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeBaseline {
+    /// The service account keys that the API server has had without a break, and when it last had one of them.
+    pub(crate) service_account_keys: (Vec<String>, MonotonicTime),
+    pub(crate) has_reported_own_hostname: bool,
+    /// Since when the node has reported the VIP on a network interface.
+    pub(crate) holds_vip_since: Option<MonotonicTime>,
+    /// When defib could briefly not connect to the API server's port, oldest first.
+    pub(crate) dropouts: VecDeque<MonotonicTime>,
+    unreachable_since: Option<MonotonicTime>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeBaselines(NodeMap<NodeBaseline>);
+
+impl NodeBaselines {
+    pub(crate) fn get(&self, node: &NodeName) -> Option<&NodeBaseline> {
+        self.0.get(node)
+    }
+
+    pub(super) fn record(&mut self, observation: &Observation) {
+        let Some(node) = observation.target.node() else { return };
+        let at = observation.finished_at;
+        match &observation.outcome {
+            ProbeOutcome::Succeeded(ProbeData::ServiceAccountKeys(keys)) => {
+                let (known, confirmed_at) = &mut self.0.get_or_default(node).service_account_keys;
+                if !are_disjoint(known, &keys.key_ids) || at.duration_since(*confirmed_at) >= TOKEN_LIFETIME {
+                    known.clone_from(&keys.key_ids);
+                    *confirmed_at = at;
+                }
+            }
+            ProbeOutcome::Succeeded(ProbeData::MachineIdentity(identity)) => {
+                let baseline = self.0.get_or_default(node);
+                baseline.has_reported_own_hostname |= identity.has_hostname_of_node(node);
+                let holds_vip = identity.holds_vip == Some(true) && !identity.is_vip_on_loopback;
+                baseline.holds_vip_since = holds_vip.then(|| baseline.holds_vip_since.unwrap_or(at));
+            }
+            outcome if observation.kind == ProbeKind::Apiserver => {
+                self.0.get_or_default(node).record_contact(outcome, at)
+            }
+            _ => {}
+        }
+    }
+}
+
+impl NodeBaseline {
+    /// The kernel answers a connection attempt, so a busy or hung process causes no dropout.
+    fn record_contact(&mut self, outcome: &ProbeOutcome, at: MonotonicTime) {
+        if *outcome == ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect)) {
+            self.unreachable_since.get_or_insert(at);
+        } else if outcome.proves_machine_up()
+            && let Some(since) = self.unreachable_since.take()
+            && at.duration_since(since) <= MAX_DROPOUT
+        {
+            if self.dropouts.len() == MAX_DROPOUTS {
+                self.dropouts.pop_front();
+            }
+            self.dropouts.push_back(since);
+        }
+    }
+}

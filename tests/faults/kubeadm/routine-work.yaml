@@ -1,0 +1,29 @@
+summary: No fault. A client uses a bad token for half an hour, and the service account key is rotated properly.
+prepare:
+  - cp1: |
+      openssl genrsa -out new.key 2048
+      kubectl create secret generic new-key --from-file key=new.key
+  - all: kubectl get secret new-key -o jsonpath='{.data.key}' | base64 -d > new.key
+inject:
+  - cp1: |
+      systemd-run --collect --unit bad-token -p RuntimeMaxSec=3000 -p StandardOutput=null \
+        curl -sk --rate 2/s -H 'Authorization: Bearer expired' "https://$VIP:8443/api/v1/pods?n=[1-6000]"
+  # Three rolling restarts: accept the new key, sign with it, and drop the old one. The first includes etcd.
+  - all: openssl pkey -in new.key -pubout >> $pki/sa.pub; restart_pods_and_wait etcd kube-apiserver
+  - all: cp new.key $pki/sa.key; restart_pods_and_wait kube-apiserver kube-controller-manager
+  - all: openssl pkey -in new.key -pubout > $pki/sa.pub; restart_pods_and_wait kube-apiserver
+verify:
+  cp1: systemctl is-active bad-token
+undo:
+  cp1: systemctl stop bad-token
+cleanup:
+  cp1: kubectl delete secret new-key
+expect:
+  # Three restarts of each API server count as a recurring fault for a while.
+  state: [well, risk]
+within: 3m
+steady-for: 27m
+never-detects: [admission-webhook-failing, apiserver-cannot-decrypt, apiserver-kubelet-calls-failing,
+  apiserver-overloaded, apiserver-requests-failing, apiserver-webhook-calls-failing, certificate-file-invalid,
+  config-differs, config-not-applied, hostname-changed, machine-cpu-short, machine-limit-reached, observer-packet-loss,
+  packet-loss, service-account-keys-differ, token-flags-differ, vip-assigned-twice]

@@ -1,0 +1,100 @@
+//! A simulated node's counters, service account keys and consistency.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use defib_engine::observation::{
+    CounterIncrease, CounterKind, CounterSample, NodeConsistency, ProbeData, ProbeKind, ResourceUsage,
+    ServiceAccountKeys,
+};
+use defib_engine::time::MonotonicTime;
+
+use crate::world::{parse_number, wall_clock_at};
+
+const COUNTER_NAMES: [(&str, CounterKind); 9] = [
+    ("decryption", CounterKind::Decryption),
+    ("admission", CounterKind::Admission),
+    ("server-errors", CounterKind::ServerErrors),
+    ("kubelet-calls", CounterKind::KubeletCalls),
+    ("outbound-calls", CounterKind::OutboundCalls),
+    ("throttling", CounterKind::Throttling),
+    ("request-ms", CounterKind::RequestTime),
+    ("retransmissions", CounterKind::Retransmissions),
+    ("cpu-wait-ms", CounterKind::CpuWait),
+];
+
+#[derive(Default)]
+pub(super) struct SimNodeFunction {
+    /// The increases per second, and since when they apply.
+    rates: Vec<(CounterIncrease, MonotonicTime)>,
+    /// The last reads of the API server's counters and of the node's.
+    read_at: [Cell<Option<MonotonicTime>>; 2],
+    key_ids: Option<Vec<String>>,
+    consistency: NodeConsistency,
+}
+
+impl SimNodeFunction {
+    /// Applies a clause of `NODE counters: …` or `NODE consistency: …`. Returns `false` if it is not recognized.
+    pub(super) fn apply_clause(&mut self, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+        let to_strings = |words: &[&str]| Vec::from_iter(words.iter().map(ToString::to_string));
+        match &Vec::from_iter(clause.split(' '))[..] {
+            ["normal"] => self.rates.clear(),
+            ["agrees"] => *self = SimNodeFunction { read_at: self.read_at.clone(), ..SimNodeFunction::default() },
+            ["keys", ids @ ..] => self.key_ids = Some(to_strings(ids)),
+            ["signs", "with", id] => self.consistency.signing_key_id = Some((*id).to_owned()),
+            ["ca", hashes @ ..] => {
+                self.consistency.shared_values = BTreeMap::from([("ca.crt".to_owned(), to_strings(hashes))])
+            }
+            ["audiences", names @ ..] => {
+                self.consistency.token_flags = BTreeMap::from([("--api-audiences".to_owned(), to_strings(names))])
+            }
+            ["invalid", text @ ..] => self.consistency.invalid_certificates.push(text.join(" ")),
+            ["unapplied", text @ ..] => self.consistency.unapplied_config.push(text.join(" ")),
+            ["manifest", "written"] => self.consistency.apiserver_manifest_changed_at = Some(wall_clock_at(now)),
+            ["uses", used, "of", limit, name @ ..] => {
+                let usage =
+                    ResourceUsage { name: name.join(" "), used: parse_number(used)?, limit: parse_number(limit)? };
+                self.consistency.resources = vec![usage];
+            }
+            [name, amount, "of", total, subject @ ..] => {
+                let Some((_, kind)) = COUNTER_NAMES.into_iter().find(|(known, _)| known == name) else {
+                    return Ok(false);
+                };
+                let rate = CounterIncrease {
+                    kind,
+                    subject: subject.join(" "),
+                    amount: parse_number(amount)?,
+                    total: parse_number(total)?,
+                };
+                self.rates.push((rate, now));
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    pub(super) fn probe_data(&self, kind: ProbeKind, now: MonotonicTime) -> ProbeData {
+        match kind {
+            ProbeKind::NodeConsistency => ProbeData::NodeConsistency(Box::new(self.consistency.clone())),
+            ProbeKind::ServiceAccountKeys => ProbeData::ServiceAccountKeys(ServiceAccountKeys {
+                key_ids: self.key_ids.clone().unwrap_or(vec!["a".to_owned()]),
+            }),
+            _ => ProbeData::Counters(self.read_counters(kind == ProbeKind::NodeCounters, now)),
+        }
+    }
+
+    fn read_counters(&self, is_of_node: bool, now: MonotonicTime) -> CounterSample {
+        let previous = self.read_at[usize::from(is_of_node)].replace(Some(now));
+        let increase = |(rate, since): &(CounterIncrease, MonotonicTime)| {
+            let seconds = now.duration_since(previous.unwrap_or_default().max(*since)).as_secs().max(1);
+            CounterIncrease { amount: rate.amount * seconds, total: rate.total * seconds, ..rate.clone() }
+        };
+        let is_read = |(rate, _): &&(CounterIncrease, _)| {
+            matches!(rate.kind, CounterKind::Retransmissions | CounterKind::CpuWait) == is_of_node
+        };
+        CounterSample {
+            period: now.duration_since(previous.unwrap_or(now)),
+            increases: self.rates.iter().filter(is_read).map(increase).collect(),
+        }
+    }
+}
