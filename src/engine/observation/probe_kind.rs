@@ -409,10 +409,10 @@ impl ProbeKind {
         self == ProbeKind::ComponentReport
     }
 
-    /// Whether a one-shot check repeats the probe for a rule that needs another sample. The rates of the other kinds
-    /// mean little over a few seconds.
+    /// Whether a one-shot check repeats the probe for a rule that needs another sample. The rates and losses of the
+    /// other kinds mean little over a few seconds.
     pub fn is_resampled_by_check(self) -> bool {
-        !matches!(self, ProbeKind::EtcdMetrics | ProbeKind::MachineMetrics)
+        !matches!(self, ProbeKind::EtcdMetrics | ProbeKind::MachineMetrics | ProbeKind::Apiserver)
     }
 
     /// The public name; see [`ProbeSpec::name`].

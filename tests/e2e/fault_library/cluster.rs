@@ -152,5 +152,11 @@ fn start_talos_with_every_playbook_allowed() -> Lab {
         config = config.replace(from, to);
     }
     std::fs::write(file, config).unwrap();
+    let run_dir = lab.layout().run_dir();
+    let script = format!(". {}; grant_role {DEFIB_BIN}", LabKind::Talos.functions_file().display());
+    let mut command = user_command_on_defib_host(&lab, run_dir, Path::new("bash"));
+    command.args(["-ec", &script]).env("LAB_DIR", run_dir).env("ADDRESS", VIP.to_string());
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{}", stdout_and_stderr(&output));
     lab
 }

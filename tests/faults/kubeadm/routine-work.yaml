@@ -8,10 +8,13 @@ inject:
   - cp1: |
       systemd-run --collect --unit bad-token -p RuntimeMaxSec=3000 -p StandardOutput=null \
         curl -sk --rate 2/s -H 'Authorization: Bearer expired' "https://$VIP:8443/api/v1/pods?n=[1-6000]"
-  # Three rolling restarts: accept the new key, sign with it, and drop the old one. The first includes etcd.
-  - all: openssl pkey -in new.key -pubout >> $pki/sa.pub; restart_pods_and_wait etcd kube-apiserver
-  - all: cp new.key $pki/sa.key; restart_pods_and_wait kube-apiserver kube-controller-manager
-  - all: openssl pkey -in new.key -pubout > $pki/sa.pub; restart_pods_and_wait kube-apiserver
+  # Three rolling restarts: accept the new key, sign with it, and drop the old one. The first includes etcd. The
+  # pauses are an operator's: three restarts of one API server within ten minutes count as flapping.
+  - all: openssl pkey -in new.key -pubout >> $pki/sa.pub; restart_pods_and_wait etcd kube-apiserver; sleep 45
+  - ops: sleep 160
+  - all: cp new.key $pki/sa.key; restart_pods_and_wait kube-apiserver kube-controller-manager; sleep 45
+  - ops: sleep 160
+  - all: openssl pkey -in new.key -pubout > $pki/sa.pub; restart_pods_and_wait kube-apiserver; sleep 45
 verify:
   cp1: systemctl is-active bad-token
 undo:
@@ -22,7 +25,7 @@ expect:
   # Three restarts of each API server count as a recurring fault for a while.
   state: [well, risk]
 within: 3m
-steady-for: 27m
+steady-for: 17m
 never-detects: [admission-webhook-failing, apiserver-cannot-decrypt, apiserver-kubelet-calls-failing,
   apiserver-overloaded, apiserver-requests-failing, apiserver-webhook-calls-failing, certificate-file-invalid,
   config-differs, config-not-applied, hostname-changed, machine-cpu-short, machine-limit-reached, observer-packet-loss,

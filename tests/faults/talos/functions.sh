@@ -14,7 +14,16 @@ retry() { until "$@"; do sleep 1; done; }
 # Usage: api PATH [CURL_ARGUMENT...]
 api() {
   curl -sS --max-time 3 --cacert "$LAB_DIR/pki/kubernetes-ca.crt" --cert "$LAB_DIR/pki/admin.crt" \
-    --key "$LAB_DIR/pki/admin.key" -H 'Content-Type: application/json' "https://$ADDRESS:6443$1" "${@:2}"
+    --key "$LAB_DIR/pki/admin.key" -H "Content-Type: application/${FORMAT:-json}" "https://$ADDRESS:6443$1" "${@:2}"
+}
+# Does what `DEFIB credentials rbac | kubectl apply -f -` does. Usage: grant_role DEFIB
+grant_role() {
+  local object kind namespace
+  "$1" credentials rbac | sed 's/^---$/\x0/; $s/$/\x0/' | while read -r -d '' object; do
+    kind=$(sed -n 's/^kind: "\(.*\)"/\L\1s/p' <<< "$object")
+    namespace=$(sed -n 's|.*"namespace":"\([^"]*\)".*|/namespaces/\1|p' <<< "$object")
+    [ -z "$kind" ] || FORMAT=yaml api "/apis/rbac.authorization.k8s.io/v1$namespace/$kind" --fail -d "$object"
+  done
 }
 is_api_ready() { api /readyz --fail; }
 holds_vip() { talosctl get addresses | grep -F " $VIP/"; }

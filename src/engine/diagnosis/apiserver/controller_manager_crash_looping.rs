@@ -7,10 +7,13 @@
 
 use std::time::Duration;
 
-use super::mirror_pods::{MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
+use super::mirror_pods::{
+    MIN_STABLE_POD_UPTIME, control_plane_objects, current_mirror_pods, describe_pod, is_crash_looping,
+};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER_POD_NAME, NodeName, ProbeKind};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, NodeName, ProbeKind, UnknownStateCause};
+use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -58,6 +61,12 @@ pub(super) fn assess_crash_loop(
         Ok(containers) => containers,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
+    // A one-shot check has seen no starts, so it depends on the restart counts.
+    if view.is_one_shot_check && control_plane_objects(view).is_some_and(|objects| objects.kubelets.is_empty()) {
+        let cause = UnknownStateCause::OutdatedAccess("its role shows it no restart counts".to_owned());
+        let probe = ProbeKind::ControlPlaneObjects;
+        return RuleVerdict::Unknown(UnknownVerdictReason::DefibSideFailure { probe, cause });
+    }
     let starts = || view.observations.probe_history.static_pod_starts_since(node, name, view.now - START_WINDOW);
     let Some(last_start) = starts().next_back() else { return RuleVerdict::ConditionAbsent };
     // An open finding needs no minimum, because few starts fit into the window at the longest backoff.

@@ -136,11 +136,12 @@ fn assess_node(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool)
 
 fn assess_own_network(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     let nodes = nodes_with_only_lossy_client_link(view);
-    if nodes.len() < 2 {
-        return RuleVerdict::ConditionAbsent;
+    if nodes.len() >= 2 {
+        let nodes = join_with_and(&nodes);
+        RuleVerdict::raised(format!("packets are lost on the way to {nodes}, but no loss is seen between the nodes"))
+    } else if view.is_one_shot_check {
+        RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::Apiserver))
+    } else {
+        RuleVerdict::ConditionAbsent
     }
-    RuleVerdict::raised(format!(
-        "packets are lost on the way to {}, but no loss is seen between the nodes",
-        join_with_and(&nodes)
-    ))
 }

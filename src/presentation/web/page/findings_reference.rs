@@ -3,6 +3,8 @@
 //!
 //! A *stack layer* is a level of the control plane, such as the machine, etcd or the VIP.
 
+use std::collections::BTreeSet;
+
 use defib_advice::{TemplateVars, steps_of_rule};
 use defib_engine::diagnosis::{self, ClusterEnvironment, Component, DiagnosisRule, RuleTag};
 use defib_engine::finding::StackLayer;
@@ -40,9 +42,17 @@ fn own_and_dependency_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &Diag
     causes.map(|(cause, _)| cause)
 }
 
-/// Returns the links to the possible causes, as an anchor and a text. Several findings of another component share one.
+/// Returns the labels of the other layers that have a possible cause. Links to all of them would crowd the page.
+fn cause_layers(rule: &DiagnosisRule) -> Vec<&'static str> {
+    let layers = BTreeSet::from_iter(own_and_dependency_causes(rule).map(DiagnosisRule::layer));
+    layers.into_iter().filter(|layer| *layer != rule.layer()).map(StackLayer::label).collect()
+}
+
+/// Returns the links to the possible causes in the rule's layer, as an anchor and a text. Several findings of another
+/// component share one.
 fn cause_links(rule: &DiagnosisRule) -> Vec<(&'static str, &'static str)> {
-    let causes: Vec<&DiagnosisRule> = own_and_dependency_causes(rule).collect();
+    let causes: Vec<&DiagnosisRule> =
+        own_and_dependency_causes(rule).filter(|cause| cause.layer() == rule.layer()).collect();
     let links =
         |from: &DiagnosisRule, to: &DiagnosisRule| own_and_dependency_causes(from).any(|cause| cause.name == to.name);
     let is_indirect = |cause: &DiagnosisRule| {
@@ -97,6 +107,7 @@ fn step_list(groups: &[(Vec<String>, Vec<&str>)], cluster_count: usize) -> Marku
 
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     let causes = cause_links(rule);
+    let layers = cause_layers(rule).join(", ");
     let groups = steps_by_cluster(rule, clusters);
     html! {
         section id=(rule.name) {
@@ -111,11 +122,12 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
                 p.quiet { "Requires " (required_node_access(rule)) "." }
             }
             (step_list(&groups, clusters.len()))
-            @if !causes.is_empty() {
+            @if !causes.is_empty() || !layers.is_empty() {
                 small {
-                    "Possible causes:"
+                    "Possible causes: " (layers)
                     @for (index, (anchor, text)) in causes.iter().enumerate() {
-                        (if index == 0 { " " } else { ", " }) a href={ "#" (anchor) } { (text) }
+                        @if index > 0 || !layers.is_empty() { ", " }
+                        a href={ "#" (anchor) } { (text) }
                     }
                 }
             }
