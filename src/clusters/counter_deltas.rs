@@ -31,7 +31,9 @@ impl<K: Ord, const N: usize> CounterReading<K, N> {
 
 /// The previous reading, by the hashes of its keys.
 #[derive(Debug, Default)]
-pub(crate) struct CounterDeltas<const N: usize>(Option<(Instant, Vec<(u64, [u64; N])>)>);
+pub(crate) struct CounterDeltas<const N: usize>(Option<(Instant, HashedReading<N>)>);
+
+type HashedReading<const N: usize> = Vec<(u64, [u64; N])>;
 
 impl<const N: usize> CounterDeltas<N> {
     /// Makes the next reading the first.
