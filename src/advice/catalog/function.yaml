@@ -53,7 +53,7 @@ steps:
   check-kubelet-access:
     kind: inspect
     text: >-
-      Run `kubectl logs` for any pod to see the error. Check that {node} reaches the kubelets on port 10250, and that
+      Read any pod's logs with kubectl to see the error. Check that {node} reaches the kubelets on port 10250, and that
       they accept the API server's kubelet client certificate.
   restore-service-account-key:
     text: >-
