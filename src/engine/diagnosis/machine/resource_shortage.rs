@@ -46,6 +46,8 @@ pub(crate) static LIMIT_RULE: DiagnosisRule = DiagnosisRule {
     assessor: Assessor::Node(assess_limits),
 };
 
+/// Only at this share does waiting for a CPU explain other faults. A busy node that still works reaches 93%.
+const STARVED_PERCENT: u128 = 95;
 const OPEN_PERCENT: u128 = 90;
 const CLEAR_PERCENT: u128 = 85;
 /// At this share, allocations fail, so the shortage explains new faults.
@@ -54,9 +56,11 @@ const EXHAUSTED_PERCENT: u128 = 99;
 fn assess_cpu(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     // A flood of requests uses up the CPU. More CPU would not stop its client.
     let is_flooded = view.observations.counter_streaks.of_kind(node, CounterKind::Throttling).next().is_some();
+    let mut waits = view.observations.counter_streaks.of_kind(node, CounterKind::CpuWait).map(|streak| &streak.latest);
+    let is_starved = waits.any(|wait| u128::from(wait.amount) * 100 >= u128::from(wait.total) * STARVED_PERCENT);
     assess_counters(view, node, ProbeKind::NodeCounters, &[CounterKind::CpuWait], finding_was_open)
-        .mark_severe_if(true)
-        .mark_not_a_cause_if(is_flooded)
+        .mark_severe_if(is_starved)
+        .mark_not_a_cause_if(is_flooded || !is_starved)
 }
 
 fn assess_limits(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
