@@ -79,6 +79,11 @@ impl UnixMs {
         UnixMs(self.0.saturating_add_unsigned(millis(duration)))
     }
 
+    /// The time between the two, in either order.
+    pub fn abs_diff(self, other: UnixMs) -> Duration {
+        Duration::from_millis(self.0.abs_diff(other.0))
+    }
+
     /// The time that passed since `earlier`; zero if `earlier` is later.
     pub fn duration_since(self, earlier: UnixMs) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))

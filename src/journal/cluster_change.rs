@@ -56,8 +56,8 @@ impl ClusterChangeRecordBody {
     /// Converts to the engine's type; `None` if this version does not know the kind.
     pub fn to_cluster_change(&self) -> Option<observation::ClusterChange> {
         let affects = self.affects.as_deref();
-        let scope = match NodeProgram::ALL.iter().find(|program| affects == Some(program.name())) {
-            Some(program) => ChangeScope::Program(*program),
+        let scope = match affects.and_then(NodeProgram::from_name) {
+            Some(program) => ChangeScope::Program(program),
             None if affects == Some(AFFECTS_NOTHING) => ChangeScope::Nothing,
             None => ChangeScope::Anything,
         };

@@ -147,7 +147,7 @@ fn is_part_of_apply(part: &ClusterChange, apply: &ClusterChange) -> bool {
     apply.is_config_apply()
         && (part.kind, &part.node) == (apply.kind, &apply.node)
         && part.transition.is_some()
-        && Duration::from_millis(part.latest_at.0.abs_diff(apply.latest_at.0)) <= MAX_APPLY_TIME
+        && part.latest_at.abs_diff(apply.latest_at) <= MAX_APPLY_TIME
 }
 
 fn relevance_of_program(program: NodeProgram, component: Component) -> Option<Relevance> {

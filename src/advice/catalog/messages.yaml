@@ -233,14 +233,14 @@ classes:
     problem: slow reads of many megabytes
     kind: fix
     text: >-
-      Find the clients that list the resource in that key, and pause them or delete its stale objects. A restart only
-      brings relief until they list it again.
+      Find the clients that list the resource in that key, and pause them. A restart only brings relief until they list
+      it again. Take a snapshot before you delete any of its objects.
   slow-datastore:
     problem: datastore calls that take seconds
     kind: fix
     text: >-
-      Check the datastore's size, compaction, disk and load. On a SQL database, check that old rows of the `kine` table
-      are deleted.
+      Check the datastore's size, compaction, disk and load. On a SQL database, check in kine's log that its compaction
+      succeeds. Do not delete rows yourself.
   filesystem-failure:
     problem: a read-only or failing filesystem
     kind: fix

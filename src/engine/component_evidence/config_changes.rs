@@ -79,8 +79,7 @@ impl Comparison<'_> {
     /// Returns the time of the apply that explains a modification of this age.
     fn apply_before(&self, modified_age: Duration) -> Option<(UnixMs, UnixMs)> {
         let modified_at = self.read_at.earlier_by(modified_age);
-        let is_close =
-            |at: &&UnixMs| Duration::from_millis(at.0.abs_diff(modified_at.0)) <= MODIFICATION_TIME_TOLERANCE;
+        let is_close = |at: &&UnixMs| at.abs_diff(modified_at) <= MODIFICATION_TIME_TOLERANCE;
         self.new_applies.iter().rfind(is_close).map(|at| (*at, *at))
     }
 

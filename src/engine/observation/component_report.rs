@@ -29,6 +29,10 @@ listed_enum! {
 }
 
 impl NodeProgram {
+    pub fn from_name(name: &str) -> Option<NodeProgram> {
+        NodeProgram::ALL.iter().copied().find(|program| program.name() == name)
+    }
+
     /// Returns the name of the program's container or systemd unit, if it has one.
     pub fn name(self) -> &'static str {
         match self {

@@ -102,7 +102,7 @@ impl ClockJumpDetector {
     pub(crate) fn observe(&mut self, now: ClockReading) {
         let Some(last) = self.last.replace(now) else { return };
         let expected = last.wall.later_by(now.monotonic.duration_since(last.monotonic));
-        if Duration::from_millis(expected.0.abs_diff(now.wall.0)) >= CLOCK_JUMP_THRESHOLD {
+        if expected.abs_diff(now.wall) >= CLOCK_JUMP_THRESHOLD {
             self.jumped_at = Some(now.monotonic);
         }
     }

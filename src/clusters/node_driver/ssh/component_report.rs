@@ -19,6 +19,8 @@ use crate::node_driver::component_report::{RawReport, summarize_config};
 
 /// The node script ends a command after 2 s.
 const MAX_COMMAND_TIME: Duration = Duration::from_millis(2_500);
+/// An empty response that took this long means that counting the files timed out.
+const MIN_FRUITLESS_COUNT_TIME: Duration = Duration::from_millis(1_500);
 const DISK_USAGE_TTL: Duration = Duration::from_secs(300);
 
 fn programs_on(platform: Platform) -> impl Iterator<Item = NodeProgram> {
@@ -69,8 +71,11 @@ impl SshDriver {
     /// The node counts files only on a filesystem that is nearly full. That loads the disk, so the result is reused.
     async fn disk_usage(&self, deadline: StallExcludingInstant) -> String {
         let mut last = self.last_disk_usage.lock().await;
-        if last.as_ref().is_none_or(|(at, usage)| usage.trim().is_empty() || at.elapsed() >= DISK_USAGE_TTL) {
-            *last = self.query_if_time_is_left("disk-usage", deadline).await.map(|usage| (Instant::now(), usage));
+        if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= DISK_USAGE_TTL) {
+            let started = Instant::now();
+            let usage = self.query_if_time_is_left("disk-usage", deadline).await.unwrap_or_default();
+            let has_counted = !usage.trim().is_empty() || started.elapsed() >= MIN_FRUITLESS_COUNT_TIME;
+            *last = has_counted.then_some((started, usage));
         }
         last.as_ref().map(|(_, usage)| usage.clone()).unwrap_or_default()
     }

@@ -9,7 +9,7 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::SshDriver;
-use super::responses::{node_time_ms, value_for_key, values_for_key};
+use super::responses::{node_time_ms, pairs_for_key, value_for_key, values_for_key};
 use crate::node_driver::compared_flags::{is_token_flag, split_flag, token_flags};
 
 /// The kubelet reads the manifests every 20 s, and an API server may take 30 s to shut down.
@@ -35,11 +35,6 @@ impl SshDriver {
         };
         Ok(parse_consistency(&output, certificates, node_time_ms(&output)? / 1_000, &self.other_nodes))
     }
-}
-
-/// Returns the first word of each value with this key, and the rest.
-fn pairs_for_key<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-    values_for_key(output, key).filter_map(|value| value.split_once(' '))
 }
 
 fn bounded_clauses(clauses: impl Iterator<Item = String>) -> Vec<String> {

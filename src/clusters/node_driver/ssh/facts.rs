@@ -9,13 +9,13 @@ use defib_formats::sanitize::sanitize_server_text;
 use defib_node_logs::parsers::log_summary::ContainerTermination;
 use defib_node_logs::parsers::log_time::parse_rfc3339_ms;
 
-use super::responses::values_for_key;
+use super::responses::pairs_for_key;
 use crate::node_driver::component_report::largest_consumers;
 
 const MAX_ENTRIES: usize = 128;
 
 fn pairs<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-    values_for_key(output, key).filter_map(|value| value.trim_start().split_once([' ', '\t'])).take(MAX_ENTRIES)
+    pairs_for_key(output, key).take(MAX_ENTRIES)
 }
 
 pub fn parse_settings(output: &str, now: UnixMs) -> Vec<NodeSetting> {
@@ -39,7 +39,7 @@ pub fn parse_terminations(output: &str, now: UnixMs) -> Vec<ContainerTermination
     let parse = |(name, rest): (&str, &str)| {
         let [exit_code, finished_at, reason] = Vec::from_iter(rest.split(' '))[..] else { return None };
         Some(ContainerTermination {
-            program: NodeProgram::ALL.iter().copied().find(|program| program.name() == name)?,
+            program: NodeProgram::from_name(name)?,
             exit_code: exit_code.parse().ok()?,
             reason: sanitize_server_text(reason),
             age: now.duration_since(UnixMs(parse_rfc3339_ms(finished_at)?)),

@@ -35,6 +35,11 @@ pub(crate) fn values_for_key<'a>(output: &'a str, key: &'a str) -> impl Iterator
     output.lines().filter_map(move |line| value_for_key(line, key))
 }
 
+/// Splits each of the key's values after its first word.
+pub(super) fn pairs_for_key<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    values_for_key(output, key).filter_map(|value| value.trim_start().split_once([' ', '\t']))
+}
+
 pub(crate) fn number_for_key<T: FromStr>(output: &str, key: &str) -> Option<T> {
     value_for_key(output, key)?.parse().ok()
 }

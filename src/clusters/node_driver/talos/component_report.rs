@@ -117,10 +117,11 @@ impl ReportReader<'_> {
 
     async fn read_configuration(&mut self) {
         // Talos logs to the kernel, except in a container.
-        let talos_log = self.raw.logs.iter().find(|(program, log)| *program == Talos && !log.is_empty());
+        let talos_log = self.raw.logs.iter().find(|(program, _)| *program == Talos);
         self.raw.report.config_applies = match talos_log {
-            Some((_, log)) => find_config_applies(log, self.now.0),
-            None => {
+            None => Vec::new(),
+            Some((_, log)) if !log.is_empty() => find_config_applies(log, self.now.0),
+            Some(_) => {
                 let log = self.send(self.client.service_log("machined", MACHINED_LOG_LINES, REQUEST_TIMEOUT)).await;
                 find_config_applies(&log.unwrap_or_default(), self.now.0)
             }

@@ -292,7 +292,7 @@ impl ChangeTracker {
             // Two probes may read the same line of a log.
             let is_same = |known: &ClusterChange| {
                 known.description == change.description
-                    && Duration::from_millis(known.latest_at.0.abs_diff(change.latest_at.0)) <= LOG_TIME_TOLERANCE
+                    && known.latest_at.abs_diff(change.latest_at) <= LOG_TIME_TOLERANCE
             };
             if history.iter().any(is_same) {
                 continue;
