@@ -21,7 +21,6 @@
 
 pub mod acknowledge;
 mod alertmanager;
-mod connect;
 mod delivery_confirmation;
 mod discord;
 mod external_command;

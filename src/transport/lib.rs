@@ -8,6 +8,7 @@ pub mod http_request;
 pub mod io_errors;
 pub mod metrics_auth;
 pub mod proxy;
+pub mod remote_service;
 pub mod server_route;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "a test helper fails by panicking")]

@@ -4,36 +4,23 @@
 //! Redirects are not followed, because the token would be sent along. No message includes the URL, because it may
 //! contain a secret.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use defib_config::{NotificationReceiverConfig, ProxyFallback};
-use defib_engine::observation::TimeoutStage;
+use defib_config::NotificationReceiverConfig;
 use defib_engine::time::UnixMs;
-use defib_formats::pem;
 use defib_system::clock::Clock;
 use defib_transport::http_request::send_single_request;
-use defib_transport::io_errors::probe_error_from_io;
-use defib_transport::proxy::BoxedStream;
-use defib_transport::tls::ca_bundle_client_config;
+use defib_transport::remote_service::{RemoteService, host_without_brackets};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, DATE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
 use hyper::{Method, Response, Uri};
-use hyper_util::client::proxy::matcher::Intercept;
 use percent_encoding::percent_decode_str;
-use rustls::ClientConfig;
-use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::NotificationSendError;
-use super::connect::{
-    PROXY_HEAD_START, ProxySettings, connect, host_without_brackets, prefer_proxy, warn_if_newly_bypassing_proxy,
-};
 
 /// Timeout for a request, from the DNS lookup to the response status.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,8 +32,6 @@ const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Size limits for one stream, and for one line in it.
 const MAX_STREAM_BYTES: usize = 1024 * 1024;
 const MAX_LINE_BYTES: usize = 8 * 1024;
-/// The bundle of public CAs is 250 KiB.
-const MAX_CA_BUNDLE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The request that one kind of receiver expects.
 #[derive(Debug, Default)]
@@ -70,16 +55,7 @@ impl NotificationHttpRequest {
 }
 
 /// A receiver's parsed URL, with its proxy and TLS settings.
-pub(super) struct ReceiverEndpoint {
-    uri: Uri,
-    port: u16,
-    /// `None` for a direct connection.
-    proxy: Option<Intercept>,
-    proxy_fallback: ProxyFallback,
-    receiver_name: String,
-    /// `None` for plain HTTP.
-    tls: Option<Arc<ClientConfig>>,
-}
+pub(super) struct ReceiverEndpoint(RemoteService);
 
 impl ReceiverEndpoint {
     /// Parses an `http://` or `https://` URL of this receiver, and reads the CAs that verify the server.
@@ -87,22 +63,15 @@ impl ReceiverEndpoint {
         text: &str,
         receiver: NotificationReceiverConfig,
     ) -> Result<ReceiverEndpoint, NotificationSendError> {
-        let NotificationReceiverConfig { name: receiver_name, ca_file, proxy_fallback, .. } = receiver;
-        let (uri, port) = parse_url(text)?;
-        let proxy_settings = ProxySettings::from_env();
-        if proxy_fallback == ProxyFallback::Forbidden && proxy_settings.is_unsupported_for(&uri) {
-            return Err(NotificationSendError::UnsupportedProxy(proxy_fallback));
-        }
-        let proxy = proxy_settings.proxy_for(&uri);
-        let tls = if uri.scheme_str() == Some("https") { Some(tls_config(ca_file.as_deref())?) } else { None };
-        Ok(ReceiverEndpoint { uri, port, proxy, proxy_fallback, receiver_name, tls })
+        let NotificationReceiverConfig { name, ca_file, proxy_fallback, .. } = receiver;
+        Ok(ReceiverEndpoint(RemoteService::new(name, parse_url(text)?, ca_file.as_deref(), proxy_fallback)?))
     }
 
     /// Returns the URL's path and query, extended by those of the request.
     fn path_and_query(&self, request: &NotificationHttpRequest) -> String {
-        let fields = [self.uri.query().unwrap_or_default(), &request.query];
+        let fields = [self.0.uri().query().unwrap_or_default(), &request.query];
         let query = Vec::from_iter(fields.into_iter().filter(|part| !part.is_empty())).join("&");
-        let base_path = self.uri.path();
+        let base_path = self.0.uri().path();
         let base_path = if request.path.is_empty() { base_path } else { base_path.trim_end_matches('/') };
         format!("{base_path}{}{}{query}", request.path, if query.is_empty() { "" } else { "?" })
     }
@@ -137,7 +106,7 @@ impl ReceiverEndpoint {
         spec: NotificationHttpRequest,
         read: impl FnOnce(Response<Incoming>) -> Read,
     ) -> Result<T, NotificationSendError> {
-        let host = self.uri.authority().map(|authority| authority.as_str().to_owned()).unwrap_or_default();
+        let host = self.0.uri().authority().map(|authority| authority.as_str().to_owned()).unwrap_or_default();
         let mut request = hyper::Request::builder().method(method).uri(self.path_and_query(&spec)).header(HOST, host);
         let agent = defib_transport::DEFIB_USER_AGENT;
         for (header, value) in [(USER_AGENT, agent), (CONTENT_TYPE, "text/plain; charset=utf-8")] {
@@ -151,31 +120,7 @@ impl ReceiverEndpoint {
         // This fails if the token cannot be a header's value.
         let request =
             request.body(Full::new(Bytes::from(spec.body))).map_err(|_| NotificationSendError::InvalidToken)?;
-        send_single_request(self.connect_with_fallback().await?, request, read).await
-    }
-
-    async fn connect_with_fallback(&self) -> Result<BoxedStream, NotificationSendError> {
-        let preferred = self.connect_via(self.proxy.as_ref());
-        if self.proxy.is_none() || self.proxy_fallback == ProxyFallback::Forbidden {
-            return preferred.await;
-        }
-        let (stream, proxy_error) = prefer_proxy(preferred, self.connect_via(None), PROXY_HEAD_START).await?;
-        warn_if_newly_bypassing_proxy(&self.receiver_name, proxy_error.as_ref());
-        Ok(stream)
-    }
-
-    /// Includes the TLS handshake, because a proxy may open a tunnel that does not lead to the receiver.
-    async fn connect_via(&self, proxy: Option<&Intercept>) -> Result<BoxedStream, NotificationSendError> {
-        let stream = connect(&self.uri, self.port, proxy).await?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        let name = ServerName::try_from(host_without_brackets(&self.uri).to_owned())
-            .map_err(|_| NotificationSendError::InvalidUrl)?;
-        let handshake = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-        match handshake.map_err(|error| probe_error_from_io(&error, TimeoutStage::Handshake)) {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) if proxy.is_some() => Err(NotificationSendError::ProxyFailed(error.to_string())),
-            Err(error) => Err(error.into()),
-        }
+        send_single_request(self.0.connect().await?, request, read).await
     }
 }
 
@@ -293,18 +238,4 @@ fn retry_delay(headers: &HeaderMap, body: &str) -> Option<Duration> {
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     let delays = [header, body["retry_after"].as_f64(), body["parameters"]["retry_after"].as_f64()];
     delays.into_iter().filter_map(|seconds| Duration::try_from_secs_f64(seconds?).ok()).max()
-}
-
-/// Builds a TLS config that trusts `ca`, or the system's CAs if `ca` is `None`.
-pub(super) fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, NotificationSendError> {
-    let Some(file) = ca else {
-        // A file that cannot be read leaves the CAs of the other files usable.
-        return ca_bundle_client_config(rustls_native_certs::load_native_certs().certs)
-            .ok_or(NotificationSendError::NoSystemCas);
-    };
-    let bytes = defib_system::input_file::read_with_size_limit(file, MAX_CA_BUNDLE_BYTES)
-        .map_err(|_| NotificationSendError::InvalidCaFile)?;
-    let blocks = pem::parse_blocks(&bytes).map_err(|_| NotificationSendError::InvalidCaFile)?;
-    let ca_certs = blocks.into_iter().map(|block| CertificateDer::from(block.content));
-    ca_bundle_client_config(ca_certs.collect()).ok_or(NotificationSendError::InvalidCaFile)
 }

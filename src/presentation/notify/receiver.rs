@@ -6,18 +6,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_config::{
-    NotificationReceiverConfig, NotificationReceiverKind, ProxyFallback, SYSTEMD_CREDENTIALS_PATH_PREFIX,
-};
+use defib_config::{NotificationReceiverConfig, NotificationReceiverKind, SYSTEMD_CREDENTIALS_PATH_PREFIX};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_journal::NotificationBody;
 use defib_system::secret;
 use defib_system::secret::SecretKind;
 use defib_transport::ProbeError;
+use defib_transport::remote_service::{ConnectError, ProxySettings, tls_config};
 use thiserror::Error;
 
-use super::connect::ProxySettings;
 use super::delivery_confirmation::{DeliveryConfirmationError, find_delivery_confirmation_error};
 use super::http::{BasicAuth, NotificationHttpRequest, ReceiverEndpoint};
 use super::{
@@ -56,31 +54,12 @@ pub enum NotificationSendError {
     /// The URL of ntfy's acknowledgement topic is sent in every notification.
     #[error("the URL contains a password, which the button would expose to every subscriber; remove the password")]
     PasswordInButton,
-    /// The proxy cannot be reached, or refuses the connection.
-    #[error("cannot connect through the proxy in HTTPS_PROXY ({0})")]
-    ProxyFailed(String),
-    #[error("{0}. Without the proxy, {1}")]
-    ProxyAndDirectFailed(Box<NotificationSendError>, Box<NotificationSendError>),
-    /// defib cannot use the proxy. This is only a warning if defib may connect directly.
-    #[error("HTTPS_PROXY is not a URL such as http://proxy.example:3128, {}", match .0 {
-        ProxyFallback::Direct => "so defib connects directly",
-        ProxyFallback::Forbidden => "and `proxy-fallback` forbids a direct connection",
-    })]
-    UnsupportedProxy(ProxyFallback),
     /// The token is not a valid header value.
     #[error("the first line of `token-file` is not a valid token")]
     InvalidToken,
-    /// The configured file has no CA.
-    #[error("no CA certificates found in the `ca` file, which must be in PEM format")]
-    InvalidCaFile,
-    #[error(
-        "no system CA certificates found. Install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR if they are \
-         set, or set `ca` to a PEM file"
-    )]
-    NoSystemCas,
-    #[error("cannot resolve the hostname in the URL; check DNS on this host")]
-    DnsFailure,
-    /// The connection failed, or the server does not speak HTTP.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The connection broke, or the server does not speak HTTP.
     #[error("connection failed ({0})")]
     Connection(#[from] ProbeError),
     #[error("no response within {} s", http::REQUEST_TIMEOUT.as_secs())]
@@ -380,7 +359,7 @@ pub fn find_ntfy_ack_topic_error(address: &str) -> Option<NotificationSendError>
 pub fn find_proxy_error(receiver: &NotificationReceiverConfig, address: &str) -> Option<NotificationSendError> {
     let (uri, _) = http::parse_url(address).ok()?;
     if ProxySettings::from_env().is_unsupported_for(&uri) {
-        Some(NotificationSendError::UnsupportedProxy(receiver.proxy_fallback))
+        Some(ConnectError::UnsupportedProxy(receiver.proxy_fallback).into())
     } else {
         None
     }
@@ -388,7 +367,7 @@ pub fn find_proxy_error(receiver: &NotificationReceiverConfig, address: &str) ->
 
 /// Returns the error in a CA file, if any.
 pub fn find_ca_file_error(ca: &Path) -> Option<NotificationSendError> {
-    http::tls_config(Some(ca)).err()
+    tls_config(Some(ca)).err().map(NotificationSendError::from)
 }
 
 /// Reads the signing secret verbatim. Any text can be a key, so surrounding quotes only cause a warning.

@@ -1,50 +1,162 @@
-//! Opens the TCP connection to a receiver: directly, or through the proxy that `HTTPS_PROXY` names.
+//! Connects to a service outside the clusters, such as a notification receiver or a bucket: directly, or through the
+//! proxy that `HTTPS_PROXY` names.
 //!
 //! The fallback from the proxy to a direct connection ends before the request is written. A proxy may have forwarded a
 //! request that got no response, so sending it directly as well could deliver it twice.
 //!
-//! Probes use [`defib_transport::proxy`] instead, which has kubectl's rules and shorter timeouts meant for a LAN.
+//! Probes use [`crate::proxy`] instead, which has kubectl's rules and shorter timeouts meant for a LAN.
 
 use std::collections::BTreeSet;
 use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use defib_config::ProxyFallback;
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_formats::pem;
 use defib_formats::sanitize::format_error_chain;
-use defib_transport::ProbeError;
-use defib_transport::dns::resolve_host;
-use defib_transport::io_errors::probe_error_from_io;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
 use tower::{ServiceExt, service_fn};
 
-use super::NotificationSendError;
+use crate::ProbeError;
+use crate::dns::resolve_host;
+use crate::io_errors::probe_error_from_io;
+use crate::proxy::BoxedStream;
+use crate::tls::ca_bundle_client_config;
 
 /// Long enough to survive several lost packets.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The next address of a name is tried after this time, while earlier attempts go on (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// A direct connection is tried after this time, while the attempt through the proxy goes on.
-pub(super) const PROXY_HEAD_START: Duration = Duration::from_secs(2);
+const PROXY_HEAD_START: Duration = Duration::from_secs(2);
+/// The bundle of public CAs is 250 KiB.
+const MAX_CA_BUNDLE_BYTES: u64 = 4 * 1024 * 1024;
+
+/// No message contains the URL, because it may contain a secret.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error("the URL has an invalid hostname")]
+    InvalidHost,
+    /// The proxy cannot be reached, or refuses the connection.
+    #[error("cannot connect through the proxy in HTTPS_PROXY ({0})")]
+    ProxyFailed(String),
+    #[error("{0}. Without the proxy, {1}")]
+    ProxyAndDirectFailed(Box<ConnectError>, Box<ConnectError>),
+    /// defib cannot use the proxy. This is only a warning if defib may connect directly.
+    #[error("HTTPS_PROXY is not a URL such as http://proxy.example:3128, {}", match .0 {
+        ProxyFallback::Direct => "so defib connects directly",
+        ProxyFallback::Forbidden => "and `proxy-fallback` forbids a direct connection",
+    })]
+    UnsupportedProxy(ProxyFallback),
+    #[error("no CA certificates found in the `ca` file, which must be in PEM format")]
+    InvalidCaFile,
+    #[error(
+        "no system CA certificates found. Install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR if they are \
+         set, or set `ca` to a PEM file"
+    )]
+    NoSystemCas,
+    #[error("cannot resolve the hostname in the URL; check DNS on this host")]
+    DnsFailure,
+    #[error("connection failed ({0})")]
+    Connection(#[from] ProbeError),
+}
+
+/// A service's address, with its proxy and TLS settings.
+pub struct RemoteService {
+    name: String,
+    uri: Uri,
+    port: u16,
+    /// `None` for a direct connection.
+    proxy: Option<Intercept>,
+    proxy_fallback: ProxyFallback,
+    /// `None` for plain HTTP.
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl RemoteService {
+    /// Reads the CAs that verify the server. `name` identifies the service in the log.
+    pub fn new(
+        name: String,
+        (uri, port): (Uri, u16),
+        ca_file: Option<&Path>,
+        proxy_fallback: ProxyFallback,
+    ) -> Result<RemoteService, ConnectError> {
+        let proxy_settings = ProxySettings::from_env();
+        if proxy_fallback == ProxyFallback::Forbidden && proxy_settings.is_unsupported_for(&uri) {
+            return Err(ConnectError::UnsupportedProxy(proxy_fallback));
+        }
+        let proxy = proxy_settings.proxy_for(&uri);
+        let tls = if uri.scheme_str() == Some("https") { Some(tls_config(ca_file)?) } else { None };
+        Ok(RemoteService { name, uri, port, proxy, proxy_fallback, tls })
+    }
+
+    pub fn uri(&self) -> &Uri {
+        &self.uri
+    }
+
+    /// Opens a connection, with TLS for an `https://` URL.
+    pub async fn connect(&self) -> Result<BoxedStream, ConnectError> {
+        let preferred = self.connect_via(self.proxy.as_ref());
+        if self.proxy.is_none() || self.proxy_fallback == ProxyFallback::Forbidden {
+            return preferred.await;
+        }
+        let (stream, proxy_error) = prefer_proxy(preferred, self.connect_via(None), PROXY_HEAD_START).await?;
+        warn_if_newly_bypassing_proxy(&self.name, proxy_error.as_ref());
+        Ok(stream)
+    }
+
+    /// Includes the TLS handshake, because a proxy may open a tunnel that does not lead to the service.
+    async fn connect_via(&self, proxy: Option<&Intercept>) -> Result<BoxedStream, ConnectError> {
+        let stream = connect(&self.uri, self.port, proxy).await?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
+        let name =
+            ServerName::try_from(host_without_brackets(&self.uri).to_owned()).map_err(|_| ConnectError::InvalidHost)?;
+        let handshake = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
+        match handshake.map_err(|error| probe_error_from_io(&error, TimeoutStage::Handshake)) {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) if proxy.is_some() => Err(ConnectError::ProxyFailed(error.to_string())),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Builds a TLS config that trusts `ca`, or the system's CAs if `ca` is `None`.
+pub fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, ConnectError> {
+    let Some(file) = ca else {
+        // A file that cannot be read leaves the CAs of the other files usable.
+        return ca_bundle_client_config(rustls_native_certs::load_native_certs().certs)
+            .ok_or(ConnectError::NoSystemCas);
+    };
+    let bytes = defib_system::input_file::read_with_size_limit(file, MAX_CA_BUNDLE_BYTES)
+        .map_err(|_| ConnectError::InvalidCaFile)?;
+    let blocks = pem::parse_blocks(&bytes).map_err(|_| ConnectError::InvalidCaFile)?;
+    let ca_certs = blocks.into_iter().map(|block| CertificateDer::from(block.content));
+    ca_bundle_client_config(ca_certs.collect()).ok_or(ConnectError::InvalidCaFile)
+}
 
 /// The values of `HTTPS_PROXY` and `NO_PROXY`.
 #[derive(Default)]
-pub(super) struct ProxySettings {
+pub struct ProxySettings {
     https_proxy: String,
     no_proxy: String,
 }
 
 impl ProxySettings {
-    pub(super) fn from_env() -> ProxySettings {
+    pub fn from_env() -> ProxySettings {
         let variable = |name: &str| {
             let values = [name.to_owned(), name.to_ascii_lowercase()].map(|name| std::env::var(name).ok());
             values.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
@@ -53,12 +165,12 @@ impl ProxySettings {
     }
 
     /// Returns the proxy for `target`, or `None` for a direct connection.
-    pub(super) fn proxy_for(&self, target: &Uri) -> Option<Intercept> {
+    fn proxy_for(&self, target: &Uri) -> Option<Intercept> {
         if self.applies_to(target) { match_proxy(&self.https_proxy, "", target) } else { None }
     }
 
     /// Whether this address should be reached through a proxy that defib cannot use, such as a SOCKS proxy.
-    pub(super) fn is_unsupported_for(&self, target: &Uri) -> bool {
+    pub fn is_unsupported_for(&self, target: &Uri) -> bool {
         self.applies_to(target) && self.proxy_for(target).is_none()
     }
 
@@ -82,28 +194,24 @@ fn is_loopback(address: IpAddr) -> bool {
 }
 
 /// The host without the brackets of an IPv6 address.
-pub(super) fn host_without_brackets(uri: &Uri) -> &str {
+pub fn host_without_brackets(uri: &Uri) -> &str {
     uri.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-pub(super) async fn connect(
-    target: &Uri,
-    port: u16,
-    proxy: Option<&Intercept>,
-) -> Result<TcpStream, NotificationSendError> {
+async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) -> Result<TcpStream, ConnectError> {
     if let Some(proxy) = proxy {
         return open_tunnel(proxy, target).await;
     }
     let resolved = resolve_host(host_without_brackets(target), port).await;
-    Ok(dial(resolved.map_err(|_| NotificationSendError::DnsFailure)?).await?)
+    Ok(dial(resolved.map_err(|_| ConnectError::DnsFailure)?).await?)
 }
 
 /// Returns the connection through the proxy, or else the direct connection and the reason for using it.
-pub(super) async fn prefer_proxy<Stream>(
-    proxied: impl Future<Output = Result<Stream, NotificationSendError>>,
-    direct: impl Future<Output = Result<Stream, NotificationSendError>>,
+async fn prefer_proxy<Stream>(
+    proxied: impl Future<Output = Result<Stream, ConnectError>>,
+    direct: impl Future<Output = Result<Stream, ConnectError>>,
     head_start: Duration,
-) -> Result<(Stream, Option<NotificationSendError>), NotificationSendError> {
+) -> Result<(Stream, Option<ConnectError>), ConnectError> {
     let mut proxied = pin!(proxied);
     let mut direct = pin!(async { timeout(CONNECT_TIMEOUT, direct).await.map_err(|_| connect_timeout())? });
     let mut direct_error = None;
@@ -111,7 +219,7 @@ pub(super) async fn prefer_proxy<Stream>(
         biased;
         result = &mut proxied => result,
         result = async { sleep(head_start).await; (&mut direct).await } => match result {
-            Ok(stream) => return Ok((stream, Some(NotificationSendError::ProxyFailed("timed out".to_owned())))),
+            Ok(stream) => return Ok((stream, Some(ConnectError::ProxyFailed("timed out".to_owned())))),
             Err(error) => {
                 direct_error = Some(error);
                 proxied.await
@@ -128,12 +236,12 @@ pub(super) async fn prefer_proxy<Stream>(
     };
     match direct_result {
         Ok(stream) => Ok((stream, Some(proxy_error))),
-        Err(error) => Err(NotificationSendError::ProxyAndDirectFailed(Box::new(proxy_error), Box::new(error))),
+        Err(error) => Err(ConnectError::ProxyAndDirectFailed(Box::new(proxy_error), Box::new(error))),
     }
 }
 
-/// Logs a warning when a receiver begins to bypass the proxy. Otherwise, each heartbeat would repeat the warning.
-pub(super) fn warn_if_newly_bypassing_proxy(receiver: &str, proxy_error: Option<&NotificationSendError>) {
+/// Logs a warning when a service begins to bypass the proxy. Otherwise, each heartbeat would repeat the warning.
+fn warn_if_newly_bypassing_proxy(receiver: &str, proxy_error: Option<&ConnectError>) {
     static BYPASSING_RECEIVERS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut receivers = BYPASSING_RECEIVERS.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(error) = proxy_error else {
@@ -149,10 +257,10 @@ pub(super) fn warn_if_newly_bypassing_proxy(receiver: &str, proxy_error: Option<
 }
 
 /// Opens a `CONNECT` tunnel through the proxy, which resolves the target's name.
-async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, NotificationSendError> {
+async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, ConnectError> {
     let resolved = resolve_host(host_without_brackets(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
-    let resolved = resolved.map_err(|_| NotificationSendError::ProxyFailed("DNS lookup failed".to_owned()))?;
-    let mut stream = Some(dial(resolved).await.map_err(|error| NotificationSendError::ProxyFailed(error.to_string()))?);
+    let resolved = resolved.map_err(|_| ConnectError::ProxyFailed("DNS lookup failed".to_owned()))?;
+    let mut stream = Some(dial(resolved).await.map_err(|error| ConnectError::ProxyFailed(error.to_string()))?);
     let connector =
         service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or(io::Error::from(ErrorKind::NotConnected))));
     let mut connect_tunnel = Tunnel::new(proxy.uri().clone(), connector);
@@ -164,7 +272,7 @@ async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, Notif
         .oneshot(target.clone())
         .await
         .map(TokioIo::into_inner)
-        .map_err(|error| NotificationSendError::ProxyFailed(format_error_chain(&error)))
+        .map_err(|error| ConnectError::ProxyFailed(format_error_chain(&error)))
 }
 
 /// Connects to the address that answers first.
@@ -199,7 +307,7 @@ fn connect_timeout() -> ProbeError {
 
 #[cfg(test)]
 mod tests {
-    use defib_transport::testing::LoopbackServer;
+    use crate::testing::LoopbackServer;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpSocket};
 
@@ -257,13 +365,13 @@ mod tests {
     #[tokio::test]
     async fn prefers_the_proxy_and_keeps_waiting_for_it_if_the_direct_connection_fails() {
         let succeeds = |name| ready(Ok(name));
-        let fails = || ready(Err::<&str, _>(NotificationSendError::DnsFailure));
+        let fails = || ready(Err::<&str, _>(ConnectError::DnsFailure));
         let result = prefer_proxy(succeeds("proxy"), succeeds("direct"), Duration::ZERO).await;
         assert!(matches!(result, Ok(("proxy", None))), "{result:?}");
         let result = prefer_proxy(std::future::pending(), succeeds("direct"), Duration::ZERO).await;
         assert!(matches!(result, Ok(("direct", Some(_)))), "{result:?}");
         let result = prefer_proxy(fails(), fails(), Duration::ZERO).await;
-        assert!(matches!(result, Err(NotificationSendError::ProxyAndDirectFailed(..))), "{result:?}");
+        assert!(matches!(result, Err(ConnectError::ProxyAndDirectFailed(..))), "{result:?}");
 
         let direct_failed = tokio::sync::Notify::new();
         let slow_proxy = async {
