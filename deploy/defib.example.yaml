@@ -216,7 +216,7 @@ clusters:
       key: pki/kubernetes.key
 
     # Example: a client certificate for etcd, with the same three keys. Default: none, so defib queries etcd through
-    # Talos. In that case it cannot act while quorum is lost, measure disk latency or take snapshots.
+    # Talos. In that case it cannot act while quorum is lost, or measure disk latency.
     etcd: { ca: pki/etcd-ca.crt, certificate: pki/etcd.crt, key: pki/etcd.key }
 
     # The etcd metrics endpoint, as `https://:PORT` (uses the certificate above), `http://:PORT` or `off`. defib
@@ -244,8 +244,7 @@ clusters:
         # The actions to block, either `everything` or `disruptive` (reboots only).
         hold: everything
 
-    # Example: scheduled etcd snapshots, stored on this host and verified against etcd's hash. Requires `etcd`.
-    # Default: disabled.
+    # Example: scheduled etcd backups, each checked before it is stored. Requires `etcd` or `talos`. Default: disabled.
     snapshots:
       # The interval between snapshots, from 1m to 30 days.
       every: 6h
@@ -253,6 +252,26 @@ clusters:
       keep: 14
       # The snapshot directory, which defib creates if needed.
       folder: snapshots
+      # Example: the age public keys that can decrypt the backups. Replace this one. Default: no encryption.
+      encrypt-to: [age14c5ld09cxw2pmcvvj3xeyu7t8qpl7us8cjkyl3hcr3hqze8mhucqy80rrg]
+      # Example: a Talos credential with the role os:etcd:backup. Default: the cluster's `etcd`, or else its `talos`.
+      talos: { talosconfig: backup.talosconfig }
+      # Example: an S3-compatible bucket that receives a copy of each backup. Default: none.
+      s3:
+        # The URL of the service, its `region` (default: us-east-1), and its `ca` (default: the system's CAs).
+        endpoint: https://s3.example.org
+        region: us-east-1
+        ca: pki/s3-ca.crt
+        # The bucket, which must exist, and the directory in it (`prefix`, default: none).
+        bucket: backups
+        prefix: etcd
+        # Where the bucket's name goes in a URL, `path` or `virtual-host`. Default: path.
+        url-style: path
+        # The access key. The first line of `secret-key-file` is its secret.
+        access-key-id: defib
+        secret-key-file: s3-secret
+        # The number of backups to keep in the bucket, or `all`. Default: as in the directory.
+        keep: 60
 
     # Example: the API fallback, which provides access to the API servers when the VIP is down. Set `listen`,
     # `kubeconfig` or both. Default: disabled.

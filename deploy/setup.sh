@@ -5,7 +5,7 @@
 #   lint     shellcheck
 #   lab      lab dependencies: containerd, runc and network tools
 #   judges   test dependencies: Prometheus, Alertmanager, HAProxy, a JSON Schema validator, a browser, npm, pip,
-#            and the tools used in the commands that defib prints
+#            age, and the tools used in the commands that defib prints
 #   bench    Prometheus and blackbox_exporter, for the comparison in `make bench`
 #   kubeadm  tools for building the root file system of the kubeadm lab
 #   dist     tools for building the packages
@@ -61,7 +61,7 @@ case $purpose in
     packages=(mmdebstrap debian-archive-keyring openssh-client) ;;
   judges)
     packages=(prometheus prometheus-alertmanager python3-jsonschema python3-yaml python3-pip
-      systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy openssh-client curl) ;;
+      systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy openssh-client curl age) ;;
   lab)
     needs_go="building etcd and the Talos components requires Go 1.26.6 or newer"
     command -v go > /dev/null || fail "$needs_go, but go was not found"

@@ -80,7 +80,7 @@ groups:
 
       - alert: DefibSafetyNetBroken
         expr: >-
-          defib_finding{finding=~"safety-net-broken|backup-failed|backup-stale|playbook-not-allowed"} == 1
+          defib_finding{finding=~"safety-net-broken|backup-.*|playbook-not-allowed"} == 1
           unless on (instance) defib_model == 1
         for: 5m
         labels: { severity: warning }

@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 pub use self::pending_calls::{PendingTalosCall, PendingTalosCalls};
 use self::step_outcome::StepError;
 use crate::client::etcd::EtcdMemberClient;
-use crate::etcd_snapshot;
+use crate::etcd_snapshot::{STREAM_IDLE_TIMEOUT, SnapshotStream};
 use crate::fleet_clients::FleetClients;
 use crate::hypervisor::VmOperationRequest;
 use crate::node_driver::{NodeOperation, NodeOperationRequest};
@@ -171,7 +171,8 @@ async fn save_etcd_snapshot(
     let file = step_output_file_path(evidence_dir, step, "db");
     private_files::create_private_dir_all(evidence_dir)
         .map_err(|error| StepError::Failed(format!("{}: {error}", evidence_dir.display())))?;
-    etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
+    let save = async { SnapshotStream::Etcd(member.start_snapshot(STREAM_IDLE_TIMEOUT).await?).save(&file).await };
+    save.await.map_err(|error| StepError::Failed(error.to_string()))?;
     Ok(format!("saved a snapshot of {node} to {}", file.display()))
 }
 

@@ -1,33 +1,33 @@
-//! Saves an etcd snapshot to a local file. Operators need one before they change a member's data.
+//! Chooses an etcd member, and receives its snapshot: from etcd itself, or through the Talos API.
 //!
-//! The file is either complete or absent. Data is written to `FILE.partial`, readable only by its owner, which becomes
-//! `FILE` once it matches etcd's trailing hash and is synced. Existing files are never overwritten. Retention is in
-//! `directory`. Does not schedule or restore snapshots.
+//! What happens to a stored snapshot is in [`defib_backups`].
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use defib_backups::database::{DatabaseError, verify_trailing_hash};
+use defib_backups::partial_file::{PartialFile, partial_path};
+use defib_backups::run_blocking;
+use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::EtcdStatus;
-use defib_system::private_files;
 use defib_transport::ProbeError;
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::tls::PemCredentialLoader;
 
 use crate::client::etcd::{EtcdMemberClient, EtcdSnapshotStream};
-
-mod directory;
-
-pub use directory::{SnapshotDirectory, snapshot_file_name};
+use crate::client::talos::{ConfigFileCredential, TalosClient, TalosFileStream};
 
 /// Maximum snapshot size. etcd advises a quota of at most 8 GiB.
 pub const MAX_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024 * 1024;
 /// The snapshot fails if the member sends nothing for this long.
 pub const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// etcd's database consists of whole pages, whose size is always a multiple of this.
-const PAGE_BYTES: u64 = 512;
-/// Size of the hash that etcd sends after the database.
-const SHA256_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Chunks are small, and each write changes threads.
+const WRITE_BYTES: usize = 1024 * 1024;
 
 /// A follower whose applied index lags the newest member's by more than this is not used for a snapshot.
 const MAX_FOLLOWER_LAG: u64 = 1_000;
@@ -53,117 +53,140 @@ pub enum SnapshotError {
     /// More than [`MAX_SNAPSHOT_BYTES`].
     #[error("the snapshot is larger than {MAX_SNAPSHOT_BYTES} bytes")]
     TooLarge,
-    /// The data does not match its hash.
-    #[error("the snapshot failed its SHA-256 check ({0} bytes received); take a new snapshot")]
-    HashMismatch(u64),
+    #[error("the snapshot failed its check, because {0}; take a new snapshot")]
+    Invalid(DatabaseError),
     /// The local disk failed.
     #[error("cannot write {}", .0.display())]
     Write(PathBuf, #[source] io::Error),
 }
 
-/// Saves a snapshot of the member's database. The parent directory of `file` must exist.
-///
-/// # Errors
-/// On any [`SnapshotError`], neither `file` nor its partial file is left behind.
-pub async fn save_snapshot(member: &EtcdMemberClient, file: &Path) -> Result<SavedSnapshot, SnapshotError> {
-    if file.symlink_metadata().is_ok() {
-        return Err(SnapshotError::AlreadyExists(file.to_owned()));
-    }
-    let mut snapshot = member.start_snapshot(STREAM_IDLE_TIMEOUT).await?;
-    let mut partial = file.as_os_str().to_owned();
-    partial.push(".partial");
-    let partial = PathBuf::from(partial);
-    let write_error = |error| SnapshotError::Write(partial.clone(), error);
-    let output = private_files::create_new_private_file(&partial).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => SnapshotError::AlreadyExists(partial.clone()),
-        _ => write_error(error),
-    })?;
-    let _cleanup = PartialFileGuard(partial.clone());
-    let (saved, output) = download(&mut snapshot, output, &partial).await?;
-    let source = partial.clone();
-    let destination = file.to_owned();
-    run_blocking(move || sync_and_link_into_place(&output, &source, &destination)).await.map_err(write_error)?;
-    Ok(saved)
-}
-
-/// Deletes the partial file on drop: after success, an error, or cancellation.
-pub(crate) struct PartialFileGuard(pub(crate) PathBuf);
-
-impl Drop for PartialFileGuard {
-    fn drop(&mut self) {
-        // Ignore the result: after success the file is already gone, and after an error that error is reported.
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
-async fn download(
-    snapshot: &mut EtcdSnapshotStream,
-    mut output: File,
-    partial: &Path,
-) -> Result<(SavedSnapshot, File), SnapshotError> {
-    let mut verifier = TrailingHashVerifier::new();
-    while let Some(chunk) = snapshot.next_chunk(STREAM_IDLE_TIMEOUT).await? {
-        verifier.update(&chunk);
-        if verifier.bytes > MAX_SNAPSHOT_BYTES {
-            return Err(SnapshotError::TooLarge);
+impl SnapshotError {
+    /// A failure of this host's disk is not the snapshot's fault.
+    pub fn from_check(error: DatabaseError, path: &Path) -> SnapshotError {
+        match error {
+            DatabaseError::Io(error) => SnapshotError::Write(path.to_owned(), error),
+            error => SnapshotError::Invalid(error),
         }
-        let written = run_blocking(move || output.write_all(&chunk).map(|()| output)).await;
-        output = written.map_err(|error| SnapshotError::Write(partial.to_owned(), error))?;
     }
-    verifier.finish().map(|saved| (saved, output))
 }
 
-/// Runs disk I/O on a blocking thread, so that a slow disk does not block the daemon's loop.
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+/// A member that can send a snapshot, with its own connection.
+#[derive(Debug)]
+pub enum SnapshotSource {
+    Etcd(Box<EtcdMemberClient>),
+    Talos(Box<TalosClient>),
 }
 
-/// Syncs the file, links it to its final name, and syncs the directory. Unlike a rename, a link never replaces a file
-/// that appeared in the meantime.
-pub(crate) fn sync_and_link_into_place(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
-    output.sync_all()?;
-    std::fs::hard_link(partial, file)?;
-    let dir = match file.parent() {
-        Some(dir) if !dir.as_os_str().is_empty() => dir,
-        _ => Path::new("."),
-    };
-    let synced = std::fs::remove_file(partial).and_then(|()| File::open(dir)?.sync_all());
-    if synced.is_err() {
-        // An unsynced directory entry may not survive a crash, so do not leave the file behind.
-        let _ = std::fs::remove_file(file);
-    }
-    synced
+#[derive(Debug)]
+pub enum SnapshotStream {
+    Etcd(EtcdSnapshotStream),
+    Talos(TalosFileStream),
 }
 
-/// Hashes the stream except its last 32 bytes, and compares the result with those.
-struct TrailingHashVerifier {
-    context: Context,
-    tail: Vec<u8>,
-    bytes: u64,
+/// A member that has reported its status.
+#[derive(Debug)]
+pub struct RespondingMember {
+    pub node: String,
+    pub source: SnapshotSource,
+    pub status: EtcdStatus,
 }
 
-impl TrailingHashVerifier {
-    fn new() -> TrailingHashVerifier {
-        TrailingHashVerifier { context: Context::new(&SHA256), tail: Vec::new(), bytes: 0 }
-    }
-
-    fn update(&mut self, chunk: &[u8]) {
-        self.bytes = self.bytes.saturating_add(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
-        self.tail.extend_from_slice(chunk);
-        let hashable_len = self.tail.len().saturating_sub(SHA256_OUTPUT_LEN);
-        self.context.update(&self.tail[..hashable_len]);
-        self.tail.drain(..hashable_len);
-    }
-
-    fn finish(self) -> Result<SavedSnapshot, SnapshotError> {
-        let computed = self.context.finish();
-        let is_page_aligned =
-            self.bytes.checked_sub(SHA256_BYTES).is_some_and(|bytes| bytes > 0 && bytes.is_multiple_of(PAGE_BYTES));
-        if !is_page_aligned || computed.as_ref() != self.tail {
-            return Err(SnapshotError::HashMismatch(self.bytes));
+impl SnapshotSource {
+    /// Returns `None` if the cluster has no credential that could take a snapshot.
+    pub fn for_node(cluster: &ClusterConfig, node: &NodeConfig) -> Option<SnapshotSource> {
+        let dedicated = cluster.snapshot_schedule.as_ref().and_then(|schedule| schedule.talos_credential.as_ref());
+        if let Some(files) = cluster.etcd_credential.as_ref().filter(|_| dedicated.is_none()) {
+            let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(files)));
+            let address = SocketAddr::new(node.address, cluster.ports.etcd);
+            return Some(SnapshotSource::Etcd(Box::new(EtcdMemberClient::new(credential, address))));
         }
-        let sha256 = self.tail.iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(SavedSnapshot { size_bytes: self.bytes, sha256 })
+        let talosconfig = ConfigFileCredential::from_talosconfig(dedicated.or(cluster.talos_credential.as_ref())?);
+        let address = SocketAddr::new(node.address, cluster.ports.talos);
+        Some(SnapshotSource::Talos(Box::new(TalosClient::new(Arc::new(CredentialCache::new(talosconfig)), address))))
+    }
+
+    async fn status(&self) -> Result<EtcdStatus, ProbeError> {
+        match self {
+            SnapshotSource::Etcd(member) => member.status(STATUS_TIMEOUT).await,
+            SnapshotSource::Talos(machine) => machine.etcd_status(STATUS_TIMEOUT).await,
+        }
+    }
+
+    pub async fn start_snapshot(&self) -> Result<SnapshotStream, ProbeError> {
+        Ok(match self {
+            SnapshotSource::Etcd(member) => SnapshotStream::Etcd(member.start_snapshot(STREAM_IDLE_TIMEOUT).await?),
+            SnapshotSource::Talos(machine) => {
+                SnapshotStream::Talos(machine.start_etcd_snapshot(STREAM_IDLE_TIMEOUT).await?)
+            }
+        })
+    }
+}
+
+/// Asks the members for their status, and returns the best source, and the error of each member that did not respond.
+/// With `only_node`, that member is the source whatever its status.
+pub async fn choose_source(
+    cluster: &ClusterConfig,
+    only_node: Option<&String>,
+) -> (Option<RespondingMember>, Vec<(String, ProbeError)>) {
+    let mut members = Vec::new();
+    let mut errors = Vec::new();
+    let nodes = cluster.nodes.iter().filter(|node| cluster.runs_etcd(node));
+    for node in nodes.filter(|node| only_node.is_none_or(|name| *name == node.name)) {
+        let Some(source) = SnapshotSource::for_node(cluster, node) else { continue };
+        match source.status().await {
+            Ok(status) => members.push(RespondingMember { node: node.name.clone(), source, status }),
+            Err(error) => errors.push((node.name.clone(), error)),
+        }
+    }
+    let statuses = Vec::from_iter(members.iter().map(|member| &member.status));
+    let index = if only_node.is_some() { Some(0) } else { select_snapshot_source_member(&statuses) };
+    (index.and_then(|index| members.into_iter().nth(index)), errors)
+}
+
+impl SnapshotStream {
+    /// Appends the stream to `output`, which is at `path`, and returns its size.
+    pub async fn write_to(mut self, output: &File, path: &Path) -> Result<u64, SnapshotError> {
+        let write_error = |error| SnapshotError::Write(path.to_owned(), error);
+        let output = Arc::new(output.try_clone().map_err(write_error)?);
+        let mut size = 0;
+        let mut buffer = Vec::new();
+        loop {
+            let chunk = match &mut self {
+                SnapshotStream::Etcd(stream) => stream.next_chunk(STREAM_IDLE_TIMEOUT).await?,
+                SnapshotStream::Talos(stream) => stream.next_chunk(STREAM_IDLE_TIMEOUT).await?,
+            };
+            buffer.extend_from_slice(chunk.as_deref().unwrap_or_default());
+            if chunk.is_none() || buffer.len() >= WRITE_BYTES {
+                size += buffer.len() as u64;
+                if size > MAX_SNAPSHOT_BYTES {
+                    return Err(SnapshotError::TooLarge);
+                }
+                let output = Arc::clone(&output);
+                let bytes = std::mem::take(&mut buffer);
+                run_blocking(move || output.as_ref().write_all(&bytes)).await.map_err(write_error)?;
+            }
+            if chunk.is_none() {
+                return Ok(size);
+            }
+        }
+    }
+
+    /// Saves the snapshot if it matches its trailing hash. Never overwrites a file, and leaves none after an error.
+    pub async fn save(self, file: &Path) -> Result<SavedSnapshot, SnapshotError> {
+        if file.symlink_metadata().is_ok() {
+            return Err(SnapshotError::AlreadyExists(file.to_owned()));
+        }
+        let partial = PartialFile::new(file).map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => SnapshotError::AlreadyExists(partial_path(file)),
+            _ => SnapshotError::Write(file.to_owned(), error),
+        })?;
+        let size_bytes = self.write_to(&partial.file, file).await?;
+        let finish = run_blocking(move || {
+            let sha256 = verify_trailing_hash(&partial.file)?.ok_or(DatabaseError::Truncated)?;
+            partial.persist()?;
+            Ok(SavedSnapshot { size_bytes, sha256 })
+        });
+        finish.await.map_err(|error| SnapshotError::from_check(error, file))
     }
 }
 
@@ -188,40 +211,6 @@ pub fn select_snapshot_source_member(members: &[&EtcdStatus]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn valid_snapshot() -> Vec<u8> {
-        let mut bytes: Vec<u8> = (0..4096_u32).map(|index| (index % 251) as u8).collect();
-        let hash = ring::digest::digest(&SHA256, &bytes);
-        bytes.extend_from_slice(hash.as_ref());
-        bytes
-    }
-
-    fn verify(bytes: &[u8], chunk_size: usize) -> Result<SavedSnapshot, SnapshotError> {
-        let mut verifier = TrailingHashVerifier::new();
-        bytes.chunks(chunk_size).for_each(|chunk| verifier.update(chunk));
-        verifier.finish()
-    }
-
-    #[test]
-    fn verifies_trailing_hash_for_any_chunk_size() {
-        let bytes = valid_snapshot();
-        for chunk_size in [1, 7, 31, 32, 33, 4095, 4096, 4128] {
-            assert_eq!(verify(&bytes, chunk_size).unwrap().size_bytes, 4128, "in parts of {chunk_size}");
-        }
-    }
-
-    #[test]
-    fn rejects_truncated_modified_or_empty_snapshot() {
-        let bytes = valid_snapshot();
-        for end in [0, 31, 32, 512, 4096, 4127] {
-            assert!(matches!(verify(&bytes[..end], 100), Err(SnapshotError::HashMismatch(_))), "cut at {end}");
-        }
-        for index in [0, 2000, 4096, 4127] {
-            let mut changed = bytes.clone();
-            changed[index] ^= 1;
-            assert!(matches!(verify(&changed, 100), Err(SnapshotError::HashMismatch(4128))), "changed at {index}");
-        }
-    }
 
     fn member(member_id: u64, applied_index: u64) -> EtcdStatus {
         EtcdStatus {

@@ -31,6 +31,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use defib_backups::directory::BackupDirectory;
 use defib_config::ClusterConfig;
 use defib_engine::observation::{
     Observation, ProbeAccessRoute, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
@@ -58,7 +59,6 @@ use crate::client::etcd::EtcdMemberClient;
 use crate::client::etcd::new_workloads::WorkloadTracker;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::metrics_scrape::EtcdMetricsClient;
-use crate::etcd_snapshot::SnapshotDirectory;
 use crate::fleet_clients::{ClusterClients, FleetClients};
 use crate::hypervisor::{self, VmHandle};
 use crate::node_driver::NodeDriver;
@@ -110,7 +110,7 @@ enum ProbeClient {
     Vip(Arc<ControlPlaneEndpoint>),
     EtcdMetrics(Arc<EtcdMetricsClient>),
     Credentials(ClusterCredentials),
-    Snapshots(Arc<SnapshotDirectory>),
+    Snapshots(Arc<BackupDirectory>),
     ReceivedNodeLogs(Arc<protocol_probes::received_node_logs::ReceivedLogs>),
     /// Reports failures of defib's own subsystems. Holds the cluster name.
     SubsystemHealth(String),
@@ -209,7 +209,7 @@ impl ClusterObserver {
     }
 
     /// Returns the snapshot directories of all clusters that have a snapshot schedule.
-    pub fn snapshot_dirs(&self) -> impl Iterator<Item = &Arc<SnapshotDirectory>> {
+    pub fn snapshot_dirs(&self) -> impl Iterator<Item = &Arc<BackupDirectory>> {
         self.probes.values().filter_map(|probe| match &probe.client {
             ProbeClient::Snapshots(snapshots) => Some(snapshots),
             _ => None,
@@ -425,7 +425,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
             vip: config.vip.as_ref().and_then(defib_config::VipConfig::ip),
             ports: config.ports,
         })),
-        ProbeConfigPrerequisite::SnapshotSchedule => Some(ProbeClient::Snapshots(Arc::new(SnapshotDirectory::new(
+        ProbeConfigPrerequisite::SnapshotSchedule => Some(ProbeClient::Snapshots(Arc::new(BackupDirectory::new(
             &config.name,
             config.snapshot_schedule.as_ref()?,
         )))),

@@ -82,8 +82,9 @@ pub(super) fn parse_cluster(
     let (api_fallback, api_fallback_key_positions) = api_fallback.unwrap_or_default();
     let allowed_playbook_positions = allowed.iter().chain(&simulation_only).map(|(_, position)| *position).collect();
     let playbook_names = |allowed: PlaybookList| allowed.into_iter().map(|(name, _)| name).collect();
-    let snapshot_schedule =
-        map.get("snapshots").and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, has("etcd")));
+    let snapshot_schedule = map
+        .get("snapshots")
+        .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, has("etcd") || has("talos")));
     let ports = parse_ports(reader, &map);
     let etcd_credential = parse_pem_credential(reader, &map, "etcd", base_dir);
     let parsed = ParsedCluster {
@@ -354,7 +355,7 @@ fn parse_etcd_metrics(
     None
 }
 
-fn parse_talos(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<TalosCredential> {
+pub(super) fn parse_talos(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<TalosCredential> {
     let map = reader.read_map(map.get("talos")?, "talos", &key_names(key_definitions::TALOS_CREDENTIAL_KEYS))?;
     let talosconfig = parse_path(reader, &map, "talosconfig", base_dir);
     let context = map.get("context").and_then(|node| reader.read_text(node, "context")).map(str::to_owned);

@@ -351,11 +351,7 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
         "the Cluster API management cluster, where defib checks whether a Machine is paused, being remediated or \
          about to be replaced",
     ),
-    optional(
-        "snapshots",
-        Map(SNAPSHOT_SCHEDULE_KEYS),
-        "scheduled etcd snapshots, stored on this host. Requires `etcd`",
-    ),
+    optional("snapshots", Map(SNAPSHOT_SCHEDULE_KEYS), "scheduled etcd backups. Requires `etcd` or `talos`"),
     optional(
         "lifeline",
         Map(API_FALLBACK_KEYS),
@@ -461,6 +457,37 @@ pub(super) const SNAPSHOT_SCHEDULE_KEYS: &[ConfigKeySpec] = &[
         "the number of snapshots to keep. Default: 14",
     ),
     required("folder", Text, "the snapshot directory, which defib creates if needed"),
+    optional(
+        "encrypt-to",
+        List(&Text, snapshots::MAX_RECIPIENTS),
+        "the age public keys that can decrypt the backups. Default: no encryption",
+    ),
+    optional("s3", Map(BUCKET_KEYS), "an S3-compatible bucket that receives a copy of each backup"),
+    optional(
+        "talos",
+        Map(TALOS_CREDENTIAL_KEYS),
+        "a Talos credential with the role `os:etcd:backup`. Default: the cluster's `etcd`, or else its `talos`",
+    ),
+];
+
+pub(super) const BUCKET_KEYS: &[ConfigKeySpec] = &[
+    required("endpoint", Text, "the URL of the service, such as `https://s3.eu-central-1.amazonaws.com`"),
+    required("bucket", Text, "the name of the bucket, which must exist"),
+    optional("prefix", Text, "the directory in the bucket. Default: none"),
+    optional("region", Text, "the region. Default: us-east-1"),
+    required("access-key-id", Text, "the ID of the access key"),
+    required("secret-key-file", Text, "a file whose first line is the secret key"),
+    optional("ca", Text, "the CAs that verify the service. Default: the system's"),
+    optional(
+        "url-style",
+        Keyword(|| snapshots::URL_STYLES.map(|(name, _)| name).into()),
+        "whether the bucket's name is part of the path or of the hostname. Default: path",
+    ),
+    optional(
+        "keep",
+        Either(&NumberInRange(1, snapshots::MAX_RETAINED_SNAPSHOTS), &Keyword(|| vec![snapshots::KEEP_ALL])),
+        "the number of backups to keep in the bucket, or `all`. Default: as in the directory",
+    ),
 ];
 
 pub(super) const API_FALLBACK_KEYS: &[ConfigKeySpec] = &[

@@ -55,7 +55,7 @@ pub use parse::{
     override_disruption_limit, read_config_text,
 };
 pub use schema::config_schema;
-pub use snapshots::SnapshotSchedule;
+pub use snapshots::{AgeRecipients, BucketConfig, SnapshotSchedule};
 pub use ssh::{DEFAULT_SSH_PORT, SshConfig};
 pub use thresholds::override_threshold;
 pub use vip::{VipAddress, VipConfig};

@@ -405,6 +405,11 @@ fn parses_and_validates_snapshot_schedule() {
         ("    snapshots: { every: 6h, keep: 1001, folder: kept }", "invalid value \"1001\" for `keep`"),
         ("    snapshots: { keep: 1 }", "missing required key `every`"),
         ("    snapshots: { keep: 1 }", "missing required key `folder`"),
+        ("    snapshots: { encrypt-to: [AGE-SECRET-KEY-1X] }", "invalid key in `encrypt-to`; expected a public key"),
+        ("    snapshots: { encrypt-to: [] }", "`encrypt-to` needs at least one key"),
+        ("    snapshots: { s3: { endpoint: s3.example.org } }", "invalid `endpoint`; expected a URL"),
+        ("    snapshots: { s3: { endpoint: \"https://a:b@s3.example.org\" } }", "a URL without a password"),
+        ("    snapshots: { s3: { keep: none } }", "invalid value \"none\" for `keep`"),
         ("    snapshots: { evry: 1h }", "did you mean `every`?"),
     ] {
         let errors = error_lines(config_with(lines)).join("\n");

@@ -18,6 +18,15 @@ impl Config {
                 }
             }
         }
+        for cluster in &self.clusters {
+            if cluster.snapshot_schedule.iter().any(|backups| backups.bucket.is_some() && backups.recipients.is_none())
+            {
+                messages.push(format!(
+                    "the bucket of cluster \"{}\" receives every Secret unencrypted; add `encrypt-to` to `snapshots`",
+                    cluster.name
+                ));
+            }
+        }
         messages.extend(shared_server_warnings(&self.clusters));
         messages.extend(defib_formats::yaml::value_parsed_as_comment_warnings(&self.file, &self.source_text));
         messages

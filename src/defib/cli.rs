@@ -225,7 +225,7 @@ enum CliCommand {
     Credentials(credentials::CredentialsArgs),
     /// Set up or remove SSH access to kubeadm, k3s and RKE2 nodes
     Node(node::NodeArgs),
-    /// Save an etcd snapshot to a file and verify its hash
+    /// Save an etcd snapshot to a file, or list the scheduled backups
     ///
     /// This command reads from a single etcd member and does not change the cluster. It requires neither the daemon nor
     /// quorum, and it never leaves a partial file.

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use defib_backups::bucket::{BackupBucket, BucketError};
 use defib_clusters::api_fallback::kubeconfig;
 use defib_clusters::api_fallback::kubeconfig::FallbackKubeconfigError;
 use defib_clusters::client::config_file_credential::{ConfigFileCredential, CredentialError};
@@ -79,6 +80,9 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             let problem = to_problem(cluster, &purpose, &error_file(&error).unwrap_or(path), &error);
             problems.push(ConfigFileProblem { is_warning, cluster_with_repairs_disabled, ..problem });
         }
+        for (path, error) in check_backup_files(cluster) {
+            problems.push(to_problem(cluster, "backups", path, error.as_ref()));
+        }
         // An unusable Cluster API credential does not disable repairs: defib continues as if none were configured.
         if let Some(user) = cluster.cluster_api.as_ref().map(|cluster_api| &cluster_api.management_cluster_user) {
             for error in ConfigFileCredential::from_kubeconfig_with_server(user).errors() {
@@ -104,6 +108,24 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
         }
     }
     problems
+}
+
+/// Otherwise a problem would only show when the next backup is due.
+fn check_backup_files(cluster: &ClusterConfig) -> Vec<(&Path, Box<dyn std::error::Error>)> {
+    let Some(schedule) = &cluster.snapshot_schedule else { return Vec::new() };
+    let mut errors: Vec<(&Path, Box<dyn std::error::Error>)> = Vec::new();
+    if let Some(bucket) = &schedule.bucket
+        && let Err(error) = BackupBucket::new(&cluster.name, bucket)
+    {
+        let ca_file = bucket.ca_file.as_ref().filter(|_| matches!(error, BucketError::Connect(_)));
+        errors.push((ca_file.unwrap_or(&bucket.secret_key_file), error.into()));
+    }
+    if let Some(talos) = &schedule.talos_credential {
+        for error in ConfigFileCredential::from_talosconfig(talos).errors() {
+            errors.push((&talos.talosconfig_file, error.into()));
+        }
+    }
+    errors
 }
 
 /// Returns whether the certificate has expired or is not valid yet.

@@ -1,4 +1,4 @@
-//! The repairs that run through the operator's own SSH login. Only `defib recover` uses this module.
+//! The repairs that run with the operator's own SSH login or talosconfig. Only `defib recover` uses this module.
 
 pub(crate) mod certificates;
 pub(crate) mod config_revert;
@@ -6,9 +6,12 @@ pub(crate) mod etcd;
 
 use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use defib_backups::bucket::BucketError;
+use defib_backups::encryption::DecryptError;
+use defib_clusters::client::talos::TalosActionError;
 use defib_clusters::guided_recovery::script_runner::{NodeScriptError, lease_renewal_time};
 use defib_clusters::node_driver::ssh::installation::AdminLogin;
 use defib_config::ClusterConfig;
@@ -30,6 +33,14 @@ pub(crate) enum RecoveryError {
     NotConfirmed,
     #[error("{node}")]
     Node { node: String, source: NodeScriptError },
+    #[error("{node}")]
+    Talos { node: String, source: Box<dyn std::error::Error + Send + Sync> },
+    #[error("Talos on {node} does not accept the reset or reboot")]
+    TalosRefused { node: String, source: TalosActionError },
+    #[error("cannot read the bucket")]
+    Bucket(#[from] BucketError),
+    #[error(transparent)]
+    Decrypt(#[from] DecryptError),
     #[error(transparent)]
     NotVerified(#[from] VerificationFailure),
     #[error("cannot use {}", .0.display())]
@@ -45,6 +56,10 @@ impl From<etcd::refusal::Refusal> for RecoveryError {
 }
 
 impl RecoveryError {
+    fn for_file(file: &Path) -> impl Fn(io::Error) -> RecoveryError {
+        |error| RecoveryError::LocalFile(file.to_owned(), error)
+    }
+
     /// Returns a conversion that names the node, unless the failure was on this host.
     fn for_node(node: &str) -> impl Fn(NodeScriptError) -> RecoveryError + Copy {
         move |source| match source {
@@ -68,6 +83,14 @@ pub(crate) enum VerificationFailure {
     CompactionDiffers,
     #[error("the etcd members report different data hashes")]
     HashesDiffer,
+    #[error("{0} still has etcd data, or is not waiting to join a cluster")]
+    NotWaitingToJoin(String),
+    #[error("etcd on {0} serves other data than defib has restored")]
+    OtherData(String),
+    #[error("the API server on {0} is not ready")]
+    ApiserverNotReady(String),
+    #[error("nothing writes to the restored etcd")]
+    NoWrites,
     #[error("the lease {0} is not being renewed")]
     LeaseNotRenewed(String),
     #[error("{node} does not serve its new {certificate} certificate")]
@@ -120,7 +143,12 @@ fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result
     let started = Instant::now();
     loop {
         match attempt() {
-            result @ Err(RecoveryError::NotVerified(VerificationFailure::ConfigChangedAgain(_))) => return result,
+            result @ Err(
+                RecoveryError::NotVerified(VerificationFailure::ConfigChangedAgain(_))
+                | RecoveryError::EtcdRefused(_)
+                | RecoveryError::TalosRefused { .. }
+                | RecoveryError::LocalFile(..),
+            ) => return result,
             Err(_) if started.elapsed() < timeout => std::thread::sleep(POLL_INTERVAL),
             result => return result,
         }

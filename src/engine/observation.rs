@@ -59,8 +59,8 @@ pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
 pub use probe_data::{FromProbeData, ProbeData};
 pub use probe_kind::{PROBES, ProbeConfigPrerequisite, ProbeKind, ProbeScope, ProbeSpec};
 pub use probe_samples::{
-    CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage,
-    HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, SwapStatus,
+    BackupVerdict, CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics,
+    FilesystemUsage, HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, SwapStatus,
 };
 pub use required_probe::{RequiredProbes, TargetInCluster};
 pub use tls::TlsFault;

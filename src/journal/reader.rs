@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use defib_engine::observation::EtcdDataVersion;
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi, params_from_iter};
@@ -267,6 +268,15 @@ impl JournalReader {
             return Ok(Vec::new());
         }
         machine_table::load_known_nodes(&self.connection).map_err(JournalError::sqlite("read", &self.file))
+    }
+
+    /// The cluster's identity and highest etcd revision, as the daemon last saved them.
+    ///
+    /// # Errors
+    /// Fails if SQLite does.
+    pub fn etcd_data_version(&self, cluster: &str) -> Result<Option<EtcdDataVersion>, JournalError> {
+        let versions = super::etcd_data_versions::load(&self.connection);
+        Ok(versions.map_err(JournalError::sqlite("read", &self.file))?.remove(cluster))
     }
 
     /// A cluster's daily uptime, oldest first, from the day `since` on (UTC days since 1970). A day on which defib

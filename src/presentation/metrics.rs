@@ -40,6 +40,7 @@ const VIP_BYPASSED_METRIC: &str = "defib_route_direct";
 const READY_APISERVERS_METRIC: &str = "defib_route_ready_apiservers";
 const SNAPSHOT_TIMESTAMP: &str = "defib_snapshot_timestamp_seconds";
 const SNAPSHOT_BYTES: &str = "defib_snapshot_bytes";
+const GOOD_BACKUP_AGE: &str = "defib_last_good_backup_age_seconds";
 const HYPERVISOR_MEMORY_METRIC: &str = "defib_host_memory_percent";
 const HYPERVISOR_CPU_METRIC: &str = "defib_host_cpu_percent";
 const LOOP_HEARTBEAT_METRIC: &str = "defib_heartbeat_timestamp_seconds";
@@ -113,6 +114,7 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
         SNAPSHOT_TIMESTAMP,
         "Unix time of the newest retained etcd snapshot. Only present if a snapshot schedule is configured."
     );
+    describe_gauge!(GOOD_BACKUP_AGE, "Age of the newest etcd backup that passed its checks. NaN if there is none.");
     describe_gauge!(SNAPSHOT_BYTES, "Size of the newest retained etcd snapshot in bytes.");
     describe_gauge!(
         HYPERVISOR_CPU_METRIC,
@@ -237,6 +239,7 @@ pub struct ClusterGauges(BTreeMap<ClusterId, PublishedGauges>);
 #[derive(Debug, Default)]
 struct PublishedGauges {
     state: Option<HealthLevel>,
+    has_backups: bool,
     findings: BTreeSet<GaugeLabels>,
     blockers: BTreeSet<GaugeLabels>,
     root_causes: BTreeSet<&'static str>,
@@ -284,6 +287,12 @@ impl ClusterGauges {
         });
         let ready = u32::try_from(status.api_route.ready_apiserver_nodes.len()).unwrap_or(u32::MAX);
         gauge!(READY_APISERVERS_METRIC, "cluster" => cluster.clone()).set(f64::from(ready));
+        published.has_backups |= status.backups.is_some();
+        if published.has_backups {
+            let taken_at = status.backups.as_ref().and_then(|backups| backups.last_good_at);
+            let age = taken_at.map_or(f64::NAN, |at| status.evaluated_at.wall.duration_since(at).as_secs_f64());
+            gauge!(GOOD_BACKUP_AGE, "cluster" => cluster.clone()).set(age);
+        }
         let is_unchanged = |(limits, was_journal_available): &(Arc<[PlaybookRateLimitUsage]>, bool)| {
             Arc::ptr_eq(limits, &status.rate_limit_usage) && *was_journal_available == status.is_journal_available
         };

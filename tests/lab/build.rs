@@ -13,9 +13,11 @@ fn main() -> std::io::Result<()> {
     for proto in server_proto_groups.iter().flatten().chain(&client_protos) {
         println!("cargo::rerun-if-changed={proto}");
     }
-    for files in server_proto_groups {
+    // The simulated Talos API answers the calls of an etcd restore with Unimplemented.
+    for (files, has_stubs) in server_proto_groups.into_iter().zip([true, false]) {
         tonic_prost_build::configure()
             .build_client(false)
+            .generate_default_stubs(has_stubs)
             .compile_protos(&files, &[lab_protos.to_owned(), talos_protos.to_owned()])?;
     }
     tonic_prost_build::configure().build_server(false).compile_protos(&client_protos, &[lab_protos.to_owned()])

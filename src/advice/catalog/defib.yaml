@@ -22,6 +22,8 @@ findings:
   talosconfig-uses-vip: [talos-set-endpoints]
   backup-stale: [take-snapshot, check-snapshot-history]
   backup-failed: [take-snapshot-to-see-error]
+  backup-suspect: [list-backups, accept-backup]
+  backup-upload-failed: [check-bucket]
   safety-net-broken: [check-referenced-files, test-notifications]
   playbook-not-allowed: [check-config, reload-config]
 
@@ -209,6 +211,20 @@ steps:
     text: Take a snapshot manually to see the error
     command: defib snapshot
     needs: [any-etcd]
+  list-backups:
+    kind: inspect
+    text: Compare the backups, and find out what deleted the objects. defib keeps the last good backup
+    command: defib snapshot --list
+  accept-backup:
+    kind: fix
+    text: >-
+      Only if you deleted the objects or rebuilt the cluster on purpose, accept the newest backup: {command}. The last
+      good backup then expires like any other.
+    command: defib snapshot --accept
+  check-bucket:
+    kind: inspect
+    text: Check the bucket's address, key and permissions. The backups on this host are not affected
+    command: defib snapshot --list
   check-referenced-files:
     kind: inspect
     text: Check the files referenced in defib.yaml

@@ -125,7 +125,11 @@ async fn replace(
     wait_for_leader(&membership.peers, deadline).await.map_err(StepError::Failed)?;
     let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
     let actor_id = talos
-        .wipe_ephemeral_and_reboot(data_location, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining))
+        .wipe_and_reboot(
+            data_location.with_ephemeral_partition(),
+            tokio::time::Instant::now() + remaining,
+            RESET_TIMEOUT.min(remaining),
+        )
         .await?;
     completed_parts.push(format!("Talos is wiping and rebooting {target_node}{}", actor_suffix(&actor_id)));
     Ok(())

@@ -317,8 +317,14 @@ async fn a_reload_cuts_connections_only_if_the_listener_or_the_nodes_change() {
     let mut fixture = FallbackFixture::with_nodes(2, route(&["n2"], &[])).await;
     let (mut client, mut server) = fixture.connect_to_node(2).await;
     fixture.reload(|cluster| {
-        cluster.snapshot_schedule =
-            Some(SnapshotSchedule { interval: TIMEOUT, retention_count: 1, dir: directory.path().into() });
+        cluster.snapshot_schedule = Some(SnapshotSchedule {
+            interval: TIMEOUT,
+            retention_count: 1,
+            dir: directory.path().into(),
+            recipients: None,
+            bucket: None,
+            talos_credential: None,
+        });
         cluster.ports.etcd += 1;
         let output_file = directory.path().join("out");
         let kubeconfig =

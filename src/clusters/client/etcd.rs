@@ -13,6 +13,8 @@ mod node_leases;
 mod node_object_reads;
 mod storage_encoding;
 
+pub use node_object_reads::stored_node_address;
+
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

@@ -3,8 +3,9 @@
 //!
 //! A reply is a list with one message per machine. A reply with status OK can still carry a failure in the message's
 //! metadata, which defib treats as a failure. The mutating calls are [`TalosClient::restart_service`],
-//! [`TalosClient::start_service`], [`TalosClient::restart_container`], [`TalosClient::reboot`] and
-//! [`TalosClient::wipe_ephemeral_and_reboot`]. Each opens a dedicated connection, so that it is sent at most once.
+//! [`TalosClient::start_service`], [`TalosClient::restart_container`], [`TalosClient::reboot`],
+//! [`TalosClient::wipe_and_reboot`] and those in `etcd_recovery`. Each opens a dedicated connection, so that it is sent
+//! at most once.
 //!
 //! `wire` holds the protobuf messages of the Talos API. COSI is the resource API behind `talosctl get`. `timeout_clock`
 //! is a clock that stops while defib is stalled.
@@ -14,12 +15,14 @@ mod container_stats;
 pub mod cosi_resources;
 mod endpoint;
 mod etcd_quorum;
+mod etcd_recovery;
 mod hung_calls;
 mod identity;
 mod logs;
 mod machine_metrics;
 mod mounts;
 mod refusal;
+mod reset;
 mod talosconfig;
 mod transport;
 mod ttl_cache;
@@ -35,7 +38,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use cosi_resources::{CosiReadError, VolumeStatus};
 use defib_engine::action::{MIN_RESTART_RESPONSE_TIMEOUT, RebootMode};
 use defib_engine::observation::{
     EtcdMember, EtcdMembers, EtcdStatus, NodeService, NodeServices, PodContainer, ProbeFailure, TimeoutStage,
@@ -56,6 +58,8 @@ use ttl_cache::TtlCache;
 use wire::machine_service_client::MachineServiceClient;
 
 pub use self::endpoint::{TALOS_API_PORT, TalosEndpoint};
+pub use self::etcd_recovery::{DirectoryEntry, TalosFileStream};
+pub use self::reset::EtcdDataLocation;
 pub(super) use self::talosconfig::load_credential;
 pub use self::talosconfig::{TalosconfigSummary, read_talosconfig_summary};
 pub use super::config_file_credential::{ConfigFileCredential, CredentialError};
@@ -71,12 +75,6 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 const LIST_RESPONSE_BYTES_MAX: usize = 512 * 1024;
 /// The version changes only with a reboot, after which defib queries it again.
 const VERSION_TTL: Duration = Duration::from_secs(3_600);
-
-/// Volume names. Some of these volumes are partitions with the same name.
-const ETCD_VOLUME: &str = "ETCD";
-const EPHEMERAL_VOLUME: &str = "EPHEMERAL";
-/// The type of a volume that is a directory on another volume (Talos, `BlockVolumeType`).
-const VOLUME_TYPE_DIRECTORY: i32 = 3;
 
 /// The containerd namespace of Kubernetes pods.
 const CRI_NAMESPACE: &str = "k8s.io";
@@ -104,25 +102,6 @@ pub struct TalosClient {
     hung_call_limiter: Arc<HungCallLimiter>,
     version_cache: TtlCache<wire::VersionResponse>,
     infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache,
-}
-
-/// Where a machine stores etcd's data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EtcdDataLocation {
-    /// In a directory on the EPHEMERAL partition.
-    EphemeralPartition,
-    /// On a dedicated partition, which is configurable since Talos 1.14. It survives a wipe of EPHEMERAL.
-    Dedicated,
-}
-
-impl EtcdDataLocation {
-    /// Returns the partitions to wipe to erase the data. Talos rejects the name ETCD if it is not a partition.
-    fn partitions_to_wipe(self) -> &'static [&'static str] {
-        match self {
-            EtcdDataLocation::EphemeralPartition => &[EPHEMERAL_VOLUME],
-            EtcdDataLocation::Dedicated => &[ETCD_VOLUME, EPHEMERAL_VOLUME],
-        }
-    }
 }
 
 /// The error of a mutating Talos call.
@@ -370,39 +349,6 @@ impl TalosClient {
         action_reply_text(messages, |message| message.metadata.as_ref(), |message| &message.actor_id)
     }
 
-    /// Returns where the machine stores etcd's data. Call this before erasing the machine.
-    ///
-    /// # Errors
-    /// [`CosiReadError`] if the location is unknown. Nothing may be erased then.
-    pub async fn etcd_data_location(&self, timeout: Duration) -> Result<EtcdDataLocation, CosiReadError> {
-        etcd_location_from_volume(self.read_cosi_resource(ETCD_VOLUME, timeout).await)
-    }
-
-    /// Makes Talos wipe the EPHEMERAL partition, and the dedicated etcd partition if there is one, and reboot.
-    /// EPHEMERAL holds images, pod volumes and usually etcd's data. Talos wipes nothing else, and neither drains the
-    /// node nor leaves etcd first. Talos responds once the reset has begun. Returns the actor ID of the reset, or an
-    /// empty string if there is none.
-    ///
-    /// # Errors
-    /// [`TalosActionError`] says whether the partitions may have been erased.
-    pub async fn wipe_ephemeral_and_reboot(
-        &self,
-        etcd_location: EtcdDataLocation,
-        send_before: Instant,
-        timeout: Duration,
-    ) -> Result<String, TalosActionError> {
-        let messages = self
-            .send_action(send_before, timeout, |mut machine| async move {
-                // If no partition is named, Talos erases all of them.
-                let wipe_spec = |label: &&str| wire::ResetPartitionSpec { label: (*label).to_owned(), wipe: true };
-                let system_partitions_to_wipe = etcd_location.partitions_to_wipe().iter().map(wipe_spec).collect();
-                let request = wire::ResetRequest { graceful: false, reboot: true, system_partitions_to_wipe };
-                Ok(machine.reset(request).await?.into_inner().messages)
-            })
-            .await?;
-        action_reply_text(messages, |message| message.metadata.as_ref(), |message| &message.actor_id)
-    }
-
     /// Returns the roles in defib's client certificate, or none if it cannot be read.
     pub async fn certificate_roles(&self, deadline: timeout_clock::StallExcludingInstant) -> Vec<String> {
         self.credential.reload_and_get_status(deadline).await.metadata.roles_or_groups
@@ -476,19 +422,6 @@ fn talos_container_id(container: &PodContainer) -> String {
 
 fn machine_service_client(transport: TalosTransport) -> MachineServiceClient<TalosTransport> {
     MachineServiceClient::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX)
-}
-
-/// Derives the location of etcd's data from the ETCD volume. Without this volume, Talos uses a directory.
-fn etcd_location_from_volume(volume: Result<VolumeStatus, CosiReadError>) -> Result<EtcdDataLocation, CosiReadError> {
-    match volume {
-        Ok(volume) if !volume.location.is_empty() => Ok(EtcdDataLocation::Dedicated),
-        Ok(volume) if volume.r#type == VOLUME_TYPE_DIRECTORY => Ok(EtcdDataLocation::EphemeralPartition),
-        Ok(_) => Err(CosiReadError::RequestFailed(
-            ProbeFailure::ProtocolViolation(format!("the {ETCD_VOLUME} partition has no location yet")).into(),
-        )),
-        Err(CosiReadError::NotFound(_)) => Ok(EtcdDataLocation::EphemeralPartition),
-        Err(error) => Err(error),
-    }
 }
 
 /// Spawns a call as its own task, so that it continues if the caller stops waiting.

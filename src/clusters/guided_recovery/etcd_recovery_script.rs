@@ -5,12 +5,12 @@ use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::Path;
 
-use defib_system::private_files;
+use defib_backups::partial_file::{PartialFile, partial_path, remove_if_present};
 use ring::digest::{Context, SHA256};
 
 use super::etcd_node_state::{DatabaseState, EtcdNodeState, KeyValueHash, MemberReport, parse_json};
 use super::script_runner::{NodeScriptError, ScriptRunner};
-use crate::etcd_snapshot::{MAX_SNAPSHOT_BYTES, PartialFileGuard, sync_and_link_into_place};
+use crate::etcd_snapshot::MAX_SNAPSHOT_BYTES;
 use crate::node_driver::ssh::installation::AdminLogin;
 use crate::node_driver::ssh::responses::value_for_key;
 
@@ -120,14 +120,12 @@ impl<'a> EtcdRecoveryScript<'a> {
 
     /// Saves [`DatabaseCopy::FromLocalMember`]. The file appears only after it is verified and synced.
     pub fn download(&self, file: &Path) -> Result<()> {
-        let partial = file.with_file_name("download.partial");
-        let _ = std::fs::remove_file(&partial);
-        let mut output = private_files::create_new_private_file(&partial)?;
-        let _cleanup = PartialFileGuard(partial.clone());
+        remove_if_present(&partial_path(file))?;
+        let mut output = PartialFile::new(file)?;
         let arguments = ["read_file", DatabaseCopy::FromLocalMember.file_name()];
-        self.0.call_with_streams(&arguments, &mut io::empty(), &mut output, MAX_SNAPSHOT_BYTES)?;
-        self.verify_checksum(DatabaseCopy::FromLocalMember, &partial)?;
-        Ok(sync_and_link_into_place(&output, &partial, file)?)
+        self.0.call_with_streams(&arguments, &mut io::empty(), &mut output.file, MAX_SNAPSHOT_BYTES)?;
+        self.verify_checksum(DatabaseCopy::FromLocalMember, &partial_path(file))?;
+        Ok(output.persist()?)
     }
 
     fn verify_checksum(&self, copy: DatabaseCopy, file: &Path) -> Result<()> {

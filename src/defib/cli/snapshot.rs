@@ -1,22 +1,19 @@
 //! `defib snapshot`: saves the database of one etcd member to a file, without the daemon.
 //!
-//! Queries every member's status and picks the most up-to-date follower, because the leader is busier. Does not support
-//! schedules, or members that are reachable only through Talos.
+//! Queries every member's status and picks the most up-to-date follower, because the leader is busier.
 
-use std::net::SocketAddr;
+mod stored;
+
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
-use defib_clusters::client::etcd::EtcdMemberClient;
-use defib_clusters::etcd_snapshot;
+use defib_backups::directory::BackupDirectory;
+use defib_backups::names::{FileKind, file_name};
+use defib_clusters::etcd_snapshot::{self, RespondingMember, SnapshotError, SnapshotSource};
 use defib_config::{ClusterConfig, Config};
 use defib_system::clock::Clock;
-use defib_transport::credential_cache::CredentialCache;
-use defib_transport::tls::PemCredentialLoader;
 
 use super::{
-    CliExit, build_tokio_runtime, print_error, print_error_chain, print_line, report_usage_error,
+    CliExit, OutputFormat, build_tokio_runtime, print_error, print_error_chain, print_line, report_usage_error,
     require_configured_node, select_cluster,
 };
 
@@ -25,13 +22,16 @@ use super::{
                   # Save a snapshot to the current directory\n  \
                   defib snapshot\n\n  \
                   # Save a snapshot from a specific member\n  \
-                  defib snapshot --cluster prod --node cp2 prod.db\n\nThe snapshot contains every Secret in the \
+                  defib snapshot --cluster prod --node cp2 prod.db\n\n  \
+                  # List the scheduled backups on this host and in the bucket\n  \
+                  defib snapshot --list\n\nThe snapshot is not encrypted and contains every Secret in the \
                   cluster, so defib makes the file readable only by you. The format is the same as that of `etcdctl \
-                  snapshot save`, including the hash. On kubeadm, restore it with \
+                  snapshot save`, including the hash. On kubeadm and Talos, restore it with \
                   `defib recover --restore-etcd --snapshot FILE`.\n\nExit codes:\n  \
-                  0  snapshot saved\n  \
+                  0  success\n  \
                   2  usage error\n  \
-                  4  no etcd member is available, or the snapshot could not be saved")]
+                  3  the backup is empty, and cannot be accepted\n  \
+                  4  no etcd member is available, or the file, the directory or the bucket failed")]
 pub(super) struct SnapshotArgs {
     /// Output file (default: `CLUSTER-TIME.db` in the current directory). Existing files are never overwritten
     file: Option<PathBuf>,
@@ -41,15 +41,33 @@ pub(super) struct SnapshotArgs {
     /// Use the etcd member on this node, regardless of its status
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
+    /// List the scheduled backups and the results of their checks
+    #[arg(long, conflicts_with_all = ["file", "node", "accept"])]
+    list: bool,
+    /// Count the newest backup as good, after you have deleted many objects or rebuilt the cluster on purpose
+    #[arg(long, conflicts_with_all = ["file", "node"])]
+    accept: bool,
+    /// Output format of --list
+    #[arg(short, long, value_enum, default_value_t, requires = "list")]
+    output: OutputFormat,
 }
-
-const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
     let cluster = match select_cluster(args.cluster.as_deref(), config) {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
+    if args.list || args.accept {
+        let Some(schedule) = &cluster.snapshot_schedule else {
+            return report_usage_error(&format!("cluster \"{}\" has no backups; add `snapshots` to it", cluster.name));
+        };
+        let directory = BackupDirectory::new(&cluster.name, schedule);
+        if args.accept {
+            return stored::accept_newest(&directory);
+        }
+        return build_tokio_runtime()
+            .map_or_else(|exit| exit, |runtime| runtime.block_on(stored::list(&directory, args.output)));
+    }
     if let Some(name) = args.node.as_deref()
         && let Err(exit) = require_configured_node(name, cluster)
     {
@@ -78,27 +96,17 @@ pub(super) async fn take_snapshot(
     node_name: Option<&String>,
     file: Option<PathBuf>,
 ) -> CliExit {
-    let Some(credential) = &cluster.etcd_credential else {
+    if cluster.nodes.iter().all(|node| SnapshotSource::for_node(cluster, node).is_none()) {
         return report_usage_error(&format!(
-            "a snapshot requires an etcd client certificate; add the `etcd` key to cluster \"{}\"",
+            "a snapshot requires an etcd client certificate or a talosconfig; add `etcd` or `talos` to cluster \"{}\"",
             cluster.name
         ));
-    };
-    let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(credential)));
-    let mut members = Vec::new();
-    let etcd_nodes = cluster.nodes.iter().filter(|node| cluster.runs_etcd(node));
-    for node in etcd_nodes.filter(|node| node_name.is_none_or(|name| *name == node.name)) {
-        let member = EtcdMemberClient::new(Arc::clone(&credential), SocketAddr::new(node.address, cluster.ports.etcd));
-        match member.status(STATUS_TIMEOUT).await {
-            Ok(status) => members.push((&node.name, member, status)),
-            Err(error) => print_error(&format!("defib: skipping {} ({error})", node.name)),
-        }
     }
-    let statuses: Vec<_> = members.iter().map(|(_, _, status)| status).collect();
-    let node_requested = node_name.is_some() && !members.is_empty();
-    // With --node, that member is the only one in the list.
-    let source = if node_requested { Some(0) } else { etcd_snapshot::select_snapshot_source_member(&statuses) };
-    let Some((name, member, status)) = source.map(|index| &members[index]) else {
+    let (member, errors) = etcd_snapshot::choose_source(cluster, node_name).await;
+    for (node, error) in errors {
+        print_error(&format!("defib: skipping {node} ({error})"));
+    }
+    let Some(RespondingMember { node: name, source, status }) = member else {
         print_error(&format!("defib: no etcd member in {} can provide a snapshot", cluster.name));
         return CliExit::StateUnknown;
     };
@@ -108,9 +116,8 @@ pub(super) async fn take_snapshot(
     if status.leader_id == 0 {
         print_error(&format!("defib: etcd on {name} has no leader, so another member may have newer data"));
     }
-    let file =
-        file.unwrap_or_else(|| etcd_snapshot::snapshot_file_name(&cluster.name, Clock::start().now().wall).into());
-    match etcd_snapshot::save_snapshot(member, &file).await {
+    let file = file.unwrap_or_else(|| file_name(&cluster.name, Clock::start().now().wall, FileKind::Snapshot).into());
+    match async { source.start_snapshot().await?.save(&file).await }.await {
         Ok(saved) => {
             let bytes = saved.size_bytes;
             let sha256 = saved.sha256;
@@ -119,11 +126,7 @@ pub(super) async fn take_snapshot(
         }
         Err(error) => {
             print_error_chain(&error);
-            if matches!(error, etcd_snapshot::SnapshotError::AlreadyExists(_)) {
-                CliExit::UsageError
-            } else {
-                CliExit::StateUnknown
-            }
+            if matches!(error, SnapshotError::AlreadyExists(_)) { CliExit::UsageError } else { CliExit::StateUnknown }
         }
     }
 }

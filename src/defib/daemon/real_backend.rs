@@ -164,14 +164,15 @@ impl ProbeSupervisor {
         ));
         *started_probe_count += observer.configured_probes().len();
         if let Some((hub, snapshot_lock)) = &self.snapshot_status_and_lock {
-            scheduled_snapshots::spawn_snapshot_schedules(
-                observer.snapshot_dirs(),
-                &clients,
-                hub,
-                snapshot_lock,
-                self.clock,
-                &mut tasks,
-            );
+            for directory in observer.snapshot_dirs().cloned() {
+                let Some(cluster) = clusters.iter().find(|cluster| cluster.name == directory.cluster).cloned() else {
+                    continue;
+                };
+                let hub = Arc::clone(hub);
+                let snapshot_lock = Arc::clone(snapshot_lock);
+                scheduled_snapshots::BackupSchedule { cluster, directory, hub, snapshot_lock, clock: self.clock }
+                    .spawn(&mut tasks);
+            }
         }
         ProbeTasks { clients, probe_requests, _tasks: tasks, thread: Arc::clone(&thread) }
     }

@@ -1,159 +1,198 @@
-//! Takes scheduled etcd snapshots in background tasks.
+//! Takes scheduled etcd backups, and copies them to the bucket, in background tasks.
 //!
 //! One snapshot runs at a time across all clusters, from a follower that has every entry. A snapshot is read-only but
-//! slows the member down, so none is taken while the cluster is degraded, in an outage or being repaired. A failed
-//! snapshot is retried later, and reported by the finding `backup-failed`. Does not restore snapshots.
+//! slows the member down, so none is taken during an outage or a repair, and one is postponed while the cluster is
+//! degraded. Uploads have their own task, so a slow bucket delays no snapshot. Failures are retried later, and reported
+//! as findings.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use defib_clusters::client::etcd::EtcdMemberClient;
-use defib_clusters::etcd_snapshot;
-use defib_clusters::etcd_snapshot::SnapshotDirectory;
-use defib_clusters::fleet_clients::FleetClients;
-use defib_engine::observation::{EtcdStatus, SnapshotStatus};
+use defib_backups::bucket::{BackupBucket, BucketError};
+use defib_backups::directory::BackupDirectory;
+use defib_backups::record::BackupRecord;
+use defib_backups::run_blocking;
+use defib_clusters::etcd_snapshot::{self, SnapshotError};
+use defib_config::ClusterConfig;
+use defib_engine::finding::Severity;
+use defib_engine::observation::SnapshotStatus;
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::format_error_chain;
-use defib_presentation::plural::pluralize;
 use defib_presentation::status_hub::StatusHub;
 use defib_system::clock::Clock;
-use tokio::sync::{Mutex, MutexGuard};
+use defib_transport::ProbeError;
+use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::task::JoinSet;
 
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The wait after a failed snapshot. If the schedule is shorter, that is the wait.
+/// The wait after a failure. If the schedule is shorter, that is the wait.
 const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// A cluster that stays degraded needs its backups all the more. If the schedule is shorter, that is the limit.
+const MAX_POSTPONEMENT: Duration = Duration::from_secs(30 * 60);
+/// The first backup in a directory waits this long for the bucket's last good one.
+const BASELINE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Spawns one task into `tasks` for each cluster with a snapshot schedule. `snapshot_lock` is locked during a snapshot
-/// of any cluster.
-pub(super) fn spawn_snapshot_schedules<'a>(
-    snapshot_dirs: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
-    clients: &Arc<FleetClients>,
-    hub: &Arc<StatusHub>,
-    snapshot_lock: &Arc<Mutex<()>>,
-    clock: Clock,
-    tasks: &mut JoinSet<()>,
-) {
-    for snapshot_dir in snapshot_dirs {
-        tasks.spawn(run_schedule(
-            Arc::clone(snapshot_dir),
-            Arc::clone(clients),
-            Arc::clone(hub),
-            clock,
-            Arc::clone(snapshot_lock),
-        ));
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error("no etcd member can provide a snapshot{}", String::from_iter(.0.iter().map(|(node, error)| format!("; {node}: {error}"))))]
+    NoSource(Vec<(String, ProbeError)>),
+    #[error("{node}")]
+    Snapshot { node: String, source: SnapshotError },
+    #[error("{}", .0.display())]
+    Directory(PathBuf, #[source] io::Error),
+}
+
+/// The schedule of one cluster.
+pub(super) struct BackupSchedule {
+    pub(super) cluster: ClusterConfig,
+    pub(super) directory: Arc<BackupDirectory>,
+    pub(super) hub: Arc<StatusHub>,
+    /// Locked during a snapshot of any cluster.
+    pub(super) snapshot_lock: Arc<Mutex<()>>,
+    pub(super) clock: Clock,
+}
+
+impl BackupSchedule {
+    pub(super) fn spawn(self, tasks: &mut JoinSet<()>) {
+        let new_backup = Arc::new(Notify::new());
+        if self.directory.schedule.bucket.is_some() {
+            tasks.spawn(keep_bucket_updated(Arc::clone(&self.directory), Arc::clone(&new_backup)));
+        }
+        tasks.spawn(self.run(new_backup));
+    }
+
+    async fn run(self, new_backup: Arc<Notify>) {
+        let cluster = self.cluster.name.as_str();
+        let mut due_since = None;
+        loop {
+            tokio::time::sleep(DUE_CHECK_INTERVAL).await;
+            match self.take_backup_if_due(&mut due_since).await {
+                Ok(None) => {}
+                Ok(Some(BackupRecord { file, node, revision, verdict, .. })) => {
+                    tracing::info!(cluster, node, revision, "etcd snapshot saved: {file} {verdict}");
+                    self.directory.last_errors().snapshot = None;
+                    new_backup.notify_one();
+                }
+                Err(error) => {
+                    let reason = format_error_chain(&error);
+                    tracing::warn!(cluster, "etcd snapshot failed: {reason}");
+                    self.directory.last_errors().snapshot = Some(reason);
+                    tokio::time::sleep(RETRY_AFTER.min(self.directory.schedule.interval)).await;
+                }
+            }
+        }
+    }
+
+    async fn take_backup_if_due(&self, due_since: &mut Option<Instant>) -> Result<Option<BackupRecord>, BackupError> {
+        if !is_due(&self.in_directory(BackupDirectory::read_status).await?, self.clock.now().wall) {
+            *due_since = None;
+            return Ok(None);
+        }
+        let postponed = due_since.get_or_insert_with(Instant::now).elapsed();
+        let is_overdue = postponed >= MAX_POSTPONEMENT.min(self.directory.schedule.interval);
+        if !is_safe_to_snapshot(&self.hub, &self.cluster.name, is_overdue) {
+            return Ok(None);
+        }
+        let last_good = self.last_good_record().await?;
+        let Some(_guard) = lock_if_safe(&self.snapshot_lock, &self.hub, &self.cluster.name, is_overdue).await else {
+            return Ok(None);
+        };
+        let (member, errors) = etcd_snapshot::choose_source(&self.cluster, None).await;
+        let member = member.ok_or(BackupError::NoSource(errors))?;
+        let now = self.clock.now().wall;
+        let pending = self.in_directory(move |directory| directory.begin_backup(now)).await?;
+        let dir = &self.directory.schedule.dir;
+        let receive = async {
+            member.source.start_snapshot().await?.write_to(&pending.snapshot.file, dir).await?;
+            let directory = Arc::clone(&self.directory);
+            let node = member.node.clone();
+            let record = run_blocking(move || directory.finish_backup(pending, &node, last_good.as_ref())).await;
+            record.map_err(|error| SnapshotError::from_check(error, dir))
+        };
+        let record = receive.await.map_err(|error| match error {
+            SnapshotError::Write(path, error) => BackupError::Directory(path, error),
+            source => BackupError::Snapshot { node: member.node.clone(), source },
+        })?;
+        self.in_directory(BackupDirectory::prune).await?;
+        Ok(Some(record))
+    }
+
+    /// On a new host, only the bucket knows what the cluster used to contain.
+    async fn last_good_record(&self) -> Result<Option<BackupRecord>, BackupError> {
+        let mut last_good = self.in_directory(BackupDirectory::last_good).await?;
+        if last_good.is_none() {
+            let from_bucket = async { open_bucket(&self.directory).await.ok()??.last_good().await.ok()? };
+            last_good = tokio::time::timeout(BASELINE_TIMEOUT, from_bucket).await.unwrap_or_default();
+        }
+        Ok(last_good.and_then(|backup| backup.record))
+    }
+
+    async fn in_directory<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&BackupDirectory) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, BackupError> {
+        let directory = Arc::clone(&self.directory);
+        let result = run_blocking(move || work(&directory)).await;
+        result.map_err(|error| BackupError::Directory(self.directory.schedule.dir.clone(), error))
     }
 }
 
-async fn run_schedule(
-    snapshot_dir: Arc<SnapshotDirectory>,
-    clients: Arc<FleetClients>,
-    hub: Arc<StatusHub>,
-    clock: Clock,
-    snapshot_lock: Arc<Mutex<()>>,
-) {
-    let retry_after = RETRY_AFTER.min(snapshot_dir.snapshot_interval());
-    let mut failed_at = None;
+/// Reads the key each time, so that a rotation needs no restart.
+async fn open_bucket(directory: &Arc<BackupDirectory>) -> Result<Option<BackupBucket>, BucketError> {
+    let directory = Arc::clone(directory);
+    let open = move || directory.schedule.bucket.as_ref().map(|bucket| BackupBucket::new(&directory.cluster, bucket));
+    run_blocking(move || open().transpose()).await
+}
+
+async fn keep_bucket_updated(directory: Arc<BackupDirectory>, new_backup: Arc<Notify>) {
     loop {
-        tokio::time::sleep(DUE_CHECK_INTERVAL).await;
-        let backing_off = failed_at.is_some_and(|at| clock.monotonic_now().duration_since(at) < retry_after);
-        if backing_off || !is_safe_to_snapshot(&hub, snapshot_dir.cluster_name()) {
-            continue;
-        }
-        let dir = Arc::clone(&snapshot_dir);
-        let listing = run_blocking(move || dir.read_status().map_err(|error| dir_error_message(&dir, &error))).await;
-        let result = match listing {
-            Ok(existing) if !is_due(&existing, clock.now().wall) => continue,
-            Ok(_) => {
-                let Some(_guard) = lock_if_safe(&snapshot_lock, &hub, snapshot_dir.cluster_name()).await else {
-                    continue;
-                };
-                take_snapshot(
-                    &snapshot_dir,
-                    &clients.etcd_member_clients(snapshot_dir.cluster_name()),
-                    clock.now().wall,
-                )
-                .await
+        let update = async {
+            match open_bucket(&directory).await? {
+                Some(bucket) => bucket.update_from(&directory).await,
+                None => Ok(()),
             }
-            Err(reason) => Err(reason),
         };
-        let cluster = snapshot_dir.cluster_name();
-        match result {
-            Ok(text) => {
-                tracing::info!(cluster, "etcd snapshot saved: {text}");
-                snapshot_dir.set_last_error(None);
-                failed_at = None;
-            }
-            Err(reason) => {
-                tracing::warn!(cluster, "etcd snapshot failed: {reason}");
-                snapshot_dir.set_last_error(Some(reason));
-                failed_at = Some(clock.monotonic_now());
+        let error = update.await.err().map(|error| format_error_chain(&error));
+        directory.last_errors().upload.clone_from(&error);
+        match error {
+            None => new_backup.notified().await,
+            Some(error) => {
+                tracing::warn!(cluster = directory.cluster, "cannot update the bucket of etcd backups: {error}");
+                let _ = tokio::time::timeout(RETRY_AFTER, new_backup.notified()).await;
             }
         }
     }
 }
 
 /// Waits for the snapshots of other clusters. Returns `None` if a snapshot is no longer safe by then.
-async fn lock_if_safe<'a>(lock: &'a Mutex<()>, hub: &StatusHub, cluster: &str) -> Option<MutexGuard<'a, ()>> {
+async fn lock_if_safe<'a>(
+    lock: &'a Mutex<()>,
+    hub: &StatusHub,
+    cluster: &str,
+    is_overdue: bool,
+) -> Option<MutexGuard<'a, ()>> {
     let guard = lock.lock().await;
-    is_safe_to_snapshot(hub, cluster).then_some(guard)
+    is_safe_to_snapshot(hub, cluster, is_overdue).then_some(guard)
 }
 
-/// Returns whether the cluster is neither degraded nor in an outage, and no playbook is running. False until its first
-/// status.
-fn is_safe_to_snapshot(hub: &StatusHub, cluster: &str) -> bool {
+/// False until the cluster's first status.
+fn is_safe_to_snapshot(hub: &StatusHub, cluster: &str, is_overdue: bool) -> bool {
+    let forbids = |severity| severity == Severity::Outage || matches!(severity, Severity::Degraded(_)) && !is_overdue;
     let (_, status) = hub.latest_status(cluster);
-    status.is_some_and(|status| !status.has_outage_or_degradation() && status.active_run.is_none())
+    status.is_some_and(|status| {
+        status.active_run.is_none() && !status.findings.iter().any(|finding| forbids(finding.severity))
+    })
 }
 
 /// A snapshot dated in the future, after the clock was set back, counts as recent. Otherwise every check would take
-/// another one.
+/// another one. One that was not checked does not count.
 fn is_due(existing: &SnapshotStatus, now: UnixMs) -> bool {
-    existing.newest_snapshot.is_none_or(|newest| now.duration_since(newest.taken_at) >= existing.interval)
-}
-
-async fn take_snapshot(
-    snapshot_dir: &Arc<SnapshotDirectory>,
-    members: &[(String, Arc<EtcdMemberClient>)],
-    now: UnixMs,
-) -> Result<String, String> {
-    let mut responding: Vec<(&String, &Arc<EtcdMemberClient>, EtcdStatus)> = Vec::new();
-    let mut unresponsive = Vec::new();
-    for (name, member) in members {
-        match member.status(STATUS_TIMEOUT).await {
-            Ok(status) => responding.push((name, member, status)),
-            Err(error) => unresponsive.push(format!("{name}: {error}")),
-        }
-    }
-    let statuses: Vec<&EtcdStatus> = responding.iter().map(|(_, _, status)| status).collect();
-    let source = etcd_snapshot::select_snapshot_source_member(&statuses).and_then(|index| responding.get(index));
-    let Some((name, member, _)) = source else {
-        let reason = if unresponsive.is_empty() { String::new() } else { format!(" ({})", unresponsive.join("; ")) };
-        return Err(format!("no etcd member can provide a snapshot{reason}"));
-    };
-    let dir = Arc::clone(snapshot_dir);
-    let file =
-        run_blocking(move || dir.prepare_next_snapshot_path(now).map_err(|error| dir_error_message(&dir, &error)))
-            .await?;
-    let saved = etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| format_error_chain(&error))?;
-    let dir = Arc::clone(snapshot_dir);
-    let pruned =
-        run_blocking(move || dir.prune_old_snapshots().map_err(|error| dir_error_message(&dir, &error))).await?;
-    let pruned_note =
-        if pruned == 0 { String::new() } else { format!("; pruned {}", pluralize(pruned, "old snapshot")) };
-    Ok(format!("wrote {} bytes from {name} to {}{pruned_note}", saved.size_bytes, file.display()))
-}
-
-fn dir_error_message(snapshot_dir: &SnapshotDirectory, error: &std::io::Error) -> String {
-    format!("{}: {error}", AsRef::<std::path::Path>::as_ref(snapshot_dir).display())
-}
-
-/// The disk may be slow, and must not block the loop.
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string()))
+    existing.newest_snapshot.is_none_or(|newest| {
+        let is_unchecked = existing.newest_verdict.is_none() && newest.taken_at < now;
+        is_unchecked || now.duration_since(newest.taken_at) >= existing.interval
+    })
 }
 
 #[cfg(test)]
@@ -161,7 +200,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     use defib_engine::interface::status::{ClusterStatus, RunStatus};
-    use defib_engine::observation::SnapshotInfo;
+    use defib_engine::observation::{BackupVerdict, SnapshotInfo};
     use defib_presentation::status_hub::StatusHubSettings;
 
     use super::*;
@@ -171,8 +210,8 @@ mod tests {
         let (hub, _commands) = StatusHub::new(Clock::start(), StatusHubSettings::default());
         hub.publish_status("prod", &ClusterStatus::default());
         let lock = Mutex::new(());
-        let running_snapshot = lock_if_safe(&lock, &hub, "prod").await.unwrap();
-        let mut queued_snapshot = std::pin::pin!(lock_if_safe(&lock, &hub, "prod"));
+        let running_snapshot = lock_if_safe(&lock, &hub, "prod", true).await.unwrap();
+        let mut queued_snapshot = std::pin::pin!(lock_if_safe(&lock, &hub, "prod", true));
         assert!(queued_snapshot.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
 
         let run = RunStatus {
@@ -194,7 +233,8 @@ mod tests {
         let status_with_snapshot_at = |at: Option<i64>| SnapshotStatus {
             interval: Duration::from_secs(60),
             newest_snapshot: at.map(|at| SnapshotInfo { taken_at: UnixMs(at), size_bytes: 1 }),
-            last_error: None,
+            newest_verdict: Some(BackupVerdict::Good),
+            ..SnapshotStatus::default()
         };
         assert!(
             is_due(&status_with_snapshot_at(None), UnixMs(0))
@@ -204,5 +244,6 @@ mod tests {
             !is_due(&status_with_snapshot_at(Some(0)), UnixMs(59_999))
                 && !is_due(&status_with_snapshot_at(Some(1_000_000)), UnixMs(0))
         );
+        assert!(is_due(&SnapshotStatus { newest_verdict: None, ..status_with_snapshot_at(Some(0)) }, UnixMs(1)));
     }
 }

@@ -68,6 +68,7 @@ impl ClusterEngine {
             node_metrics: node_metrics::collect_node_metrics(&self.cluster_view(poll)),
             metric_thresholds: node_metrics::metric_thresholds(&self.cluster_view(poll)),
             workers: self.cluster_view(poll).workers().ok().cloned(),
+            backups: self.cluster_view(poll).etcd_snapshot_status().ok().cloned(),
             unreadable_credentials: self
                 .cluster_view(poll)
                 .unreadable_credential()

@@ -8,6 +8,8 @@ pub(super) mod credential_overprivileged;
 pub(super) mod credentials_refused;
 pub(super) mod etcd_snapshot_failed;
 pub(super) mod etcd_snapshot_stale;
+pub(super) mod etcd_snapshot_suspect;
+pub(super) mod etcd_snapshot_upload_failed;
 pub(super) mod hypervisor_unusable;
 pub(crate) mod network_isolated;
 pub(super) mod overloaded;

@@ -15,7 +15,7 @@ use crate::incident::etcd_restore_plan::EtcdRestorePlan;
 use crate::interface::component_evidence::ComponentEvidence;
 use crate::interface::record::OutagePeriod;
 use crate::interface::settings::{ControlPlaneTopology, OperatingMode};
-use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
+use crate::observation::{ClusterChange, DefibLocation, NodeName, SnapshotStatus, WorkerPool};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
 use crate::safety::action_ledger::PlaybookRateLimitUsage;
@@ -88,6 +88,8 @@ pub struct ClusterStatus {
     pub metric_thresholds: MetricThresholds,
     /// The worker nodes; `None` if unknown.
     pub workers: Option<WorkerPool>,
+    /// The scheduled backups; `None` if there is no schedule, or their state is unknown.
+    pub backups: Option<SnapshotStatus>,
     /// Forces observe mode for this cluster; `None` if every configured credential is readable.
     pub unreadable_credentials: Option<UnreadableCredential>,
     pub is_journal_available: bool,

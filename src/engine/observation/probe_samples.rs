@@ -226,6 +226,39 @@ pub struct SnapshotStatus {
     pub newest_snapshot: Option<SnapshotInfo>,
     /// `None` if the last attempt succeeded.
     pub last_error: Option<String>,
+    /// `None` if there is no snapshot, or the newest one was not checked.
+    pub newest_verdict: Option<BackupVerdict>,
+    /// When the newest backup that passed its checks was taken.
+    pub last_good_at: Option<UnixMs>,
+    /// `None` if the last attempt to update the bucket succeeded.
+    pub upload_error: Option<String>,
+}
+
+/// What the check of an intact backup found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupVerdict {
+    Good,
+    /// It has no namespace `kube-system`.
+    Empty,
+    /// Its cluster is not that of the last good backup.
+    OtherCluster,
+    /// It has far fewer objects than the last good backup.
+    LostObjects {
+        before: u64,
+        after: u64,
+    },
+}
+
+/// Completes the sentence "The backup ...".
+impl std::fmt::Display for BackupVerdict {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            BackupVerdict::Good => f.write_str("is good"),
+            BackupVerdict::Empty => f.write_str("is empty"),
+            BackupVerdict::OtherCluster => f.write_str("is of another cluster than the last good one"),
+            BackupVerdict::LostObjects { before, after } => write!(f, "has {after} objects, down from {before}"),
+        }
+    }
 }
 
 /// The health of what defib keeps ready for an outage: the API fallback, its kubeconfig, the receivers,

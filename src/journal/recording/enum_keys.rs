@@ -9,10 +9,10 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{
-    ClusterUid, ConsumedResource, CounterKind, DefibLocation, ErrorClass, ExitCause, KernelLogFaultKind, LogLevel,
-    MachineReplacement, NodeAccessLevel, NodeProgram, OomScope, PodStartFailureKind, ProbeAccessRoute, ProbeData,
-    ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ProcessEnd, SettingName, TimeoutStage, TlsFault, TlsServer,
-    UnknownStateCause, VmPermissions, VmState,
+    BackupVerdict, ClusterUid, ConsumedResource, CounterKind, DefibLocation, ErrorClass, ExitCause, KernelLogFaultKind,
+    LogLevel, MachineReplacement, NodeAccessLevel, NodeProgram, OomScope, PodStartFailureKind, ProbeAccessRoute,
+    ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ProcessEnd, SettingName, TimeoutStage, TlsFault,
+    TlsServer, UnknownStateCause, VmPermissions, VmState,
 };
 use defib_engine::platform::Platform;
 use defib_engine::safety::pause::PauseKind;
@@ -205,6 +205,12 @@ variants! {
         Keepalived: "Keepalived",
         Haproxy: "Haproxy",
         OtherService: "OtherService",
+    }
+    BackupVerdict {
+        Good: "good",
+        Empty: "empty",
+        OtherCluster: "other-cluster",
+        LostObjects { before: "before", after: "after" }: "lost-objects",
     }
     SettingName {
         Swap: "Swap",

@@ -396,7 +396,14 @@ fields! {
         apiserver_manifest_changed_at: "apiserver_manifest_changed_at",
     }
     ResourceUsage { name: "name", used: "used", limit: "limit" }
-    SnapshotStatus { interval: "every", newest_snapshot: "newest", last_error: "failed" }
+    SnapshotStatus {
+        interval: "every",
+        newest_snapshot: "newest",
+        last_error: "failed",
+        newest_verdict: "verdict",
+        last_good_at: "last_good_at",
+        upload_error: "upload_error",
+    }
     SnapshotInfo { taken_at: "at", size_bytes: "bytes" }
     DefibSubsystemHealth { problems: "broken" }
     ReceivedLogsSummary { listening_duration: "listening_for", last_line_age: "silent_for", unauthenticated_kernel_logs: "kernel" }

@@ -142,6 +142,9 @@ fn optional_probe_events() -> [EngineEvent; 8] {
         interval: std::time::Duration::from_secs(3_600),
         newest_snapshot,
         last_error: Some("the disk is full".to_owned()),
+        newest_verdict: Some(defib_engine::observation::BackupVerdict::LostObjects { before: 900, after: 300 }),
+        last_good_at: Some(UnixMs(1_771_282_800_000)),
+        upload_error: Some("HTTP status 403".to_owned()),
     };
     let last_line_age = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
     let unauthenticated_kernel_logs = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();

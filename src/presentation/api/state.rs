@@ -85,6 +85,9 @@ pub struct ClusterStateJson {
     /// The worker nodes, or null if there are none or defib is not allowed to list them.
     #[serde(default)]
     pub workers: Option<super::WorkersJson>,
+    /// The scheduled etcd backups. Absent if there is no schedule, or their state is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupsJson>,
     /// Conditions whose state is unknown.
     #[serde(rename = "unknown")]
     pub unevaluated_findings: Vec<UnevaluatedFindingJson>,
@@ -134,6 +137,14 @@ pub struct ClusterStateJson {
     /// The source of this state.
     #[serde(skip)]
     pub source: ClusterStateSource,
+}
+
+/// The scheduled etcd backups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename = "Backups")]
+pub struct BackupsJson {
+    /// When the newest backup that passed its checks was taken, in Unix milliseconds, or null if there is none.
+    pub last_good_at_ms: Option<i64>,
 }
 
 /// Where a state comes from.
@@ -443,6 +454,10 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         open_findings,
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
+        backups: status
+            .backups
+            .as_ref()
+            .map(|backups| BackupsJson { last_good_at_ms: backups.last_good_at.map(|at| at.0) }),
         unevaluated_findings: status.unevaluated_findings.iter().map(super::unknown_finding_to_json).collect(),
         playbook_evaluations: super::blockers::playbooks_closest_to_running_first(status, state_context.now),
         active_run: run_to_json(status),

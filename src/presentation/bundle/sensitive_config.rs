@@ -73,6 +73,15 @@ impl SensitiveConfig {
         }
         files.extend(cluster.etcd_credential.iter().map(|pem| PrivateKey(pem.key_file.clone())));
         files.extend(cluster.talos_credential.iter().map(|talos| ClientConfig(talos.talosconfig_file.clone())));
+        if let Some(backups) = &cluster.snapshot_schedule {
+            files.extend(backups.talos_credential.iter().map(|talos| ClientConfig(talos.talosconfig_file.clone())));
+            if let Some(bucket) = &backups.bucket {
+                files.push(SingleValue(bucket.secret_key_file.clone()));
+                self.secret_values.push(bucket.access_key_id.clone());
+                self.add_names(NameKind::Host, bucket.endpoint.split(['/', ':']).nth(3));
+                self.add_names(NameKind::Other, [&bucket.name]);
+            }
+        }
         if let Some(ssh) = &cluster.ssh {
             files.extend(ssh.operator_key_file.iter().chain([&ssh.reader_key_file]).cloned().map(PrivateKey));
         }

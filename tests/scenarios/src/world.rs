@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use defib_engine::interface::settings::ControlPlaneTopology;
 use defib_engine::observation::{
-    CredentialInfo, DefibSubsystemHealth, NodeName, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind,
-    ProbeOutcome, ProbeTarget, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, TimeoutStage, UnknownStateCause,
-    VipStatus,
+    BackupVerdict, CredentialInfo, DefibSubsystemHealth, NodeName, ProbeConfigPrerequisite, ProbeData, ProbeFailure,
+    ProbeKind, ProbeOutcome, ProbeTarget, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, TimeoutStage,
+    UnknownStateCause, VipStatus,
 };
 use defib_engine::platform::{Platform, talos};
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -194,6 +194,11 @@ impl ScenarioWorld {
                 self.snapshots.newest_snapshot =
                     Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 })
             }
+            ["empty"] => self.snapshots.newest_verdict = Some(BackupVerdict::Empty),
+            ["shrunk"] => self.snapshots.newest_verdict = Some(BackupVerdict::LostObjects { before: 900, after: 300 }),
+            ["good"] => self.snapshots.newest_verdict = Some(BackupVerdict::Good),
+            ["uploaded"] => self.snapshots.upload_error = None,
+            ["upload", "fails", reason @ ..] => self.snapshots.upload_error = Some(reason.join(" ")),
             ["every", time] => self.snapshots.interval = parse_duration(time)?,
             ["succeed"] => self.snapshots.last_error = None,
             ["fail", reason @ ..] => self.snapshots.last_error = Some(reason.join(" ")),
@@ -423,7 +428,7 @@ pub(crate) fn wall_clock_at(now: MonotonicTime) -> UnixMs {
 
 fn fresh_snapshots(now: MonotonicTime) -> SnapshotStatus {
     let newest_snapshot = Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 });
-    SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest_snapshot, last_error: None }
+    SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest_snapshot, ..SnapshotStatus::default() }
 }
 
 pub(crate) fn parse_number<T: std::str::FromStr>(token: &str) -> Result<T, String> {

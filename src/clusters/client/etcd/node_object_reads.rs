@@ -120,6 +120,11 @@ impl EtcdMemberClient {
     }
 }
 
+/// Returns the internal address in a stored Node object, unless that is encrypted.
+pub fn stored_node_address(object: &[u8]) -> Option<std::net::IpAddr> {
+    decode_node(object)?.0.internal_ip
+}
+
 fn is_ready(object: &[u8]) -> Option<bool> {
     let conditions = storage_encoding::decode_stored_object::<NodeProto>(object)?.status?.conditions;
     Some(conditions.iter().find(|condition| condition.r#type == "Ready")?.status == "True")

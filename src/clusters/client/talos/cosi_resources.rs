@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use super::transport::TalosTransport;
 use super::wire::state::state_client::StateClient;
-use super::wire::state::{GetRequest, Resource};
+use super::wire::state::{GetRequest, MachineType, Resource};
 pub use super::wire::state::{
     HostnameStatus, LocalMember, MachineStage, MachineStatus, NodeAddresses, ServiceStatus, SystemInformation,
     VolumeStatus,
@@ -73,6 +73,12 @@ impl CosiResource for SystemInformation {
 impl CosiResource for VolumeStatus {
     const NAMESPACE: &'static str = "runtime";
     const TYPE: &'static str = "VolumeStatuses.block.talos.dev";
+}
+
+/// A singleton with the ID `machine-type`.
+impl CosiResource for MachineType {
+    const NAMESPACE: &'static str = "config";
+    const TYPE: &'static str = "MachineTypes.config.talos.dev";
 }
 
 /// Why a resource was not read.
@@ -147,6 +153,12 @@ impl TalosClient {
         self.read_cosi_resource::<MachineStatus>("machine", timeout)
             .await
             .map(|status| to_lifecycle_stage(status.stage))
+    }
+
+    /// Returns whether the machine's type is `controlplane`, and neither `worker` nor the obsolete `init`.
+    pub async fn has_type_controlplane(&self, timeout: Duration) -> Result<bool, CosiReadError> {
+        const CONTROL_PLANE: i32 = 2;
+        Ok(self.read_cosi_resource::<MachineType>("machine-type", timeout).await?.machine_type == CONTROL_PLANE)
     }
 
     /// Returns the manifest of a static pod as YAML, and when Talos last changed it.

@@ -3,6 +3,8 @@
 use defib_engine::observation::UnknownStateCause;
 use prost::Message;
 
+use super::cosi_resources::{CosiReadError, VolumeStatus};
+use super::reset::{VOLUME_TYPE_DIRECTORY, etcd_location_from_volume};
 use super::*;
 
 /// Encodes a length-delimited field (wire type 2). The key and the length must fit in one byte each.
@@ -323,9 +325,13 @@ async fn detached_call_outlives_its_caller() {
 fn wipes_dedicated_etcd_partition_and_rejects_unknown_layout() {
     let volume =
         |location: &str, r#type| Ok(VolumeStatus { location: location.to_owned(), r#type, ..VolumeStatus::default() });
-    assert_eq!(etcd_location_from_volume(volume("/dev/sda7", 0)).unwrap().partitions_to_wipe(), ["ETCD", "EPHEMERAL"]);
     assert_eq!(
-        etcd_location_from_volume(volume("", VOLUME_TYPE_DIRECTORY)).unwrap().partitions_to_wipe(),
+        etcd_location_from_volume(volume("/dev/sda7", 0)).unwrap().with_ephemeral_partition(),
+        ["ETCD", "EPHEMERAL"]
+    );
+    assert_eq!(EtcdDataLocation::Dedicated.own_partition(), ["ETCD"]);
+    assert_eq!(
+        etcd_location_from_volume(volume("", VOLUME_TYPE_DIRECTORY)).unwrap().with_ephemeral_partition(),
         ["EPHEMERAL"]
     );
     assert_eq!(

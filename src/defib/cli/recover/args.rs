@@ -11,7 +11,7 @@ use crate::cli::admin_login_args::AdminLoginArgs;
 use crate::cli::playbook::report_playbook_not_found;
 use crate::cli::{CliExit, OutputFormat, parse_duration, report_usage_error, require_configured_node};
 
-const GUIDED_HEADING: &str = "Repairs that use your SSH login (interactive only)";
+const GUIDED_HEADING: &str = "Repairs that use your own SSH login or talosconfig (interactive only)";
 const PLAYBOOK_ONLY_ARGS: [&str; 8] =
     ["playbook", "node", "all", "yes", "until_healthy", "ignore_limits", "confirm", "output"];
 
@@ -34,6 +34,9 @@ const PLAYBOOK_ONLY_ARGS: [&str; 8] =
                   defib recover --declare-failed cp2\n\n  \
                   # Restore etcd after quorum loss (kubeadm)\n  \
                   defib recover --restore-etcd\n\n  \
+                  # Restore the last good backup (Talos)\n  \
+                  defib recover --restore-etcd --snapshot latest --age-identity key.txt --admin-talosconfig \
+                  talosconfig\n\n  \
                   # Override rate limits and cooldowns\n  \
                   defib recover --yes --ignore-limits --confirm cp2\n\nExit codes:\n  \
                   0  recovered, or nothing to do\n  \
@@ -80,19 +83,34 @@ pub(in crate::cli) struct RecoverArgs {
     #[arg(long = "declare-failed", value_name = "NODE", conflicts_with = "yes")]
     pub(super) declared_failed_nodes: Vec<String>,
     /// How long to wait for safety checks to pass (default: 45s, or 0s if the daemon is running) and for the cluster to
-    /// recover (default: 1m). Repairs that use your SSH login default to 6m per step
+    /// recover (default: 1m). Repairs that use your own credentials default to 6m per step
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(super) output: OutputFormat,
-    /// Restore etcd after quorum loss or data loss, from the member with the best data (kubeadm). On Talos, only save a
-    /// snapshot and print the steps
+    /// Restore etcd after quorum loss or data loss, from the member with the best data (kubeadm, Talos). On Talos
+    /// without --admin-talosconfig, only save a snapshot and print the steps
     #[arg(long, group = "guided", help_heading = GUIDED_HEADING)]
     pub(super) restore_etcd: bool,
-    /// With --restore-etcd, restore this snapshot instead of a member's data
+    /// With --restore-etcd, restore a snapshot instead of a member's data: a file, a name from `defib snapshot --list`,
+    /// or `latest` for the last good backup
     #[arg(long, value_name = "FILE", help_heading = GUIDED_HEADING)]
     pub(super) snapshot: Option<PathBuf>,
+    /// With --snapshot, the file with the age private key that decrypts it
+    #[arg(long, value_name = "FILE", requires = "snapshot", help_heading = GUIDED_HEADING)]
+    pub(super) age_identity: Option<PathBuf>,
+    /// With --snapshot, accept a snapshot of another cluster
+    #[arg(long = "allow-other-cluster", requires = "snapshot", help_heading = GUIDED_HEADING)]
+    pub(super) allows_other_cluster: bool,
+    /// With --restore-etcd on Talos, run the restore with this talosconfig, which needs the role os:admin. This erases
+    /// and reboots the control plane nodes
+    #[arg(long, value_name = "FILE", help_heading = GUIDED_HEADING)]
+    #[arg(conflicts_with_all = ["user", "ssh_config", "port"])]
+    pub(super) admin_talosconfig: Option<PathBuf>,
+    /// The context in --admin-talosconfig (default: its current context)
+    #[arg(long, value_name = "NAME", requires = "admin_talosconfig", help_heading = GUIDED_HEADING)]
+    pub(super) talos_context: Option<String>,
     /// With --restore-etcd or --replace-etcd-member, keep this node's data if the members' data has diverged
     #[arg(long = "from", value_name = "NODE", conflicts_with = "snapshot", help_heading = GUIDED_HEADING)]
     pub(super) source_node: Option<String>,
@@ -149,8 +167,11 @@ pub(super) fn validate_args(
     for name in node_args.into_iter().flatten().chain(&args.declared_failed_nodes) {
         require_configured_node(name, cluster)?;
     }
-    if args.snapshot.is_some() && !args.restore_etcd {
-        return usage_error("--snapshot requires --restore-etcd".to_owned());
+    if let Some((flag, _)) = [("--snapshot", &args.snapshot), ("--admin-talosconfig", &args.admin_talosconfig)]
+        .into_iter()
+        .find(|(_, file)| file.is_some() && !args.restore_etcd)
+    {
+        return usage_error(format!("{flag} requires --restore-etcd"));
     }
     if (args.source_node.is_some() || args.is_cluster_api_paused)
         && !args.restore_etcd

@@ -1,14 +1,17 @@
-//! The repairs that run through the operator's own SSH login. Each shows its plan, and has it confirmed by name.
+//! The repairs that run with the operator's own credentials. Each shows its plan, and has it confirmed by name.
 
 mod certificates;
 mod config_revert;
 mod etcd;
 mod etcd_plan_text;
+mod etcd_snapshot_text;
+mod talos_plan_text;
 
 use std::time::Duration;
 
 use crate::cli::build_tokio_runtime;
 use crate::cli::daemon_client::DaemonClient;
+use defib_backups::encryption::DecryptError;
 use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::command::GuidedRepairKind;
 use defib_engine::interface::settings::NodeRoles;
@@ -19,6 +22,7 @@ use tokio::time::timeout;
 use super::args::{RecoverArgs, is_interactive};
 use crate::cli::confirmation::confirm_by_typing;
 use crate::cli::{CliExit, print_error_chain, report_usage_error};
+use crate::guided_recovery::etcd::snapshot;
 use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
 /// Longer than the kubelet's longest restart backoff.
@@ -48,6 +52,10 @@ fn validate(args: &RecoverArgs, cluster: &ClusterConfig) -> Result<(), String> {
         (cluster.supports_ssh(), "`distribution` to be kubeadm, k3s or rke2")
     } else if args.reissue_certificates {
         (is_kubeadm, "`distribution: kubeadm`")
+    } else if cluster.platform() == Platform::Talos && args.restore_etcd {
+        (args.admin_talosconfig.is_some(), "--admin-talosconfig FILE on Talos")
+    } else if args.admin_talosconfig.is_some() {
+        (false, "a Talos cluster")
     } else {
         (is_kubeadm && is_stacked, "`distribution: kubeadm` and stacked etcd")
     };
@@ -56,8 +64,8 @@ fn validate(args: &RecoverArgs, cluster: &ClusterConfig) -> Result<(), String> {
             "this repair requires {requirement}; for other clusters, `defib explain` shows the manual steps"
         ));
     }
-    if let Some(file) = args.snapshot.as_ref().filter(|file| !file.is_file()) {
-        return Err(format!("{} is not a file", file.display()));
+    if let Some(file) = args.snapshot.as_ref().filter(|file| !snapshot::may_exist(file, cluster)) {
+        return Err(format!("{} is not a file, nor the name of a scheduled backup", file.display()));
     }
     if !args.dry_run && !is_interactive(args) {
         return Err("this repair must be confirmed on a terminal. Use --dry-run to only show the plan".to_owned());
@@ -103,9 +111,13 @@ fn report_error(error: &RecoveryError) -> CliExit {
         | RecoveryError::ReissueRefused(_)
         | RecoveryError::RevertRefused(_)
         | RecoveryError::NotConfirmed => CliExit::Blocked,
-        RecoveryError::NotVerified(_) => CliExit::Failure,
-        RecoveryError::Node { .. } | RecoveryError::LocalFile(..) | RecoveryError::LocalSpawnOrIo(_) => {
-            CliExit::StateUnknown
-        }
+        RecoveryError::NotVerified(_) | RecoveryError::TalosRefused { .. } => CliExit::Failure,
+        RecoveryError::Decrypt(DecryptError::InvalidIdentity(..) | DecryptError::WrongKey(_)) => CliExit::UsageError,
+        RecoveryError::Talos { .. }
+        | RecoveryError::Bucket(_)
+        | RecoveryError::Decrypt(_)
+        | RecoveryError::Node { .. }
+        | RecoveryError::LocalFile(..)
+        | RecoveryError::LocalSpawnOrIo(_) => CliExit::StateUnknown,
     }
 }

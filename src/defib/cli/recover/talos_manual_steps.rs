@@ -1,4 +1,5 @@
-//! `--restore-etcd` and `--revert-config` on Talos. Both only print the commands that change a node.
+//! `--revert-config`, and `--restore-etcd` without `--admin-talosconfig`, on Talos. Both only print the commands that
+//! change a node.
 
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::incident::etcd_restore_plan::EtcdCopyRetrievalMethod;
@@ -11,11 +12,12 @@ use crate::cli::snapshot::take_snapshot;
 use crate::cli::{CliExit, print_error, print_line, print_wrapped_lines, print_wrapped_text};
 
 pub(super) fn is_requested(args: &RecoverArgs, cluster: &ClusterConfig) -> bool {
-    let has_kubeadm_options = args.snapshot.is_some()
+    let has_guided_options = args.snapshot.is_some()
+        || args.admin_talosconfig.is_some()
         || args.source_node.is_some()
         || !args.declared_failed_nodes.is_empty()
         || args.login.has_any_flag();
-    cluster.platform() == Platform::Talos && (args.restore_etcd || args.revert_config.is_some()) && !has_kubeadm_options
+    cluster.platform() == Platform::Talos && (args.restore_etcd || args.revert_config.is_some()) && !has_guided_options
 }
 
 pub(super) async fn run(args: &RecoverArgs, cluster: &ClusterConfig, state: &ClusterStateJson) -> CliExit {
@@ -23,7 +25,11 @@ pub(super) async fn run(args: &RecoverArgs, cluster: &ClusterConfig, state: &Clu
         Some(node) => print_revert_steps(node, &state.headline),
         None => prepare_restore(args, cluster, state).await,
     }
-    print_error("defib: no node was changed, because defib does not run this repair on Talos");
+    print_error(if args.restore_etcd {
+        "defib: no node was changed. To have defib check the nodes and run the restore, add --admin-talosconfig FILE"
+    } else {
+        "defib: no node was changed, because defib does not run this repair on Talos"
+    });
     CliExit::Blocked
 }
 

@@ -11,27 +11,26 @@ use super::planner::{Repair, Request};
 use super::refusal::Refusal;
 use crate::guided_recovery::{AdminSshAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure};
 
-pub(crate) struct PlanExecution<'a> {
-    pub(crate) access: &'a AdminSshAccess<'a>,
-    pub(crate) store: &'a PlanStore,
-    pub(crate) plan: RecoveryPlan,
+impl AdminSshAccess<'_> {
+    /// Calls `on_step` before each step. After an error, the store has an unfinished plan if the recovery can resume.
+    pub(crate) fn run(
+        &self,
+        store: &PlanStore,
+        plan: &mut RecoveryPlan,
+        on_step: impl FnMut(&RecoveryPlan, &RecoveryStep),
+    ) -> Result<()> {
+        PlanExecution { access: self, store, plan }.check_can_resume()?;
+        store.run_steps(plan, on_step, |plan, step| PlanExecution { access: self, store, plan }.run_step(step))
+    }
+}
+
+struct PlanExecution<'a> {
+    access: &'a AdminSshAccess<'a>,
+    store: &'a PlanStore,
+    plan: &'a RecoveryPlan,
 }
 
 impl PlanExecution<'_> {
-    /// Calls `on_step` before each step. After an error, the store has an unfinished plan if the recovery can resume.
-    pub(crate) fn run(&mut self, mut on_step: impl FnMut(&RecoveryPlan, &RecoveryStep)) -> Result<()> {
-        self.check_can_resume()?;
-        while let Some(step) = self.plan.steps.get(self.plan.completed_steps) {
-            if !step.is_preparation() {
-                self.store.save(&self.plan)?;
-            }
-            on_step(&self.plan, step);
-            self.run_step(step)?;
-            self.plan.completed_steps += 1;
-        }
-        self.store.archive(&self.plan)
-    }
-
     /// During an interruption, a member may have failed or returned, or someone may have deleted the new data.
     fn check_can_resume(&self) -> Result<()> {
         let source = &self.plan.source;
@@ -67,13 +66,13 @@ impl PlanExecution<'_> {
         let source = &self.plan.source;
         match step {
             RecoveryStep::TakeSnapshot => self.apply(source, EtcdNodeChange::SaveSnapshot),
-            RecoveryStep::SaveBackup => self.save_backup(source, self.store.backup_file(&self.plan)),
+            RecoveryStep::SaveBackup => self.save_backup(source, self.store.backup_file(self.plan)),
             RecoveryStep::SaveDiscardedData { node, has_quorum } => {
                 // The inspection has copied the database of a member without quorum.
                 if *has_quorum {
                     self.apply(node, EtcdNodeChange::SaveSnapshot)?;
                 }
-                self.save_backup(node, self.store.discarded_data_file(&self.plan, node))
+                self.save_backup(node, self.store.node_data_file(self.plan, node))
             }
             &RecoveryStep::PrepareRestore { revision_bump } => {
                 let copy = self.plan.snapshot_file().map_or(DatabaseCopy::FromLocalMember, |_| DatabaseCopy::Uploaded);
@@ -90,6 +89,9 @@ impl PlanExecution<'_> {
             RecoveryStep::StartRestoredEtcd { revision, key_count } => self.start_restored_etcd(*revision, *key_count),
             RecoveryStep::JoinMember(node) => self.access.retry_until_timeout(|| self.join_member(node)),
             RecoveryStep::StartControlPlane(node) => self.apply(node, EtcdNodeChange::StartControlPlane),
+            RecoveryStep::EraseNode { .. } | RecoveryStep::RestartWorkerKubelets(_) => {
+                Err(Refusal::PlanOutdated.into())
+            }
             RecoveryStep::Verify => {
                 let nodes = self.plan.changed_nodes.iter();
                 self.access.verify_leases_are_renewed(
@@ -143,7 +145,7 @@ impl PlanExecution<'_> {
             let nodes = self.plan.changed_nodes.iter();
             let results = Vec::from_iter(nodes.map(|node| self.apply(node, EtcdNodeChange::StartControlPlane)));
             results.into_iter().collect::<Result<()>>()?;
-            self.store.archive(&self.plan)?;
+            self.store.archive(self.plan)?;
             self.apply(&self.plan.source, EtcdNodeChange::DiscardPreparedRestore)?;
         }
         result

@@ -1,8 +1,5 @@
 //! Reads the nodes, and builds a plan if the preconditions hold. Writes only temporary files on the nodes.
 
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
-
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
 use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange, EtcdRecoveryScript};
 use defib_clusters::guided_recovery::script_runner::{NodeScriptError, test_login};
@@ -12,10 +9,8 @@ use super::plan::{PlannedNode, RecoveryPlan, RestoreSource};
 use super::planner::{Planner, Replacement, Request, Restore};
 use super::refusal::Refusal;
 use super::replacement::ProofOfDamage;
-use super::survey::{InspectedNode, Survey};
+use super::survey::{InspectedNode, Survey, responds_over_tcp};
 use crate::guided_recovery::{AdminSshAccess, RecoveryError, VerificationFailure};
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminSshAccess<'_> {
     pub(super) fn on_node<T>(
@@ -47,7 +42,7 @@ impl AdminSshAccess<'_> {
         let nodes = Vec::from_iter(self.cluster.nodes.iter().filter(|node| declared_failed.contains(&node.name)));
         for node in &nodes {
             match test_login(&self.login, node.address) {
-                Err(NodeScriptError::Unreachable(_)) if !self.responds_over_tcp(node) => {}
+                Err(NodeScriptError::Unreachable(_)) if !responds_over_tcp(self.cluster, node, self.login.port) => {}
                 Err(error @ NodeScriptError::Spawn(_)) => return Err(RecoveryError::LocalSpawnOrIo(error)),
                 _ => return Err(Refusal::NotPoweredOff(node.name.clone()).into()),
             }
@@ -55,33 +50,19 @@ impl AdminSshAccess<'_> {
         Ok(nodes)
     }
 
-    /// A refused connection counts, because a booting node responds that way.
-    fn responds_over_tcp(&self, node: &NodeConfig) -> bool {
-        [self.login.port, self.cluster.ports.etcd, self.cluster.ports.apiserver].into_iter().any(|port| {
-            let result = TcpStream::connect_timeout(&SocketAddr::new(node.address, port), CONNECT_TIMEOUT);
-            result.err().is_none_or(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
-        })
-    }
-
-    pub(crate) fn plan_restore(&self, survey: &Survey, request: &Request) -> Result<RecoveryPlan, RecoveryError> {
-        let Restore { source, discarded, newest_revision } = Planner::new(survey, request).restore()?;
-        let database = match &request.snapshot_file {
-            None => source.state.database,
-            Some(file) => {
-                self.on_node(&source.identity, |node| node.upload(file))?;
-                self.on_node(&source.identity, |node| node.check_database(DatabaseCopy::Uploaded))?
-            }
-        };
-        let DatabaseState::Intact(summary) = database else {
-            return Err(request.snapshot_file.clone().map_or(Refusal::PlanOutdated, Refusal::InvalidSnapshot).into());
-        };
-        let data = RestoreSource {
-            snapshot_file: request.snapshot_file.clone(),
-            revision: summary.revision,
-            key_count: summary.key_count,
-            newest_revision,
-            powered_off_nodes: request.declared_failed_nodes.clone(),
-        };
+    /// A snapshot is checked again by the node's own etcd version, whose count of keys the restore must match.
+    pub(crate) fn plan_restore(
+        &self,
+        survey: &Survey,
+        Restore { source, discarded, .. }: Restore<'_>,
+        mut data: RestoreSource,
+    ) -> Result<RecoveryPlan, RecoveryError> {
+        if let Some(file) = data.local_snapshot().cloned() {
+            self.on_node(&source.identity, |node| node.upload(&file))?;
+            let database = self.on_node(&source.identity, |node| node.check_database(DatabaseCopy::Uploaded))?;
+            let DatabaseState::Intact(summary) = database else { return Err(Refusal::InvalidSnapshot(file).into()) };
+            (data.revision, data.key_count) = (summary.revision, summary.key_count);
+        }
         let changed_nodes = survey.nodes.iter().map(|node| node.identity.clone()).collect();
         Ok(RecoveryPlan::for_restore(data, source.identity.clone(), changed_nodes, discarded))
     }

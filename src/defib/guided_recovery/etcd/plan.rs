@@ -25,6 +25,11 @@ pub(crate) struct RecoveryPlan {
     pub(crate) is_source_chosen: bool,
     #[serde(default)]
     pub(crate) is_managed_by_cluster_api: bool,
+    #[serde(default)]
+    pub(crate) is_talos: bool,
+    /// The result of [`RecoveryStep::RestartWorkerKubelets`], which the operator reads at the end.
+    #[serde(default)]
+    pub(crate) workers_not_restarted: Vec<Worker>,
     pub(crate) steps: Vec<RecoveryStep>,
     pub(crate) completed_steps: usize,
 }
@@ -38,13 +43,39 @@ pub(crate) enum Procedure {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RestoreSource {
-    /// If `None`, the data is that of the source node.
+    /// The value of `--snapshot`. If `None`, the data is that of the source node.
     pub(crate) snapshot_file: Option<PathBuf>,
+    /// The unencrypted file on this host that `snapshot_file` stands for.
+    #[serde(default)]
+    pub(crate) opened_snapshot: Option<PathBuf>,
     pub(crate) revision: u64,
     pub(crate) key_count: Option<u64>,
     /// The highest revision on any reachable node, except those of [`RecoveryPlan::discarded`].
     pub(crate) newest_revision: u64,
     pub(crate) powered_off_nodes: Vec<String>,
+}
+
+impl RestoreSource {
+    pub(crate) fn local_snapshot(&self) -> Option<&PathBuf> {
+        self.opened_snapshot.as_ref().or(self.snapshot_file.as_ref())
+    }
+}
+
+/// What Talos must wipe to erase a node's etcd data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Erasure {
+    EtcdPartition,
+    /// `local_data` has the paths that are lost with it.
+    EphemeralPartition {
+        local_data: Vec<String>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Worker {
+    pub(crate) name: String,
+    pub(crate) address: Option<IpAddr>,
 }
 
 /// Data that the plan backs up and then moves aside.
@@ -81,9 +112,12 @@ pub(crate) enum RecoveryStep {
     StopControlPlane,
     RemoveMember { member_id: u64 },
     MoveDataAside,
+    // Without an erasure, the node has no data, and at most needs a reboot.
+    EraseNode { node: PlannedNode, erasure: Option<Erasure> },
     StartRestoredEtcd { revision: u64, key_count: Option<u64> },
     JoinMember(PlannedNode),
     StartControlPlane(PlannedNode),
+    RestartWorkerKubelets(Vec<Worker>),
     Verify,
 }
 
@@ -127,6 +161,24 @@ impl RecoveryPlan {
         RecoveryPlan { discarded, ..RecoveryPlan::new(Procedure::Restore(data), source, nodes, steps) }
     }
 
+    /// The nodes are erased in the order of `erasures`.
+    pub(crate) fn for_talos_restore(
+        data: RestoreSource,
+        source: PlannedNode,
+        erasures: Vec<(PlannedNode, Option<Erasure>)>,
+        discarded: Vec<DiscardedHistory>,
+        workers: Vec<Worker>,
+    ) -> RecoveryPlan {
+        let nodes = Vec::from_iter(erasures.iter().map(|(node, _)| node.clone()));
+        let mut steps = vec![RecoveryStep::SaveBackup];
+        steps.extend(erasures.into_iter().map(|(node, erasure)| RecoveryStep::EraseNode { node, erasure }));
+        steps.push(RecoveryStep::StartRestoredEtcd { revision: data.revision, key_count: None });
+        steps.push(RecoveryStep::StartControlPlane(source.clone()));
+        steps.extend(nodes.iter().filter(|node| **node != source).flat_map(RecoveryStep::rejoin));
+        steps.extend((!workers.is_empty()).then_some(RecoveryStep::RestartWorkerKubelets(workers)));
+        RecoveryPlan { discarded, is_talos: true, ..RecoveryPlan::new(Procedure::Restore(data), source, nodes, steps) }
+    }
+
     /// `member_id` is `None` if the target is not in the member list.
     pub(crate) fn for_replacement(
         target: PlannedNode,
@@ -162,6 +214,8 @@ impl RecoveryPlan {
             discarded: Vec::new(),
             is_source_chosen: false,
             is_managed_by_cluster_api: false,
+            is_talos: false,
+            workers_not_restarted: Vec::new(),
             steps,
             completed_steps: 0,
         }

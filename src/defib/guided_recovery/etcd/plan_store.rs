@@ -8,11 +8,12 @@ use std::path::PathBuf;
 use defib_system::input_file::read_with_size_limit;
 use defib_system::private_files;
 
-use super::plan::{PlannedNode, RecoveryPlan};
+use super::plan::{PlannedNode, RecoveryPlan, RecoveryStep};
 use super::refusal::Refusal;
 use crate::guided_recovery::RecoveryError;
 
 const MAX_PLAN_BYTES: u64 = 1 << 20;
+const TEMPORARY_PREFIX: &str = "temporary-";
 
 pub(crate) struct PlanStore {
     dir: PathBuf,
@@ -39,8 +40,39 @@ impl PlanStore {
         self.dir.join(format!("{}.db", plan.created_at))
     }
 
-    pub(crate) fn discarded_data_file(&self, plan: &RecoveryPlan, node: &PlannedNode) -> PathBuf {
+    pub(crate) fn node_data_file(&self, plan: &RecoveryPlan, node: &PlannedNode) -> PathBuf {
         self.dir.join(format!("{}-{}.db", plan.created_at, node.name))
+    }
+
+    /// A file that is needed only until the plan has finished.
+    pub(crate) fn temporary_file(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{TEMPORARY_PREFIX}{name}.db"))
+    }
+
+    /// Ignores failures, because the next recovery overwrites the files.
+    pub(crate) fn remove_temporary_files(&self) {
+        let files = self.dir.read_dir().into_iter().flatten().flatten();
+        for file in files.filter(|file| file.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX)) {
+            let _ = std::fs::remove_file(file.path());
+        }
+    }
+
+    /// Runs the remaining steps. Stores the plan and calls `on_step` before each, and archives the plan after the last.
+    pub(super) fn run_steps(
+        &self,
+        plan: &mut RecoveryPlan,
+        mut on_step: impl FnMut(&RecoveryPlan, &RecoveryStep),
+        mut run_step: impl FnMut(&mut RecoveryPlan, &RecoveryStep) -> Result<(), RecoveryError>,
+    ) -> Result<(), RecoveryError> {
+        while let Some(step) = &plan.steps.get(plan.completed_steps).cloned() {
+            if !step.is_preparation() {
+                self.save(plan)?;
+            }
+            on_step(plan, step);
+            run_step(plan, step)?;
+            plan.completed_steps += 1;
+        }
+        self.archive(plan)
     }
 
     pub(crate) fn load_unfinished(&self) -> Result<Option<RecoveryPlan>, RecoveryError> {

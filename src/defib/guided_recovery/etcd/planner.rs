@@ -7,11 +7,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
 use defib_engine::etcd_copies::{CopyComparison, History};
 
-use super::plan::DiscardedHistory;
+use super::plan::{DiscardedHistory, RestoreSource};
 use super::refusal::{ManualAction, NextStep, Purpose, Refusal, Refused};
 use super::replacement::HealthyMembers;
+use super::snapshot::OpenedSnapshot;
 use super::survey::{InspectedNode, Survey};
 
 /// Members that are rebooting return within this time, and then no data is lost.
@@ -29,6 +31,7 @@ pub(crate) struct Request {
     pub(crate) declared_failed_nodes: Vec<String>,
     pub(crate) skips_wait: bool,
     pub(crate) is_cluster_api_declared_paused: bool,
+    pub(crate) allows_other_cluster: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,6 +72,24 @@ pub(crate) struct Restore<'a> {
     pub(crate) discarded: Vec<DiscardedHistory>,
     /// The highest revision on the other nodes.
     pub(crate) newest_revision: u64,
+}
+
+impl Restore<'_> {
+    pub(crate) fn data(&self, request: &Request, snapshot: Option<OpenedSnapshot>) -> Result<RestoreSource, Refusal> {
+        let (revision, key_count) = match (&snapshot, self.source.state.database) {
+            (Some(snapshot), _) => (snapshot.content.revision, None),
+            (None, DatabaseState::Intact(summary)) => (summary.revision, summary.key_count),
+            (None, _) => return Err(Refusal::PlanOutdated),
+        };
+        Ok(RestoreSource {
+            snapshot_file: request.snapshot_file.clone(),
+            opened_snapshot: snapshot.map(|snapshot| snapshot.file),
+            revision,
+            key_count,
+            newest_revision: self.newest_revision,
+            powered_off_nodes: request.declared_failed_nodes.clone(),
+        })
+    }
 }
 
 pub(crate) struct Replacement<'a> {
@@ -211,6 +232,10 @@ impl<'a> Planner<'a> {
                 let request = Request { repair: Repair::Restore, source_node: None, ..request() };
                 vec![NextStep::Run(Purpose::Restore, request)]
             }
+            Refusal::OtherCluster => vec![
+                NextStep::Manual(ManualAction::ChooseBackup),
+                NextStep::Run(Purpose::AllowOtherCluster, Request { allows_other_cluster: true, ..request() }),
+            ],
             Refusal::NoProofOfDamage(node) => vec![NextStep::Manual(ManualAction::CheckMember(node.clone()))],
             Refusal::HasQuorum(_)
             | Refusal::BestDataHasNoQuorum(_)

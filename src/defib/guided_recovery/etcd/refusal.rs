@@ -42,6 +42,18 @@ pub(crate) enum Refusal {
     DataMovedAside(String),
     #[error("{} is not an intact etcd snapshot", .0.display())]
     InvalidSnapshot(PathBuf),
+    #[error("{} is not an intact etcd snapshot, because {}", .0.display(), .1)]
+    DamagedSnapshot(PathBuf, String),
+    #[error("{} is encrypted; give the file with its private key as --age-identity FILE", .0.display())]
+    Encrypted(PathBuf),
+    #[error("no backup has passed its checks")]
+    NoGoodBackup,
+    #[error("there is no backup named {0}")]
+    NoSuchBackup(String),
+    #[error("the snapshot belongs to another cluster: its namespace kube-system has another UID, or is missing")]
+    OtherCluster,
+    #[error("the machine type of {0} is not `controlplane`. A node of type `init` would start an empty cluster")]
+    NotControlPlaneType(String),
     #[error("the cluster has changed since the plan was made")]
     PlanOutdated,
     #[error("the best data is on {0}, whose member has no quorum")]
@@ -72,7 +84,11 @@ pub(crate) struct Refused {
 
 impl From<Refusal> for Refused {
     fn from(reason: Refusal) -> Refused {
-        Refused { reason, next_steps: vec![NextStep::Manual(ManualAction::RunAgain)] }
+        let action = match reason {
+            Refusal::NoGoodBackup | Refusal::NoSuchBackup(_) => ManualAction::ChooseBackup,
+            _ => ManualAction::RunAgain,
+        };
+        Refused { reason, next_steps: vec![NextStep::Manual(action)] }
     }
 }
 
@@ -87,7 +103,7 @@ pub(crate) enum NextStep {
 pub(crate) enum Purpose {
     #[error("To restore etcd")]
     Restore,
-    #[error("To go back to a snapshot, put its path in place of FILE")]
+    #[error("To go back to a snapshot, replace FILE with its path, or with `latest` for the last good backup")]
     RestoreSnapshot,
     #[error("To replace the member on {0}")]
     ReplaceMember(String),
@@ -97,6 +113,8 @@ pub(crate) enum Purpose {
     DeclarePoweredOff(String),
     #[error("If they cannot return, wait until it is unchanged for {}, or", HumanDuration(MIN_TIME_WITHOUT_WRITES))]
     SkipWait,
+    #[error("If you have rebuilt this cluster with the keys of that one, and its present data may be replaced")]
+    AllowOtherCluster,
     #[error("Once it is paused")]
     ConfirmClusterApiPaused,
 }
@@ -105,6 +123,8 @@ pub(crate) enum Purpose {
 pub(crate) enum ManualAction {
     #[error("Once that is resolved, run the command again.")]
     RunAgain,
+    #[error("Choose another snapshot. `defib snapshot --list` shows the scheduled backups.")]
+    ChooseBackup,
     #[error("Bring {0} back, because it may hold data that the other nodes lack. Then run the command again.")]
     BringNodeBack(String),
     #[error("Start etcd on the other nodes, which loses no data. `defib explain` shows why it is down.")]

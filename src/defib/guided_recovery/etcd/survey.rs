@@ -1,12 +1,26 @@
 //! What the inspection found on all nodes, and the checks that need nothing else.
 
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
 use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, EtcdNodeState, ListedMember};
-use defib_config::NodeConfig;
+use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::etcd_copies::{CopyComparison, CopyContent, EtcdCopy, compare_copies};
 use defib_engine::observation::{ClusterUid, EtcdDataVersion, is_same_hostname};
 
 use super::plan::PlannedNode;
 use super::refusal::Refusal;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Tries the port of SSH or Talos, etcd and the API server. A refused connection counts, because a booting node
+/// responds that way.
+pub(super) fn responds_over_tcp(cluster: &ClusterConfig, node: &NodeConfig, node_port: u16) -> bool {
+    [node_port, cluster.ports.etcd, cluster.ports.apiserver].into_iter().any(|port| {
+        let result = TcpStream::connect_timeout(&SocketAddr::new(node.address, port), CONNECT_TIMEOUT);
+        result.err().is_none_or(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+    })
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Survey {
@@ -66,7 +80,7 @@ impl Survey {
         self.unreachable.iter().map(|(node, _)| node).chain(&self.powered_off)
     }
 
-    fn node_count(&self) -> usize {
+    pub(super) fn node_count(&self) -> usize {
         self.nodes.len() + self.absent_nodes().count()
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use defib_backups::database::DatabaseContent;
 use defib_clusters::guided_recovery::etcd_node_state::{
     DatabaseState, DatabaseSummary, EtcdNodeState, ListedMember, MemberReport, MemberStatus, ResponseHeader,
 };
@@ -14,6 +15,7 @@ use super::plan_store::PlanStore;
 use super::planner::{ClusterApiPause, Planner, Request};
 use super::refusal::Refusal;
 use super::replacement::ProofOfDamage;
+use super::snapshot::SnapshotOrigin;
 use super::survey::{InspectedNode, Survey};
 use crate::guided_recovery::RecoveryError;
 
@@ -235,8 +237,14 @@ fn replacement_never_joins_a_cluster_with_older_data() {
 }
 
 fn restore_plan(revision: u64, newest_revision: u64) -> RecoveryPlan {
-    let data =
-        RestoreSource { snapshot_file: None, revision, key_count: None, newest_revision, powered_off_nodes: vec![] };
+    let data = RestoreSource {
+        snapshot_file: None,
+        opened_snapshot: None,
+        revision,
+        key_count: None,
+        newest_revision,
+        powered_off_nodes: vec![],
+    };
     RecoveryPlan::for_restore(
         data,
         healthy(2).identity,
@@ -274,5 +282,33 @@ fn unfinished_plan_of_the_previous_release_loads() {
     let mut stored = serde_json::to_value(restore_plan(9, 9)).unwrap();
     let keys = ["created_at", "procedure", "source", "changed_nodes", "unchanged_nodes", "steps", "completed_steps"];
     stored.as_object_mut().unwrap().retain(|key, _| keys.contains(&key.as_str()));
+    stored["procedure"]["restore"].as_object_mut().unwrap().remove("opened_snapshot").unwrap();
     assert_eq!(serde_json::from_value::<RecoveryPlan>(stored).unwrap().steps, restore_plan(9, 9).steps);
+}
+
+#[test]
+fn snapshot_is_compared_with_what_defib_remembers_or_else_with_the_nodes() {
+    use ClusterUid::{Known, Missing, Unknown};
+    use SnapshotOrigin::{OtherCluster, ThisCluster};
+    let new_cluster = || {
+        let mut node = serving(1, 5, &[1]);
+        node.state.cluster_uid = Known(2);
+        node
+    };
+    let lost = |number| stopped(number, DatabaseState::Missing);
+    for (cluster_uid, remembered, nodes, expected) in [
+        (ORIGINAL_UID, Unknown, vec![lost(1), leaderless(2, 50)], ThisCluster),
+        (Known(9), Unknown, vec![lost(1), leaderless(2, 50)], OtherCluster),
+        (Missing, ORIGINAL_UID, vec![lost(1)], OtherCluster),
+        (Unknown, ORIGINAL_UID, vec![lost(1)], SnapshotOrigin::Unknown),
+        (ORIGINAL_UID, Unknown, vec![lost(1), lost(2)], SnapshotOrigin::Unknown),
+        (ORIGINAL_UID, Unknown, vec![new_cluster(), lost(2)], SnapshotOrigin::Unknown),
+        (ORIGINAL_UID, Unknown, vec![new_cluster()], OtherCluster),
+        (ORIGINAL_UID, ORIGINAL_UID, vec![new_cluster()], ThisCluster),
+        (Known(2), ORIGINAL_UID, vec![new_cluster()], OtherCluster),
+    ] {
+        let snapshot = DatabaseContent { cluster_uid, revision: 100, ..DatabaseContent::default() };
+        let survey = Survey { nodes, ..Survey::default() };
+        assert_eq!(SnapshotOrigin::of(&snapshot, remembered, &survey), expected, "{cluster_uid:?} {remembered:?}");
+    }
 }

@@ -1,4 +1,5 @@
-//! The outlook for a usable cluster: the last outage, the next certificate to expire, and the next risk.
+//! The outlook for a usable cluster: the last outage, the next certificate to expire, the last good backup, and the
+//! next risk.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use maud::{Markup, html};
 
 use super::super::long_term_history::DAY_MS;
 use super::{ClusterPageContext, components, empty_section_placeholder, metric_graphs, urls};
-use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson};
+use crate::api::{ClusterStateJson, ClusterWithOperatingMode, IncidentReport, OpenFindingJson};
 use crate::plural::pluralize;
 use crate::report::finding_title_for_scopes;
 
@@ -18,6 +19,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         section #outlook data-live="" aria-label="Last outage and upcoming risks" {
             (last_outage(history.last_outage_report.as_deref(), ctx))
             (render_earliest_cert_expiry(ctx.state, now_ms))
+            (render_last_good_backup(ctx))
             (render_top_risk(ctx))
         }
     }
@@ -64,6 +66,19 @@ fn render_earliest_cert_expiry(state: &ClusterStateJson, now_ms: i64) -> Markup 
         "The certificate on " (node) " has the earliest expiry date, " (components::format_date(expires_at_ms)) "."
     };
     fact_card("API server certificate", &html! { (value) }, &detail)
+}
+
+fn render_last_good_backup(ctx: &ClusterPageContext<'_>) -> Markup {
+    let Some(backups) = &ctx.state.backups else { return html! {} };
+    let value = match backups.last_good_at_ms {
+        Some(taken_at_ms) => {
+            html! { (components::render_time_ago(taken_at_ms, ctx.timestamps, ctx.is_live_update)) " ago" }
+        }
+        None => html! { "None" },
+    };
+    let cluster = ClusterWithOperatingMode { cluster: ctx.cluster, mode: ctx.mode };
+    let command = cluster.add_cluster_flag_if_needed("defib snapshot --list");
+    fact_card("Last good backup", &value, &html! { code { (command) } " shows all backups." })
 }
 
 /// The first risk that the headline does not name, or else a metric's trend, or else the first advice.

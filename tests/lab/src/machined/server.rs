@@ -347,9 +347,7 @@ impl MachineService for MachinedServer {
         self.handle_unary(&request, "Containers", &request.get_ref().namespace, handler).await
     }
 
-    type LogsStream = DataChunkStream;
-
-    async fn logs(&self, request: Request<proto::LogsRequest>) -> GrpcResult<Self::LogsStream> {
+    async fn logs(&self, request: Request<proto::LogsRequest>) -> GrpcResult<DataChunkStream> {
         let args = request.get_ref();
         let argument = format!("{}/{}", args.namespace, args.id);
         let layout = self.layout.clone();
@@ -369,9 +367,7 @@ impl MachineService for MachinedServer {
         self.handle_streaming(&request, "Logs", &argument, handler).await
     }
 
-    type DmesgStream = DataChunkStream;
-
-    async fn dmesg(&self, request: Request<proto::DmesgRequest>) -> GrpcResult<Self::DmesgStream> {
+    async fn dmesg(&self, request: Request<proto::DmesgRequest>) -> GrpcResult<DataChunkStream> {
         let args = *request.get_ref();
         let node = self.node;
         let booted_at = self.stats_reader.booted_at;

@@ -1,46 +1,72 @@
-//! `defib recover --restore-etcd` and `--replace-etcd-member` on kubeadm.
+//! `defib recover --restore-etcd` and `--replace-etcd-member`.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::{run_recorded, tell_daemon};
 use defib_clusters::client::cluster_api::ClusterApiClient;
-use defib_config::{ClusterConfig, Config};
+use defib_clusters::client::talos::ConfigFileCredential;
+use defib_config::{ClusterConfig, Config, TalosCredential};
 use defib_engine::interface::command::GuidedRepairKind;
+use defib_engine::observation::NodeAccessLevel;
+use defib_engine::platform::talos::role_name;
+use defib_formats::sanitize::format_error_chain;
 use defib_presentation::api::OperatorCommandRequest;
+use defib_system::timeout_clock::StallExcludingInstant;
+use defib_transport::credential_cache::CredentialCache;
+use tokio::runtime::Runtime;
 
-use super::{RecoverArgs, confirm, etcd_plan_text, report_error};
+use super::{
+    RecoverArgs, confirm, etcd_plan_text, etcd_snapshot_text, report_error, run_recorded, talos_plan_text, tell_daemon,
+};
 use crate::cli::{
     CliExit, build_tokio_runtime, defib_command_prefix, print_error, print_line, print_wrapped_lines,
-    print_wrapped_text, report_usage_error,
+    print_wrapped_text, report_usage_error, shell_quote,
 };
-use crate::guided_recovery::etcd::execution::PlanExecution;
-use crate::guided_recovery::etcd::plan::{Procedure, RecoveryPlan};
+use crate::guided_recovery::etcd::plan::{Procedure, RecoveryPlan, RecoveryStep};
 use crate::guided_recovery::etcd::plan_store::PlanStore;
-use crate::guided_recovery::etcd::planner::{ClusterApiPause, Repair, Request};
-use crate::guided_recovery::etcd::refusal::NextStep;
+use crate::guided_recovery::etcd::planner::{ClusterApiPause, Planner, Repair, Request};
+use crate::guided_recovery::etcd::refusal::{NextStep, Refusal, Refused};
+use crate::guided_recovery::etcd::snapshot::{OpenedSnapshot, SnapshotFetcher, SnapshotOrigin, remembered_uid};
+use crate::guided_recovery::etcd::survey::Survey;
+use crate::guided_recovery::etcd::talos_inspection::AdminTalosAccess;
 use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
-const CLUSTER_API_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>, config: &Config) -> Result<CliExit, RecoveryError> {
+struct Session<'a> {
+    args: &'a RecoverArgs,
+    config: &'a Config,
+    cluster: &'a ClusterConfig,
+    ssh: &'a AdminSshAccess<'a>,
+    /// Takes the place of `ssh`.
+    talos: Option<AdminTalosAccess<'a>>,
+    store: &'a PlanStore,
+    runtime: &'a Runtime,
+}
+
+pub(super) fn run(args: &RecoverArgs, ssh: &AdminSshAccess<'_>, config: &Config) -> Result<CliExit, RecoveryError> {
     let Some(state_dir) = user_state_dir() else {
         return Ok(report_usage_error("cannot find a directory for the backup; set HOME or XDG_STATE_HOME"));
     };
-    let store = PlanStore::open(state_dir.join("defib/etcd-recovery").join(&access.cluster.name))?;
-    // A wrapped command would not run.
-    let print_command = |request: &Request| print_line(&format!("    {}", command(request, args, access, config)));
-    let exit = recover(args, access, &store, config).unwrap_or_else(|error| {
+    let runtime = &match build_tokio_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return Ok(exit),
+    };
+    let credential =
+        match args.admin_talosconfig.clone().map(|file| load_admin_talosconfig(file, args, runtime)).transpose() {
+            Ok(credential) => credential,
+            Err(message) => return Ok(report_usage_error(&message)),
+        };
+    let cluster = ssh.cluster;
+    let store = &PlanStore::open(state_dir.join("defib/etcd-recovery").join(&cluster.name))?;
+    let talos =
+        credential.map(|credential| AdminTalosAccess { cluster, credential, timeout: ssh.timeout, store, runtime });
+    let session = Session { args, config, cluster, ssh, talos, store, runtime };
+    let exit = session.recover().unwrap_or_else(|error| {
         let exit = report_error(&error);
-        let RecoveryError::EtcdRefused(refused) = error else { return exit };
-        for step in refused.next_steps {
-            match step {
-                NextStep::Manual(action) => print_wrapped_text(&action.to_string()),
-                NextStep::Run(purpose, request) => {
-                    print_wrapped_text(&format!("{purpose}:"));
-                    print_command(&request);
-                }
-            }
+        if let RecoveryError::EtcdRefused(refused) = &error {
+            session.print_next_steps(refused);
         }
         exit
     });
@@ -48,20 +74,189 @@ pub(super) fn run(args: &RecoverArgs, access: &AdminSshAccess<'_>, config: &Conf
         print_error(
             "defib: the recovery is unfinished. Resume it with the same arguments, or see docs/etcd-recovery.md",
         );
-        store.load_unfinished().into_iter().flatten().for_each(|plan| print_command(&request_to_resume(&plan, args)));
+        store
+            .load_unfinished()
+            .into_iter()
+            .flatten()
+            .for_each(|plan| session.print_command(&request_to_resume(&plan, args)));
     } else {
-        access.remove_temporary_files(&args.declared_failed_nodes);
+        store.remove_temporary_files();
+        if session.talos.is_none() {
+            ssh.remove_temporary_files(&args.declared_failed_nodes);
+        }
     }
     Ok(exit)
 }
 
-/// Returns the whole command for a request, with the flags of this run that do not affect the repair.
-fn command(request: &Request, args: &RecoverArgs, access: &AdminSshAccess<'_>, config: &Config) -> String {
-    let mut words = vec![defib_command_prefix(config), "recover".to_owned(), etcd_plan_text::request_flags(request)];
-    words.extend(args.cluster.is_some().then(|| format!("--cluster {}", access.cluster.name)));
-    words.extend(args.login.flags());
-    words.extend(args.dry_run.then(|| "--dry-run".to_owned()));
-    words.join(" ")
+fn load_admin_talosconfig(
+    file: PathBuf,
+    args: &RecoverArgs,
+    runtime: &Runtime,
+) -> Result<Arc<CredentialCache>, String> {
+    let name = file.display().to_string();
+    let source = ConfigFileCredential::from_talosconfig(&TalosCredential {
+        talosconfig_file: file,
+        context: args.talos_context.clone(),
+    });
+    if let Some(error) = source.errors().first() {
+        return Err(format!("cannot use {name}: {}", format_error_chain(error)));
+    }
+    let credential = CredentialCache::new(source);
+    let status = runtime
+        .block_on(async { credential.reload_and_get_status(StallExcludingInstant::now() + REQUEST_TIMEOUT).await });
+    let role = role_name(NodeAccessLevel::Admin);
+    if !status.metadata.roles_or_groups.iter().any(|granted| granted == role) {
+        return Err(format!("{name} lacks the role {role}; choose another file, or a context with --talos-context"));
+    }
+    Ok(Arc::new(credential))
+}
+
+impl Session<'_> {
+    fn recover(&self) -> Result<CliExit, RecoveryError> {
+        let args = self.args;
+        let store = self.store;
+        let request = request_from(args);
+        let pause = self.read_cluster_api_pause();
+        let mut plan = match store.load_unfinished()? {
+            Some(plan) if !is_requested(&plan, args, self.cluster) => {
+                print_error("defib: an earlier recovery used different arguments or nodes");
+                return Ok(CliExit::Blocked);
+            }
+            Some(plan) => {
+                print_line(&format!("Resuming the recovery that began at {}.", plan.created_at));
+                request.check_cluster_api(pause, plan.is_managed_by_cluster_api)?;
+                plan
+            }
+            None => self.make_plan(&request, pause)?,
+        };
+        print_wrapped_lines(etcd_plan_text::summary_lines(&plan).into_iter());
+        // Wrapping would split the paths.
+        etcd_plan_text::step_lines(&plan, store).iter().for_each(|line| print_line(line));
+        if args.dry_run {
+            return Ok(CliExit::Success);
+        }
+        confirm_plan(&plan, self.cluster)?;
+        let kind = if args.restore_etcd { GuidedRepairKind::RestoreEtcd } else { GuidedRepairKind::ReplaceEtcdMember };
+        run_recorded((kind, args.replace_etcd_member.as_ref()), self.cluster, self.config, || self.execute(&mut plan))?;
+        if args.restore_etcd || args.source_node.is_some() {
+            accept_data_in_daemon(self.cluster, self.config);
+        }
+        Ok(CliExit::Success)
+    }
+
+    fn execute(&self, plan: &mut RecoveryPlan) -> Result<(), RecoveryError> {
+        let print_step = |plan: &RecoveryPlan, step: &RecoveryStep| {
+            let text = etcd_plan_text::describe_step(plan, step, self.store);
+            print_line(&format!("[{}/{}] {text}", plan.completed_steps + 1, plan.steps.len()));
+        };
+        if let (Some(talos), Procedure::Restore(data)) = (&self.talos, plan.procedure.clone()) {
+            let unchecked_apiservers = talos.run(plan, &data, print_step)?;
+            talos_plan_text::print_result(plan, &data, &unchecked_apiservers, &self.talosctl());
+        } else {
+            self.ssh.run(self.store, plan, print_step)?;
+            print_wrapped_lines(etcd_plan_text::result_lines(plan).into_iter());
+        }
+        if plan.is_managed_by_cluster_api {
+            print_wrapped_text(etcd_plan_text::UNPAUSE_CLUSTER_API);
+        }
+        Ok(())
+    }
+
+    /// Also prints the evidence for the plan.
+    fn make_plan(&self, request: &Request, pause: ClusterApiPause) -> Result<RecoveryPlan, RecoveryError> {
+        print_error("… inspecting etcd on each node");
+        let survey = match &self.talos {
+            Some(talos) => talos.survey(&request.declared_failed_nodes)?,
+            None => self.ssh.survey(&request.declared_failed_nodes)?,
+        };
+        print_wrapped_lines(etcd_plan_text::node_lines(&survey).into_iter());
+        let plan = match &request.repair {
+            Repair::Restore => {
+                let restore = Planner::new(&survey, request).restore()?;
+                let data = restore.data(request, self.open_snapshot(request, &survey)?)?;
+                match &self.talos {
+                    Some(talos) => talos.plan_restore(&survey, restore, data)?,
+                    None => self.ssh.plan_restore(&survey, restore, data)?,
+                }
+            }
+            Repair::ReplaceMember(node) => {
+                let (plan, proof) = self.ssh.plan_replacement(&survey, request, node)?;
+                print_wrapped_lines([etcd_plan_text::describe_proof_of_damage(node, proof)].into_iter());
+                plan
+            }
+        };
+        let is_managed_by_cluster_api = pause != ClusterApiPause::NotConfigured
+            || survey.nodes.iter().any(|node| node.state.is_managed_by_cluster_api);
+        request.check_cluster_api(pause, is_managed_by_cluster_api)?;
+        Ok(RecoveryPlan { is_managed_by_cluster_api, ..plan })
+    }
+
+    fn open_snapshot(&self, request: &Request, survey: &Survey) -> Result<Option<OpenedSnapshot>, RecoveryError> {
+        let Some(value) = &request.snapshot_file else { return Ok(None) };
+        print_error("… checking the snapshot");
+        let Session { cluster, store, runtime, .. } = *self;
+        let snapshot = SnapshotFetcher { cluster, store, identity_file: self.args.age_identity.as_deref(), runtime }
+            .open(value)?;
+        let origin = SnapshotOrigin::of(&snapshot.content, remembered_uid(cluster, &self.config.journal_dir), survey);
+        print_wrapped_lines(etcd_snapshot_text::snapshot_lines(&snapshot, origin, cluster).into_iter());
+        if origin == SnapshotOrigin::OtherCluster && !request.allows_other_cluster {
+            return Err(Planner::new(survey, request).refuse(Refusal::OtherCluster).into());
+        }
+        Ok(Some(snapshot))
+    }
+
+    fn read_cluster_api_pause(&self) -> ClusterApiPause {
+        let Some(management) = &self.cluster.cluster_api else { return ClusterApiPause::NotConfigured };
+        match self
+            .runtime
+            .block_on(async { ClusterApiClient::new(management).is_cluster_paused(REQUEST_TIMEOUT).await })
+        {
+            Ok(true) => ClusterApiPause::Paused,
+            Ok(false) => ClusterApiPause::NotPaused,
+            Err(_) => ClusterApiPause::Unreadable,
+        }
+    }
+
+    fn print_next_steps(&self, refused: &Refused) {
+        for step in &refused.next_steps {
+            if self.talos.is_some()
+                && talos_plan_text::print_own_step(&refused.reason, step, self.cluster, &self.talosctl())
+            {
+                continue;
+            }
+            match step {
+                NextStep::Manual(action) => print_wrapped_text(&action.to_string()),
+                NextStep::Run(purpose, request) => {
+                    print_wrapped_text(&format!("{purpose}:"));
+                    self.print_command(request);
+                }
+            }
+        }
+    }
+
+    /// Prints the whole command for a request, with the flags of this run that do not affect the repair. A wrapped
+    /// command would not run.
+    fn print_command(&self, request: &Request) {
+        let args = self.args;
+        let flag =
+            |name: &str, file: &Option<PathBuf>| file.as_ref().map(|file| format!("{name} {}", shell_quote(file)));
+        let mut words =
+            vec![defib_command_prefix(self.config), "recover".to_owned(), etcd_plan_text::request_flags(request)];
+        words.extend(flag("--age-identity", &args.age_identity).filter(|_| request.snapshot_file.is_some()));
+        words.extend(args.cluster.is_some().then(|| format!("--cluster {}", self.cluster.name)));
+        words.extend(args.login.flags());
+        words.extend(flag("--admin-talosconfig", &args.admin_talosconfig));
+        words.extend(flag("--talos-context", &args.talos_context.clone().map(PathBuf::from)));
+        words.extend(args.dry_run.then(|| "--dry-run".to_owned()));
+        print_line(&format!("    {}", words.join(" ")));
+    }
+
+    /// Returns the start of a talosctl command with the operator's credential.
+    fn talosctl(&self) -> String {
+        let file = self.args.admin_talosconfig.iter().map(|file| format!(" --talosconfig {}", shell_quote(file)));
+        let context = self.args.talos_context.iter().map(|name| format!(" --context {}", shell_quote(name.as_ref())));
+        format!("talosctl{}", String::from_iter(file.chain(context)))
+    }
 }
 
 fn request_from(args: &RecoverArgs) -> Request {
@@ -72,6 +267,7 @@ fn request_from(args: &RecoverArgs) -> Request {
         declared_failed_nodes: args.declared_failed_nodes.clone(),
         skips_wait: args.skip_trigger_wait,
         is_cluster_api_declared_paused: args.is_cluster_api_paused,
+        allows_other_cluster: args.allows_other_cluster,
     }
 }
 
@@ -92,58 +288,6 @@ fn user_state_dir() -> Option<PathBuf> {
     configured.or_else(|| Some(std::env::home_dir()?.join(".local/state")))
 }
 
-fn recover(
-    args: &RecoverArgs,
-    access: &AdminSshAccess<'_>,
-    store: &PlanStore,
-    config: &Config,
-) -> Result<CliExit, RecoveryError> {
-    let request = request_from(args);
-    let pause = read_cluster_api_pause(access.cluster);
-    let plan = match store.load_unfinished()? {
-        Some(plan) if !is_requested(&plan, args, access.cluster) => {
-            print_error("defib: an earlier recovery used different arguments or nodes");
-            return Ok(CliExit::Blocked);
-        }
-        Some(plan) => {
-            print_line(&format!("Resuming the recovery that began at {}.", plan.created_at));
-            request.check_cluster_api(pause, plan.is_managed_by_cluster_api)?;
-            plan
-        }
-        None => make_plan(&request, access, pause)?,
-    };
-    print_wrapped_lines(etcd_plan_text::summary_lines(&plan).into_iter());
-    // Wrapping would split the paths.
-    etcd_plan_text::step_lines(&plan, store).iter().for_each(|line| print_line(line));
-    if args.dry_run {
-        return Ok(CliExit::Success);
-    }
-    confirm_plan(&plan, access.cluster)?;
-    let mut execution = PlanExecution { access, store, plan };
-    let kind = if args.restore_etcd { GuidedRepairKind::RestoreEtcd } else { GuidedRepairKind::ReplaceEtcdMember };
-    run_recorded((kind, args.replace_etcd_member.as_ref()), access.cluster, config, || {
-        execution.run(|plan, step| {
-            let text = etcd_plan_text::describe_step(plan, step, store);
-            print_line(&format!("[{}/{}] {text}", plan.completed_steps + 1, plan.steps.len()));
-        })
-    })?;
-    print_wrapped_lines(etcd_plan_text::result_lines(&execution.plan).into_iter());
-    if args.restore_etcd || args.source_node.is_some() {
-        accept_data_in_daemon(access.cluster, config);
-    }
-    Ok(CliExit::Success)
-}
-
-fn read_cluster_api_pause(cluster: &ClusterConfig) -> ClusterApiPause {
-    let Some(management) = &cluster.cluster_api else { return ClusterApiPause::NotConfigured };
-    let read = async { ClusterApiClient::new(management).is_cluster_paused(CLUSTER_API_TIMEOUT).await };
-    match build_tokio_runtime().map(|runtime| runtime.block_on(read)) {
-        Ok(Ok(true)) => ClusterApiPause::Paused,
-        Ok(Ok(false)) => ClusterApiPause::NotPaused,
-        Ok(Err(_)) | Err(_) => ClusterApiPause::Unreadable,
-    }
-}
-
 /// The operator has just confirmed this data, even if it is older than what the daemon remembers. A daemon that cannot
 /// be told prints the command for that.
 fn accept_data_in_daemon(cluster: &ClusterConfig, config: &Config) {
@@ -157,6 +301,7 @@ fn is_requested(plan: &RecoveryPlan, args: &RecoverArgs, cluster: &ClusterConfig
     let has_same_nodes =
         plan.all_nodes().all(|planned| cluster.nodes.iter().any(|node| node.address == planned.address));
     has_same_nodes
+        && plan.is_talos == args.admin_talosconfig.is_some()
         && !args.source_node.as_ref().is_some_and(|node| plan.discards(node))
         && match &plan.procedure {
             Procedure::Restore(data) => {
@@ -166,29 +311,6 @@ fn is_requested(plan: &RecoveryPlan, args: &RecoverArgs, cluster: &ClusterConfig
             }
             Procedure::ReplaceMember { node } => args.replace_etcd_member.as_ref() == Some(node),
         }
-}
-
-/// Also prints the evidence for the plan.
-fn make_plan(
-    request: &Request,
-    access: &AdminSshAccess<'_>,
-    pause: ClusterApiPause,
-) -> Result<RecoveryPlan, RecoveryError> {
-    print_error("… inspecting etcd on each node");
-    let survey = access.survey(&request.declared_failed_nodes)?;
-    print_wrapped_lines(etcd_plan_text::node_lines(&survey).into_iter());
-    let plan = match &request.repair {
-        Repair::Restore => access.plan_restore(&survey, request)?,
-        Repair::ReplaceMember(node) => {
-            let (plan, proof) = access.plan_replacement(&survey, request, node)?;
-            print_wrapped_lines([etcd_plan_text::describe_proof_of_damage(node, proof)].into_iter());
-            plan
-        }
-    };
-    let is_managed_by_cluster_api =
-        pause != ClusterApiPause::NotConfigured || survey.nodes.iter().any(|node| node.state.is_managed_by_cluster_api);
-    request.check_cluster_api(pause, is_managed_by_cluster_api)?;
-    Ok(RecoveryPlan { is_managed_by_cluster_api, ..plan })
 }
 
 fn confirm_plan(plan: &RecoveryPlan, cluster: &ClusterConfig) -> Result<(), RecoveryError> {

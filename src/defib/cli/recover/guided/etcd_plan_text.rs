@@ -4,7 +4,9 @@ use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
 use defib_engine::observation::ClusterUid;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
+use defib_presentation::plural::pluralize;
 
+use super::talos_plan_text;
 use crate::cli::shell_quote;
 use crate::guided_recovery::etcd::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep, RestoreSource};
 use crate::guided_recovery::etcd::plan_store::PlanStore;
@@ -12,7 +14,7 @@ use crate::guided_recovery::etcd::planner::{Repair, Request};
 use crate::guided_recovery::etcd::replacement::ProofOfDamage;
 use crate::guided_recovery::etcd::survey::{InspectedNode, Survey};
 
-const UNPAUSE_CLUSTER_API: &str = "Before you unpause the Cluster in Cluster API, check that every Machine has a Ready \
+pub(super) const UNPAUSE_CLUSTER_API: &str = "Before you unpause the Cluster in Cluster API, check that every Machine has a Ready \
     Node. After a restore from a snapshot, first restart the kubelet on every node, so that it registers again. \
     Otherwise, a MachineHealthCheck deletes the Machine.";
 
@@ -27,6 +29,7 @@ pub(super) fn request_flags(request: &Request) -> String {
     flags.extend(request.declared_failed_nodes.iter().map(|node| format!("--declare-failed {node}")));
     flags.extend(request.skips_wait.then(|| "--skip-wait".to_owned()));
     flags.extend(request.is_cluster_api_declared_paused.then(|| "--cluster-api-paused".to_owned()));
+    flags.extend(request.allows_other_cluster.then(|| "--allow-other-cluster".to_owned()));
     flags.join(" ")
 }
 
@@ -121,8 +124,12 @@ fn restore_lines(plan: &RecoveryPlan, data: &RestoreSource) -> Vec<String> {
         format!("Restore etcd to revision {revision}"),
         format!("  Source: {source}"),
         format!("  Data loss: {loss}"),
-        "  Undo: the old data stays on each node; see docs/etcd-recovery.md".to_owned(),
     ];
+    if plan.is_talos {
+        lines.extend(talos_plan_text::consequence_lines(plan));
+    } else {
+        lines.push("  Undo: the old data stays on each node; see docs/etcd-recovery.md".to_owned());
+    }
     if !data.powered_off_nodes.is_empty() {
         lines.push(format!(
             "  Declared powered off: {}. Such a node may have newer data. If it is running, the restore can split the \
@@ -137,10 +144,32 @@ pub(super) fn describe_step(plan: &RecoveryPlan, step: &RecoveryStep, store: &Pl
     let source = &plan.source.name;
     let changed = join_names(plan.changed_nodes.iter());
     match step {
+        RecoveryStep::SaveBackup if plan.is_talos => {
+            let example = PlannedNode { name: "NODE".to_owned(), ..plan.source.clone() };
+            format!("Save the database of each node to {}", store.node_data_file(plan, &example).display())
+        }
+        RecoveryStep::EraseNode { node, erasure: Some(erasure) } => {
+            format!(
+                "Repeat the checks, wipe {} on {}, and reboot it",
+                talos_plan_text::partition_name(erasure),
+                node.name
+            )
+        }
+        RecoveryStep::EraseNode { node, erasure: None } => {
+            format!("Reboot {}, which has no etcd data, unless it is waiting to join", node.name)
+        }
+        RecoveryStep::JoinMember(node) if plan.is_talos => format!("Wait for {} to join", node.name),
+        RecoveryStep::StartControlPlane(node) if plan.is_talos => {
+            format!("Restart the control plane pods and the kubelet on {}", node.name)
+        }
+        RecoveryStep::RestartWorkerKubelets(workers) => {
+            format!("Restart the kubelet on {}", pluralize(workers.len(), "worker"))
+        }
+        RecoveryStep::Verify if plan.is_talos => "Verify the API servers, the members and new writes".to_owned(),
         RecoveryStep::TakeSnapshot => format!("Take a snapshot on {source}"),
         RecoveryStep::SaveBackup => format!("Save a verified copy to {}", store.backup_file(plan).display()),
         RecoveryStep::SaveDiscardedData { node, .. } => {
-            format!("Save the other data on {} to {}", node.name, store.discarded_data_file(plan, node).display())
+            format!("Save the other data on {} to {}", node.name, store.node_data_file(plan, node).display())
         }
         RecoveryStep::PrepareRestore { .. } => format!("Build the new data directory on {source}"),
         RecoveryStep::StopControlPlane => format!("Repeat the checks, and stop the control plane pods on {changed}"),
@@ -165,9 +194,6 @@ pub(super) fn result_lines(plan: &RecoveryPlan) -> Vec<String> {
             format!("To rejoin {node}, power on only that node and recover it with --replace-etcd-member {node}.")
         }));
     }
-    if plan.is_managed_by_cluster_api {
-        lines.push(UNPAUSE_CLUSTER_API.to_owned());
-    }
     lines
 }
 
@@ -178,7 +204,7 @@ fn old_data_dirs(plan: &RecoveryPlan) -> String {
     dirs.join(" or ")
 }
 
-fn join_names<'a>(nodes: impl Iterator<Item = &'a PlannedNode>) -> String {
+pub(super) fn join_names<'a>(nodes: impl Iterator<Item = &'a PlannedNode>) -> String {
     let mut names = Vec::from_iter(nodes.map(|node| node.name.clone()));
     names.sort();
     join_with_and(&names)
