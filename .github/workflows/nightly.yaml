@@ -31,6 +31,8 @@ jobs:
           - repairs
           - kubeadm-repairs
           - kubeadm-other
+          - backups
+          - etcd-versions
           - faults
           - bench
     steps:

@@ -61,6 +61,20 @@ impl EtcdTestClient {
         self.request(|client| async move { client.kv_client().put(KEY, vec![7; bytes], None).await.map(drop) }).await
     }
 
+    /// Writes until etcd raises NOSPACE, and returns the database size.
+    pub(crate) async fn fill_quota(&self) -> i64 {
+        for _ in 0..MAX_WRITES {
+            if let Err(error) = self.put(VALUE_BYTES).await {
+                assert!(matches!(&error, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })), "{error}");
+                assert!(error.to_string().contains("space exceeded"), "{error}");
+                let (alarms, size) = self.alarms_and_size().await;
+                assert!(alarms > 0);
+                return size;
+            }
+        }
+        panic!("{MAX_WRITES} writes of {VALUE_BYTES} bytes do not fill etcd")
+    }
+
     /// Returns the number of members that report an alarm, and the database size.
     async fn alarms_and_size(&self) -> (usize, i64) {
         self.request(|client| async move {
@@ -81,19 +95,7 @@ pub(crate) fn reclaims_space(e2e: &E2eContext) {
     let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon has started", Duration::from_secs(30), || daemon.has_started());
 
-    let full_size = e2e.run_on_defib_host(async || {
-        let etcd = EtcdTestClient::new(e2e, LabNode::Cp1);
-        for _ in 0..MAX_WRITES {
-            if let Err(error) = etcd.put(VALUE_BYTES).await {
-                assert!(matches!(&error, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })), "{error}");
-                assert!(error.to_string().contains("space exceeded"), "{error}");
-                let (alarms, size) = etcd.alarms_and_size().await;
-                assert!(alarms > 0);
-                return size;
-            }
-        }
-        panic!("{MAX_WRITES} writes of {VALUE_BYTES} bytes do not fill etcd")
-    });
+    let full_size = e2e.run_on_defib_host(async || EtcdTestClient::new(e2e, LabNode::Cp1).fill_quota().await);
     wait_until("etcd-no-space is detected", Duration::from_secs(60), || {
         daemon.has_finding_change("etcd-no-space", "raised")
     });

@@ -116,7 +116,10 @@ pub(crate) fn takes_scheduled_snapshots(e2e: &E2eContext) {
     wait_until("the metrics report the newest snapshot", Duration::from_secs(120), has_metric);
     assert!(daemon.terminate().success());
 
-    let retained: Vec<PathBuf> = list_files(&dir).into_iter().filter(|file| !unrelated_files.contains(file)).collect();
+    let is_snapshot = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "db");
+    let retained = Vec::from_iter(
+        list_files(&dir).into_iter().filter(|file| is_snapshot(file) && !unrelated_files.contains(file)),
+    );
     assert_eq!(retained.len(), 2, "{retained:?}");
     let bytes = std::fs::read(retained.last().unwrap()).unwrap();
     let (database, hash) = bytes.split_at(bytes.len() - 32);

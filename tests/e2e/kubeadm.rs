@@ -4,6 +4,7 @@
 //! `faults` and `slow_faults` break the cluster and check the diagnosis. The latter take longer to run. The `ssh_`
 //! modules add node access.
 
+mod backups;
 mod certificate_reissue;
 mod cluster;
 mod config_revert;
@@ -184,6 +185,10 @@ pub(crate) fn repairs_etcd_members() {
 }
 
 /// A daemon with every playbook allowed runs beside the first restore, and must not interfere.
+pub(crate) fn restores_backup_from_bucket() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, backups::restores_from_bucket);
+}
+
 pub(crate) fn restores_etcd() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         etcd_recovery::install_etcdctl(cluster);

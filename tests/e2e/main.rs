@@ -13,6 +13,7 @@
 )]
 
 mod api_fallback_traffic;
+mod backups;
 mod browser;
 mod check;
 mod daemon;
@@ -24,6 +25,7 @@ mod etcd_leader_transfer;
 mod etcd_member_replacement;
 mod etcd_quota;
 mod etcd_snapshot;
+mod etcd_versions;
 mod evidence;
 mod fault_detection;
 mod fault_library;
@@ -44,8 +46,10 @@ mod repair_series;
 mod support;
 mod talos;
 mod talos_client;
+mod talos_restore;
 mod talos_upstream_code_node;
 mod teardown;
+mod terminal;
 mod workers;
 
 use defib_lab::Lab;
@@ -69,6 +73,7 @@ const READ_ONLY: &[TestCase] = &[
     ("printed_commands::run_without_talos", printed_commands::run_without_talos),
     ("etcd_snapshot::contains_cluster_data", etcd_snapshot::contains_cluster_data),
     ("etcd_snapshot::takes_scheduled_snapshots", etcd_snapshot::takes_scheduled_snapshots),
+    ("backups::encrypts_uploads_and_prunes", backups::encrypts_uploads_and_prunes),
     ("daemon::serves_health_and_metrics", daemon::serves_health_and_metrics),
     ("daemon::rejects_second_instance", daemon::rejects_second_instance),
     ("helm_chart::validates_installs_and_uninstalls", helm_chart::validates_installs_and_uninstalls),
@@ -149,6 +154,14 @@ const NIGHTLY: &[&str] = &[
     "etcd_snapshot::saves_copy_for_talos_restore",
     "talos::releases_vip_and_quotes_logs",
     "talos::run_long_outage_tests",
+    "talos_restore::from_survivor",
+    "talos_restore::from_backup",
+    "talos_restore::rolls_back_healthy_cluster",
+    "backups::survives_full_disk_failing_bucket_and_lost_objects",
+    "backups::large_database_survives_kill_in_constant_memory",
+    "etcd_versions::etcd_3_5",
+    "etcd_versions::etcd_3_7",
+    "kubeadm::restores_backup_from_bucket",
     "repair_series::restarts_stuck_kubelet",
     "repair_series::reboots_node_with_stuck_kubelet",
     "repair_series::reboots_node_while_api_is_down",
@@ -203,6 +216,9 @@ const ON_TALOS: &[TestCase] = &[
     ("talos::repairs_real_nodes", talos::repairs_real_nodes),
     ("talos::releases_vip_and_quotes_logs", talos::releases_vip_and_quotes_logs),
     ("talos::run_long_outage_tests", talos::run_long_outage_tests),
+    ("talos_restore::from_survivor", talos_restore::from_survivor),
+    ("talos_restore::from_backup", talos_restore::from_backup),
+    ("talos_restore::rolls_back_healthy_cluster", talos_restore::rolls_back_healthy_cluster),
 ];
 
 /// Each starts and removes its own cluster, and checks that nothing is left on the host.
@@ -217,6 +233,17 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ("kubeadm::restarts_hung_vip_services", kubeadm::restarts_hung_vip_services),
     ("kubeadm::repairs_etcd_members", kubeadm::repairs_etcd_members),
     ("kubeadm::restarts_stale_apiservers", kubeadm::restarts_stale_apiservers),
+    (
+        "backups::survives_full_disk_failing_bucket_and_lost_objects",
+        backups::survives_full_disk_failing_bucket_and_lost_objects,
+    ),
+    (
+        "backups::large_database_survives_kill_in_constant_memory",
+        backups::large_database_survives_kill_in_constant_memory,
+    ),
+    ("etcd_versions::etcd_3_5", etcd_versions::etcd_3_5),
+    ("etcd_versions::etcd_3_7", etcd_versions::etcd_3_7),
+    ("kubeadm::restores_backup_from_bucket", kubeadm::restores_backup_from_bucket),
     ("kubeadm::restores_etcd", kubeadm::restores_etcd),
     ("kubeadm::restores_diverged_etcd_and_custom_layout", kubeadm::restores_diverged_etcd_and_custom_layout),
     ("kubeadm::notices_lost_etcd_data", kubeadm::notices_lost_etcd_data),

@@ -256,3 +256,9 @@ pub(crate) fn repair_test_rounds() -> std::ops::RangeInclusive<usize> {
 pub(crate) fn stdout_and_stderr(output: &Output) -> String {
     [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
 }
+
+pub(crate) fn run_successfully(mut command: Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}\n{}", output.status, stdout_and_stderr(&output));
+    String::from_utf8(output.stdout).unwrap()
+}

@@ -14,6 +14,7 @@ use super::recover_on_terminal::{
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, shell_on_defib_host};
 use crate::support::wait_until;
+use crate::terminal::{kill_during_each_step, restored_revision};
 
 const RESTORE: &str = "--restore-etcd --skip-wait";
 const ETCDCTL: &str = "/root/etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/peer.crt \
@@ -62,8 +63,7 @@ fn with_write_load<T: Send>(cluster: &KubeadmCluster, test: impl FnOnce() -> T +
 
 /// Checks that each of three voters has every write, except those that the screen announced as lost.
 fn assert_writes_kept(cluster: &KubeadmCluster, screen: &str, writes: &AcknowledgedWrites) {
-    let shown = screen.split_once("Restore etcd to revision ");
-    let shown = shown.map(|(_, rest)| rest.split(' ').next().unwrap().parse::<u64>().unwrap());
+    let shown = restored_revision(screen);
     // The new cluster's revisions are at least a billion higher.
     let may_be_lost = |revision: u64| shown.is_some_and(|shown| (shown + 1..shown + 1_000_000_000).contains(&revision));
     let expected = Vec::from_iter(writes.iter().filter(|(_, revision)| !may_be_lost(**revision)));
@@ -114,14 +114,7 @@ pub(super) fn resumes_after_every_step(cluster: &KubeadmCluster) {
     run_under_load_and_check_writes(cluster, || {
         damage_member(cluster, Cp1, OVERWRITE_DATABASE);
         damage_member(cluster, Cp2, OVERWRITE_DATABASE);
-        let mut last_started_step = 0;
-        for step in 1..=11 {
-            // A short step may have ended before the previous kill.
-            let (code, screen) =
-                recover(cluster, RESTORE, OperatorBehavior::KillsDefibDuringStep(step.max(last_started_step)));
-            assert_eq!(code, 128 + 9, "{screen}");
-            last_started_step = screen.rsplit(" [").next().unwrap().split('/').next().unwrap().parse().unwrap();
-        }
+        kill_during_each_step(11, |operator| recover(cluster, RESTORE, operator));
         assert_recovers(cluster, RESTORE, "Resuming")
     });
 }

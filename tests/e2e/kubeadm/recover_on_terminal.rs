@@ -1,64 +1,18 @@
 //! Runs `defib recover` on a terminal, with the administrator's SSH login.
 
-use std::io::{BufReader, Read, Write};
-use std::path::Path;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
-
 use defib_harness::exit_codes::EXIT_REJECTED;
 
 use super::cluster::{KubeadmCluster, TIMEOUT};
-use super::setup::run_successfully;
-use super::ssh_setup::shell_on_defib_host;
 use crate::support::{stdout_and_stderr, wait_until};
+pub(super) use crate::terminal::OperatorBehavior;
+use crate::terminal::run_on_terminal;
 
 const MAX_REFUSALS: usize = 4;
 
-/// What the operator does at a prompt or step. By default, the operator types the requested names.
-#[derive(Clone, Copy)]
-pub(super) enum OperatorBehavior<'a> {
-    Confirms,
-    MistypesConfirmation,
-    ConfirmsAfter(&'a dyn Fn()),
-    KillsDefibDuringStep(usize),
-}
-
 /// Returns the exit code and the screen, without line breaks.
-pub(super) fn recover(cluster: &KubeadmCluster, flags: &str, mut operator: OperatorBehavior<'_>) -> (i32, String) {
-    let started = Instant::now();
-    let line = format!("echo $$ > pid; exec defib recover {flags} --user admin --ssh-config admin-config");
-    let mut command = cluster.command_on_defib_host(Path::new("script"));
-    command.args(["--quiet", "--return", "--command", &line, "/dev/null"]).env("NO_COLOR", "1");
-    let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut keys = terminal.stdin.take().unwrap();
-    let mut bytes = Vec::new();
-    for byte in BufReader::new(terminal.stdout.take().unwrap()).bytes() {
-        bytes.push(byte.unwrap());
-        let screen = String::from_utf8_lossy(&bytes);
-        if let Some(prompt) = screen.strip_suffix(") to continue: ") {
-            if let OperatorBehavior::ConfirmsAfter(event) = operator {
-                event();
-                operator = OperatorBehavior::Confirms;
-            }
-            let name = if let OperatorBehavior::MistypesConfirmation = operator {
-                "yes"
-            } else {
-                prompt.rsplit('(').next().unwrap()
-            };
-            writeln!(keys, "{name}").unwrap();
-        }
-        if let OperatorBehavior::KillsDefibDuringStep(step) = operator
-            && screen.ends_with(&format!("\n[{step}/"))
-        {
-            // The pause lets the step's first command reach a node.
-            std::thread::sleep(Duration::from_millis(400));
-            run_successfully(shell_on_defib_host(cluster, "kill -KILL $(cat pid)"));
-        }
-    }
-    let code = terminal.wait().unwrap().code().unwrap();
-    let screen = String::from_utf8_lossy(&bytes).replace('\r', "");
-    cluster.log(&format!("defib recover {flags}: exit code {code} after {:.0?}\n{screen}", started.elapsed()));
-    (code, Vec::from_iter(screen.split_whitespace()).join(" "))
+pub(super) fn recover(cluster: &KubeadmCluster, flags: &str, operator: OperatorBehavior<'_>) -> (i32, String) {
+    let line = format!("defib recover {flags} --user admin --ssh-config admin-config");
+    run_on_terminal(&cluster.lab, &cluster.home, &line, operator)
 }
 
 pub(super) fn assert_refused(cluster: &KubeadmCluster, flags: &str, operator: OperatorBehavior<'_>, reason: &str) {

@@ -12,13 +12,8 @@ use defib_lab::layout::{HAPROXY_PORT, VIP};
 use serde_json::{Value, json};
 
 use super::cluster::KubeadmCluster;
+pub(super) use crate::support::run_successfully;
 use crate::support::{DaemonProcess, stdout_and_stderr};
-
-pub(super) fn run_successfully(mut command: Command) -> String {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{command:?}: {}\n{}", output.status, stdout_and_stderr(&output));
-    String::from_utf8(output.stdout).unwrap()
-}
 
 pub(super) fn is_healthy(report: &Value) -> bool {
     report["state"] == "well"

@@ -21,7 +21,8 @@ use ring::digest::{SHA256, digest};
 pub use self::axe_core::provide_axe_core;
 use self::binary_groups::{
     BinaryGroup, BinarySpec, CONDA_KUBERNETES, CONTROL_PLANE_BINARIES, HELM_BINARIES, KUBERNETES_AND_ETCD_CLIS,
-    PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
+    OTHER_ETCD_BINARIES, PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES,
+    TALOSCTL_BINARIES,
 };
 use self::conda::CondaEnvironment;
 pub(crate) use self::debian::provide_debian_archive;
@@ -73,7 +74,7 @@ pub enum ProvideBinaryError {
     #[error("cannot install from conda-forge: {0}")]
     CondaInstallFailed(ProcessError),
     /// Only conda-forge has Kubernetes in other versions.
-    #[error("cannot install Kubernetes {0}: `micromamba` is missing")]
+    #[error("cannot install {0}: `micromamba` is missing")]
     MicromambaNotFound(String),
     /// The root file system of the kubeadm nodes could not be built.
     #[error("cannot build Debian for the nodes (`deploy/setup.sh kubeadm` installs the tools): {0}")]
@@ -142,7 +143,8 @@ pub fn provide_kubeadm_node_binaries(
         let environment =
             CondaEnvironment { name: CONDA_KUBERNETES.name, packages: CONDA_KUBERNETES.packages, version };
         let directory = environment.ensure_installed(log_progress)?;
-        let directory = directory.ok_or_else(|| ProvideBinaryError::MicromambaNotFound(version.to_owned()))?;
+        let directory =
+            directory.ok_or_else(|| ProvideBinaryError::MicromambaNotFound(format!("Kubernetes {version}")))?;
         binaries.extend(group.binaries.iter().map(|spec| AvailableLabBinary {
             name: spec.name.to_owned(),
             version: version.to_owned(),
@@ -164,6 +166,22 @@ pub fn provide_proxmox_clients(log_progress: &dyn Fn(&str)) -> Result<Vec<Availa
 /// Provides the official Python client of the Model Context Protocol, as a directory for `PYTHONPATH`.
 pub fn provide_mcp_client(log_progress: &dyn Fn(&str)) -> Result<AvailableLabBinary, ProvideBinaryError> {
     pypi::provide_python_packages(&pypi::MCP_CLIENT, log_progress)
+}
+
+/// Provides etcd of this minor version. The result is empty if the lab does not pin that version.
+pub(crate) fn provide_other_etcd(
+    minor_version: &str,
+    log_progress: &dyn Fn(&str),
+) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    let group = OTHER_ETCD_BINARIES.iter().find(|group| group.version.starts_with(minor_version));
+    provide_binary_groups(group.map(std::slice::from_ref).unwrap_or_default(), log_progress)
+}
+
+/// Provides SeaweedFS, an S3 server. Needs `micromamba`.
+pub fn provide_seaweedfs(log_progress: &dyn Fn(&str)) -> Result<PathBuf, ProvideBinaryError> {
+    let environment = CondaEnvironment { name: "seaweedfs", packages: &["seaweedfs"], version: "4.18" };
+    let directory = environment.ensure_installed(log_progress)?;
+    Ok(directory.ok_or_else(|| ProvideBinaryError::MicromambaNotFound("SeaweedFS".to_owned()))?.join("weed"))
 }
 
 fn provide_binary_groups(

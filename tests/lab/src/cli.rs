@@ -362,6 +362,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
                 keeps_files_in_memory: in_memory,
                 uses_real_talos: talos,
                 has_workers: workers,
+                ..LabUpOptions::default()
             })?;
             print_result(json, &lab.metadata(), &usage(lab.layout(), talos));
         }

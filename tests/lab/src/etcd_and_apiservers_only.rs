@@ -17,9 +17,11 @@ impl Lab {
     /// Starts three etcd members and three API servers and waits until each is ready, about ten seconds.
     pub fn start_etcd_and_apiservers_only(options: &LabUpOptions) -> Result<Self, LabError> {
         let (lab, binaries, _lock) = Self::prepare_files_and_network(options)?;
-        for component in [LabComponent::Etcd, LabComponent::KubeApiserver] {
+        // The last of two equal flags counts.
+        let quota = options.etcd_quota_bytes.map(|bytes| format!("--quota-backend-bytes={bytes}"));
+        for (component, flag) in [(LabComponent::Etcd, quota), (LabComponent::KubeApiserver, None)] {
             for node in LabNode::CONTROL_PLANES {
-                lab.start_component_without_kubelet(node, component)?;
+                lab.start_with_flag(node, component, flag.as_deref())?;
             }
         }
         lab.await_apiservers_ready(&LabNode::CONTROL_PLANES)?;
@@ -29,6 +31,10 @@ impl Lab {
 
     /// Starts an exited component of a lab without kubelets. Anything but an API server is treated as etcd.
     pub fn start_component_without_kubelet(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
+        self.start_with_flag(node, component, None)
+    }
+
+    fn start_with_flag(&self, node: LabNode, component: LabComponent, flag: Option<&str>) -> Result<(), LabError> {
         let started = Instant::now();
         while self.is_component_running(node, component) {
             // It was just killed, and its port is free only once it has exited.
@@ -46,7 +52,7 @@ impl Lab {
                 etcd::command_line(self.layout(), node)
             }
         };
-        command.args(args);
+        command.args(args).args(flag);
         spawn_detached(command, &self.layout().component_log_file(node, component))?;
         Ok(())
     }

@@ -159,6 +159,10 @@ pub struct LabUpOptions {
     /// Two workers run in addition to the control planes, and the node controller marks an unresponsive node NotReady.
     /// Incompatible with `uses_real_talos`.
     pub has_workers: bool,
+    /// Another minor version of etcd: `3.5` or `3.7`.
+    pub etcd_version: Option<&'static str>,
+    /// Another quota for etcd's first start, only for [`Lab::start_etcd_and_apiservers_only`].
+    pub etcd_quota_bytes: Option<u64>,
 }
 
 impl Default for LabUpOptions {
@@ -169,6 +173,8 @@ impl Default for LabUpOptions {
             keeps_files_in_memory: false,
             uses_real_talos: false,
             has_workers: false,
+            etcd_version: None,
+            etcd_quota_bytes: None,
         }
     }
 }
@@ -236,6 +242,10 @@ impl Lab {
         let cni = check_tools_and_find_cni_dir()?;
         let lab = Self::attach_even_if_down()?;
         let mut binaries = binaries::provide_control_plane_binaries(&options.on_progress)?;
+        if let Some(version) = options.etcd_version {
+            binaries.retain(|binary| binary.name != "etcd");
+            binaries.extend(binaries::provide_other_etcd(version, &options.on_progress)?);
+        }
         if options.uses_real_talos {
             binaries.extend(binaries::provide_talosctl(&options.on_progress)?);
             binaries.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);

@@ -122,6 +122,28 @@ pub(super) const CONTROL_PLANE_BINARIES: [BinaryGroup; 3] = [
     },
 ];
 
+/// The minor versions of etcd before and after that of every lab.
+pub(super) const OTHER_ETCD_BINARIES: [BinaryGroup; 2] = [
+    BinaryGroup {
+        name: "etcd",
+        version: "3.5.36",
+        typical_build_duration: "a minute",
+        go_mod: include_str!("../../programs/etcd-3.5/go.mod"),
+        go_sum: include_str!("../../programs/etcd-3.5/go.sum"),
+        binaries: &[BinarySpec::new("etcd", "go.etcd.io/etcd/server/v3")],
+        ..GROUP_DEFAULTS
+    },
+    BinaryGroup {
+        name: "etcd",
+        version: "3.7.4",
+        typical_build_duration: "a minute",
+        go_mod: include_str!("../../programs/etcd-3.7/go.mod"),
+        go_sum: include_str!("../../programs/etcd-3.7/go.sum"),
+        binaries: &[BinarySpec::new("etcd", "go.etcd.io/etcd/server/v3")],
+        ..GROUP_DEFAULTS
+    },
+];
+
 /// Third-party binaries that only tests use, to verify the lab and defib.
 pub(super) const TALOSCTL_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     name: "Talos",
