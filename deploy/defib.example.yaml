@@ -80,6 +80,8 @@ notify:
     # Quiet hours, during which notifications are silent unless there is an outage or an operator must act. Supported
     # for ntfy, discord, telegram, webhook and command. Default: none.
     quiet: { from: 22:00, to: 07:00, offset: "+01:00" }
+    # Also send silent warnings about risks with a deadline, such as an expiring certificate.
+    warnings: "on"
     # A file with the URL of a second topic, which the Acknowledge button publishes to (ntfy only). Default: no
     # button.
     seen-url-file: secrets/ntfy-seen-url
@@ -224,7 +226,7 @@ clusters:
     etcd-metrics: https://:2379
 
     # Example: the playbooks that are allowed to run in this cluster. Only for playbooks that were tested on real
-    # components (see `defib playbook list`). Default: none.
+    # components (see `defib playbook list`), or `recommended`. Default: none.
     arm: [restart-kubelet]
 
     # Example: the playbooks that are allowed to run although they were tested only in simulation. List custom
@@ -243,6 +245,9 @@ clusters:
         offset: Europe/Berlin
         # The actions to block, either `everything` or `disruptive` (reboots only).
         hold: everything
+
+    # Example: the weekly window in which the playbook `defragment` may start. Default: none.
+    defragment-window: { days: [sun], from: 03:00, to: 05:00, offset: Europe/Berlin }
 
     # Example: scheduled etcd backups, each checked before it is stored. Requires `etcd` or `talos`. Default: disabled.
     snapshots:

@@ -217,12 +217,15 @@ print_disk_usage() {
   limited df -Pk $DATA_DIRS $etcd_dirs || true
 } 2> /dev/null
 
-# The first line of /proc/swaps is a header.
 # shellcheck disable=SC2086
+kubelet_rejects_swap() {
+  [ -f /var/lib/kubelet/config.yaml ] &&
+    ! limited grep -RqsiE '^[^#]*fail-?swap-?on"?[:=] *false' $KUBELET_CONFIGS $KUBELET_OVERRIDES
+}
+
+# The first line of /proc/swaps is a header.
 print_swap() {
-  [ -f /var/lib/kubelet/config.yaml ] && { read -r _ && read -r _; } < /proc/swaps || return 0
-  limited grep -RqsiE '^[^#]*fail-?swap-?on"?[:=] *false' $KUBELET_CONFIGS $KUBELET_OVERRIDES ||
-    echo kubelet_rejects_swap=yes
+  if { read -r _ && read -r _; } < /proc/swaps && kubelet_rejects_swap; then echo kubelet_rejects_swap=yes; fi
 }
 
 # Prints "PID NAME" for these programs. A workload that runs the same program has another network namespace.
@@ -264,6 +267,39 @@ print_consistency() {
     done
   done
   grep -sH . $LIMIT_FILES "$@" || true
+} 2> /dev/null
+
+# Prints the files that a running static pod's flags name and that are gone. Arguments: POD PID.
+print_missing_files() {
+  sed -nE 's,^ *- --[a-z-]*(file|config|certificate|key)=(/[[:alnum:]/._-]+)$,\2,p' "$MANIFESTS/$1.yaml" |
+    while read -r file; do
+      # A container keeps a file that is mounted on its own.
+      if grep -q " path: $file\$" "$MANIFESTS/$1.yaml"; then root=; else root=/proc/$2/root; fi
+      [ -e "$root$file" ] || [ ! -d "$root/" ] || echo "missing_file=$1 $file"
+    done
+}
+
+# Prints what decides whether the node works after its next boot.
+# shellcheck disable=SC2086
+print_boot() {
+  print_uptime
+  if kubelet_rejects_swap && [ "$(readlink /etc/systemd/system/swap.target)" != /dev/null ]; then
+    awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/ { print "swap=" FILENAME; exit }' /etc/fstab
+    for unit in /etc/systemd/system/*.wants/*.swap; do [ ! -e "$unit" ] || echo "swap=${unit##*/}"; done
+  fi
+  limited stat -Lc '%n %Y' $KUBELET_CONFIGS $CONTAINERD/config.toml |
+    awk -v now="$(date +%s)" '{ print "age=" $1, now - $2 }'
+  find_servers 'etcd|kube-(apiserver|controller|scheduler)' | while read -r pid name; do
+    [ "$name" != kube-controller ] || name=kube-controller-manager
+    print_missing_files "$name" "$pid"
+  done
+  if sed -nE "s/^[ -]+image: [\"']?([^\"' ]+).*/image=\1/p" $MANIFESTS/*.yaml | grep .; then
+    images=$(limited crictl images -v) || echo images_unknown=yes
+    echo "$images" | sed -nE 's/^Repo(Tags|Digests): /has_image=/p'
+  fi
+  echo
+  limited systemctl show $UNITS -p Id,UnitFileState,ActiveState,WantedBy,RequiredBy,TriggeredBy \
+    -p ExecMainStartTimestampMonotonic
 } 2> /dev/null
 
 print_certificate() { case $1 in *.conf) kubeconfig_data "$1" client-certificate ;; *) cat "$1" ;; esac; }
@@ -430,6 +466,7 @@ read_state() {
     certificates) requires openssl && list_certificates ;;
     verify-certificates) requires openssl && verify_certificates ;;
     consistency) print_consistency ;;
+    boot) print_boot ;;
     counters) requires ss && print_counters ;;
     facts) print_facts; true ;;
     disk-usage) print_largest_directories ;;

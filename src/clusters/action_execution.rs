@@ -108,6 +108,10 @@ impl StepExecutor {
                 let members = self.clients.etcd_member_clients(step.cluster());
                 reclaim_space::run(&members, step, &self.evidence_dir, *timeout).await
             }
+            Action::DefragmentEtcd { timeout } => {
+                reclaim_space::defragment(&self.clients.etcd_member_clients(step.cluster()), step.node(), *timeout)
+                    .await
+            }
             Action::MoveEtcdLeader { new_leader, timeout } => {
                 let new_leader =
                     new_leader.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;

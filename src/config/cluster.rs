@@ -11,6 +11,8 @@ use super::api_fallback::{self, ApiFallbackKeyPositions};
 use super::field_parsers::{parse_path, require_unicast};
 use super::hypervisors::HypervisorsByName;
 use super::key_definitions::{self, key_names};
+use super::maintenance_windows::parse_defragment_window;
+use super::recommended_playbooks;
 use super::vip::{self, VipConfig};
 use super::{
     ClusterApiConfig, ClusterConfig, EtcdMetricsConfig, HypervisorConfig, KubeconfigUser, KubernetesCredential,
@@ -73,26 +75,23 @@ pub(super) fn parse_cluster(
     let vm_references = collect_vms(reader, &map, named_hypervisor.as_ref(), &parsed_nodes);
     let (nodes, node_address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
-    let (allowed, simulation_only) = parse_playbook_lists(reader, &map);
     let maintenance = map.get("maintenance").map(|node| maintenance_windows::parse_maintenance_windows(reader, node));
     let thresholds = map.get("thresholds").map(|node| thresholds::parse_thresholds(reader, node, default_thresholds));
     let has = |key| map.get(key).is_some();
     let api_fallback =
         map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has("kubernetes")));
     let (api_fallback, api_fallback_key_positions) = api_fallback.unwrap_or_default();
-    let allowed_playbook_positions = allowed.iter().chain(&simulation_only).map(|(_, position)| *position).collect();
-    let playbook_names = |allowed: PlaybookList| allowed.into_iter().map(|(name, _)| name).collect();
     let snapshot_schedule = map
         .get("snapshots")
         .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, has("etcd") || has("talos")));
     let ports = parse_ports(reader, &map);
     let etcd_credential = parse_pem_credential(reader, &map, "etcd", base_dir);
-    let parsed = ParsedCluster {
+    let mut parsed = ParsedCluster {
         name_position: if name.is_some() { name_node.map(|node| node.position) } else { None },
         vip_position,
         node_address_positions,
         vm_references,
-        allowed_playbook_positions,
+        allowed_playbook_positions: Vec::new(),
         api_fallback_key_positions,
         config: ClusterConfig {
             cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
@@ -110,9 +109,10 @@ pub(super) fn parse_cluster(
             talos_credential: parse_talos(reader, &map, base_dir),
             ssh: super::ssh::parse_ssh(reader, &map, base_dir),
             hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
-            allowed_playbooks: playbook_names(allowed),
-            allowed_simulation_only_playbooks: playbook_names(simulation_only),
+            allowed_playbooks: Vec::new(),
+            allowed_simulation_only_playbooks: Vec::new(),
             maintenance_windows: maintenance.unwrap_or_default(),
+            defragment_window: map.get("defragment-window").and_then(|node| parse_defragment_window(reader, node)),
             threshold_overrides: thresholds.unwrap_or_else(|| default_thresholds.clone()),
             snapshot_schedule,
             api_fallback,
@@ -121,21 +121,31 @@ pub(super) fn parse_cluster(
             runbook: parse_single_line(reader, &map, "runbook"),
         },
     };
+    parse_playbook_lists(reader, &map, &mut parsed);
     topology::check_topology(reader, &map, &parsed.config);
     Some(parsed)
 }
 
-/// Playbook names, each with its position in the file.
-type PlaybookList = Vec<(String, SourcePosition)>;
-
 /// Parses the playbooks that may run: `arm` (tested on real components) and `arm-unproven` (tested only in simulation).
 /// Reports duplicates.
-fn parse_playbook_lists(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> (PlaybookList, PlaybookList) {
-    let parse_list = |key: &str| map.get(key).map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
-    let allowed = parse_list("arm");
-    let simulation_only = parse_list("arm-unproven");
+fn parse_playbook_lists(reader: &YamlReader<'_>, map: &YamlMap<'_>, parsed: &mut ParsedCluster) {
+    let simulation_only = map.get("arm-unproven").map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
+    let keyword = recommended_playbooks::KEYWORD;
+    let is_recommended =
+        |node: &yaml::YamlNode| matches!(&node.value, yaml::YamlValue::Scalar(text) if text == keyword);
+    let allowed = match map.get("arm") {
+        Some(node) if is_recommended(node) => {
+            let names = parsed.config.recommended_playbooks().into_iter();
+            let unlisted = names.filter(|name| simulation_only.iter().all(|(listed, _)| listed != name));
+            unlisted.map(|name| (name.to_owned(), node.position)).collect()
+        }
+        Some(node) => parse_allowed_playbooks(reader, node),
+        None => Vec::new(),
+    };
     reader.check_unique("playbook", allowed.iter().chain(&simulation_only).map(|(name, position)| (name, *position)));
-    (allowed, simulation_only)
+    parsed.allowed_playbook_positions = allowed.iter().chain(&simulation_only).map(|(_, position)| *position).collect();
+    parsed.config.allowed_playbooks = allowed.into_iter().map(|(name, _)| name).collect();
+    parsed.config.allowed_simulation_only_playbooks = simulation_only.into_iter().map(|(name, _)| name).collect();
 }
 
 /// Returns the name under `hypervisors` and the hypervisor itself. The inner value is `None` if that entry is invalid.

@@ -73,6 +73,7 @@ impl ClusterConfig {
             allowed_playbooks: Vec::new(),
             allowed_simulation_only_playbooks: Vec::new(),
             maintenance_windows: Vec::new(),
+            defragment_window: None,
             threshold_overrides: Default::default(),
             api_fallback: None,
             owner_contact: None,

@@ -7,8 +7,8 @@ use defib_engine::interface::settings::Datastore;
 use defib_engine::platform::Platform;
 
 use super::{
-    api_fallback, cluster, hypervisors, log_receiver, maintenance_windows, metrics, notify, parse, snapshots, topology,
-    vip,
+    api_fallback, cluster, hypervisors, log_receiver, maintenance_windows, metrics, notify, parse,
+    recommended_playbooks, snapshots, topology, vip,
 };
 
 /// The specification of one key in a map.
@@ -75,7 +75,8 @@ pub(super) const TOP_LEVEL_KEYS: &[ConfigKeySpec] = &[
         "mode",
         Keyword(|| parse::OPERATING_MODE_KEYWORDS.map(|(keyword, _)| keyword).to_vec()),
         "what defib may do. `observe` changes nothing, `ask` proposes actions and waits for approval, and `act` runs \
-         the allowed playbooks automatically. Default: `observe`",
+         the allowed playbooks automatically. The names on screens, `monitor-only`, `approval` and `auto-repair`, \
+         mean the same. Default: `observe`",
     ),
     optional("journal", Text, "the journal directory, for defib's exclusive use. Default: `journal`"),
     optional(
@@ -226,6 +227,12 @@ pub(super) const NOTIFICATION_RECEIVER_KEYS: &[ConfigKeySpec] = &[
          Discord, Telegram, webhooks and commands)",
     ),
     optional(
+        "warnings",
+        Keyword(|| notify::WARNINGS_KEYWORDS.map(|(keyword, _)| keyword).to_vec()),
+        "whether the receiver also gets silent warnings about risks with a deadline, such as an expiring certificate. \
+         Default: `off`",
+    ),
+    optional(
         "seen-url-file",
         Text,
         "the path of a file with the URL of a second ntfy topic on its first line. The acknowledge button publishes \
@@ -301,8 +308,9 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
     ),
     optional(
         "arm",
-        List(&Name, cluster::MAX_ALLOWED_PLAYBOOKS),
-        "the playbooks that are allowed to run. Only for playbooks that were tested on real components",
+        Either(&Keyword(|| vec![recommended_playbooks::KEYWORD]), &List(&Name, cluster::MAX_ALLOWED_PLAYBOOKS)),
+        "the playbooks that are allowed to run: `recommended`, or a list. Only for playbooks that were tested on real \
+         components",
     ),
     optional(
         "arm-unproven",
@@ -314,6 +322,11 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
         "maintenance",
         List(&Map(MAINTENANCE_WINDOW_KEYS), maintenance_windows::MAX_MAINTENANCE_WINDOWS),
         "maintenance windows, during which defib must not act",
+    ),
+    optional(
+        "defragment-window",
+        Map(WEEKLY_WINDOW_KEYS),
+        "the weekly window in which the playbook `defragment` may start. Default: none",
     ),
     optional(
         "ports",
@@ -384,6 +397,9 @@ pub(super) const MAINTENANCE_WINDOW_KEYS: &[ConfigKeySpec] = &[
         "the actions to block, either `everything` or `disruptive` (reboots only)",
     ),
 ];
+
+/// The keys of a maintenance window without `hold`.
+pub(super) const WEEKLY_WINDOW_KEYS: &[ConfigKeySpec] = MAINTENANCE_WINDOW_KEYS.split_at(4).0;
 
 pub(super) const NODE_PORTS_KEYS: &[ConfigKeySpec] = &[
     optional("apiserver", PORT, "the kube-apiserver port. Default: 6443"),

@@ -18,6 +18,7 @@ mod metrics;
 mod notify;
 mod parse;
 pub mod playbook;
+mod recommended_playbooks;
 mod schema;
 mod snapshots;
 mod ssh;
@@ -136,6 +137,8 @@ pub struct ClusterConfig {
     pub allowed_simulation_only_playbooks: Vec<String>,
     /// Windows in which no playbook, or no disruptive playbook, starts automatically; at most 16.
     pub maintenance_windows: Vec<MaintenanceWindow>,
+    /// When etcd may be defragmented automatically.
+    pub defragment_window: Option<MaintenanceWindow>,
     /// Overridden thresholds and delays of findings. Per-cluster values take precedence over file-wide ones.
     pub threshold_overrides: ThresholdOverrides,
     /// The schedule and location of etcd snapshots, if enabled.

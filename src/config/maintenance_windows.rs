@@ -33,18 +33,27 @@ pub(super) fn parse_maintenance_windows(reader: &YamlReader<'_>, node: &YamlNode
 
 fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
     let map = reader.read_map(node, "a maintenance window", &key_names(key_definitions::MAINTENANCE_WINDOW_KEYS))?;
-    let start_weekdays = reader.required_value(&map, "days").and_then(|node| parse_days(reader, node));
-    let daily_window = parse_time_range(reader, &map);
+    let weekly_window = parse_weekly_window(reader, &map);
     let min_blocked_risk = reader
         .required_value(&map, "hold")
         .and_then(|node| parse_keyword(reader, node, "hold", &BLOCKED_RISK_LEVEL_KEYWORDS));
+    Some(MaintenanceWindow { min_blocked_risk_level: min_blocked_risk?, ..weekly_window? })
+}
+
+/// Parses the window in which etcd may be defragmented, which reuses the type of a maintenance window.
+pub(super) fn parse_defragment_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
+    let keys = key_names(key_definitions::WEEKLY_WINDOW_KEYS);
+    parse_weekly_window(reader, &reader.read_map(node, "defragment-window", &keys)?)
+}
+
+fn parse_weekly_window(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<MaintenanceWindow> {
+    let start_weekdays = reader.required_value(map, "days").and_then(|node| parse_days(reader, node));
+    let daily_window = parse_time_range(reader, map)?;
     let start_weekdays = start_weekdays?;
-    let daily_window = daily_window?;
     let day_names: Vec<&str> =
         WEEKDAY_NAMES.into_iter().zip(start_weekdays).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
     Some(MaintenanceWindow {
         start_weekdays,
-        min_blocked_risk_level: min_blocked_risk?,
         description: format!("{} {}", day_names.join(", "), daily_window.description),
         ..daily_window
     })

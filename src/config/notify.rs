@@ -45,6 +45,7 @@ pub(super) const COMMAND_INPUT_FORMATS: [(&str, CommandInputFormat); 3] =
     [("text", CommandInputFormat::Text), ("json", CommandInputFormat::Json), ("mail", CommandInputFormat::Mail)];
 pub(super) const PROXY_FALLBACKS: [(&str, ProxyFallback); 2] =
     [("direct", ProxyFallback::Direct), ("none", ProxyFallback::Forbidden)];
+pub(super) const WARNINGS_KEYWORDS: [(&str, bool); 2] = [("on", true), ("off", false)];
 /// ntfy shows three buttons at most.
 pub(super) const MAX_NTFY_BUTTONS: usize = 3;
 pub(super) const MAX_COMMAND_ARGS: usize = 64;
@@ -96,6 +97,8 @@ pub struct NotificationReceiverConfig {
     pub proxy_fallback: ProxyFallback,
     /// The hours in which only urgent messages make a sound.
     pub quiet_hours: Option<MaintenanceWindow>,
+    /// Whether the receiver gets warnings about risks with a deadline.
+    pub gets_warnings: bool,
     /// For ntfy: the file whose first line is the URL of the topic to which the acknowledge button publishes.
     pub ack_topic_url_file: Option<PathBuf>,
     /// For ntfy: the people who each get their own button.
@@ -219,6 +222,8 @@ fn parse_receiver(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> 
             .and_then(|node| parse_keyword(reader, node, "proxy-fallback", &PROXY_FALLBACKS))
             .unwrap_or_default(),
         quiet_hours: map.get("quiet").and_then(|node| maintenance_windows::parse_quiet_hours(reader, node)),
+        gets_warnings: map.get("warnings").and_then(|node| parse_keyword(reader, node, "warnings", &WARNINGS_KEYWORDS))
+            == Some(true),
         ack_topic_url_file: parse_credential_path(reader, &map, "seen-url-file", base_dir),
         ack_button_user_names: map
             .get("people")
@@ -253,6 +258,11 @@ fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Not
                 format!("`{key}` is not supported for command receivers; configure this in the command itself"),
             );
         }
+    }
+    if let Some(node) = map.get("warnings")
+        && receiver.kind == NotificationReceiverKind::Heartbeat
+    {
+        reader.report_error(node.position, "`warnings` is not supported for heartbeat receivers".to_owned());
     }
     if let Some(node) = map.get("people")
         && receiver.kind == NotificationReceiverKind::Ntfy

@@ -25,8 +25,14 @@ pub(super) const MAX_CLUSTERS: usize = 500;
 /// Connectivity test addresses (`canaries`) test defib's own connectivity. Each is probed continuously.
 pub(super) const MAX_NETWORK_CHECK_ADDRESSES: usize = 16;
 pub(super) const MAX_DASHBOARD_HOST_NAMES: usize = 16;
-pub(super) const OPERATING_MODE_KEYWORDS: [(&str, OperatingMode); 3] =
-    [("observe", OperatingMode::Observe), ("ask", OperatingMode::Ask), ("act", OperatingMode::Act)];
+pub(super) const OPERATING_MODE_KEYWORDS: [(&str, OperatingMode); 6] = [
+    ("observe", OperatingMode::Observe),
+    ("ask", OperatingMode::Ask),
+    ("act", OperatingMode::Act),
+    ("monitor-only", OperatingMode::Observe),
+    ("approval", OperatingMode::Ask),
+    ("auto-repair", OperatingMode::Act),
+];
 const DEFAULT_DASHBOARD_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9870);
 
 /// Reads and validates the file. Does not check that the allowed playbooks exist; the binary does that.

@@ -57,6 +57,7 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("remove-stale-learner", include_str!("../../playbooks/remove-stale-learner.yaml")),
     ("move-leader", include_str!("../../playbooks/move-leader.yaml")),
     ("move-leader-for-renewal", include_str!("../../playbooks/move-leader-for-renewal.yaml")),
+    ("defragment", include_str!("../../playbooks/defragment.yaml")),
     ("revive-vm", include_str!("../../playbooks/revive-vm.yaml")),
     ("resume-vm", include_str!("../../playbooks/resume-vm.yaml")),
     ("reboot-runtime", include_str!("../../playbooks/reboot-runtime.yaml")),

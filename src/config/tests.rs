@@ -201,7 +201,8 @@ clusters:
     assert_eq!(
         errors,
         [
-            "1:7: unknown `mode` value \"acting\"; expected one of observe, ask, act",
+            "1:7: unknown `mode` value \"acting\"; expected one of observe, ask, act, monitor-only, approval, \
+             auto-repair",
             "2:9: `listen` must be a loopback address; 0.0.0.0:9870 is reachable from other hosts",
             "3:1: unknown key `jurnal`; did you mean `journal`?",
             "4:12: connectivity test address 192.0.2.1:9 belongs to a cluster; `canaries` must be outside all clusters \
@@ -224,8 +225,8 @@ clusters:
             "16:12: missing required key `talosconfig`",
             "17:5: missing required key `nodes`",
             "18:5: expected a map for a cluster; valid keys are name, owner, runbook, distribution, datastore, \
-             etcd-deployment, vip, vip-provider, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, \
-             etcd-metrics, talos, ssh, hypervisor, cluster-api, snapshots, lifeline, thresholds",
+             etcd-deployment, vip, vip-provider, arm, arm-unproven, maintenance, defragment-window, ports, nodes, \
+             kubernetes, etcd, etcd-metrics, talos, ssh, hypervisor, cluster-api, snapshots, lifeline, thresholds",
         ]
     );
 }

@@ -29,6 +29,7 @@ mod node;
 mod notify;
 mod output;
 mod playbook;
+mod preflight;
 mod recover;
 mod rehearse;
 mod replay;
@@ -114,6 +115,11 @@ enum CliCommand {
     ///
     /// Like `check`, this command is read-only and works with only a kubeconfig.
     Audit(audit::AuditArgs),
+    /// Check whether a node may go down now, and whether it will come back
+    ///
+    /// This command probes the cluster and applies the checks that protect defib's own reboots. It is read-only and
+    /// does not require the daemon. It is a check and not a lock: two nodes can both get a yes.
+    Preflight(preflight::PreflightArgs),
     /// Start the daemon, which monitors the clusters, records events and runs the repairs that you allow
     ///
     /// SIGTERM or Ctrl-C stops the daemon within 2 seconds. If a repair is restarting a Talos service, defib first
@@ -160,6 +166,8 @@ enum CliCommand {
     /// and `names` require a restart.
     Reload(daemon_commands::ReloadArgs),
     /// Re-enable repairs that defib disabled, for example after a failed repair
+    ///
+    /// This does not stop the reminders of an outage. The Acknowledge button in a notification does.
     Ack(daemon_commands::AckArgs),
     /// Approve a repair that defib proposed in ask mode
     Approve(daemon_commands::ApproveArgs),
@@ -219,7 +227,7 @@ enum CliCommand {
     Config(config::ConfigArgs),
     /// Test notification delivery
     Notify(notify::NotifyArgs),
-    /// Generate defib.yaml from a kubeconfig or a talosconfig
+    /// Set up a cluster from a kubeconfig or a talosconfig: credentials, alerts and repairs
     Init(init::InitArgs),
     /// Create and renew defib's certificates and Proxmox API tokens
     Credentials(credentials::CredentialsArgs),
@@ -306,6 +314,9 @@ fn dispatch_with_config_file(command: CliCommand, file: &Path) -> CliExit {
         }
         CliCommand::Audit(args) => {
             run_with_config_and_warnings(file, |config, playbooks| audit::main(&args, config, playbooks))
+        }
+        CliCommand::Preflight(args) => {
+            run_with_config_and_warnings(file, |config, _| preflight::main(&args, config).unwrap_or_else(|exit| exit))
         }
         CliCommand::Config(args) => config::main(&args, file),
         CliCommand::Reload(args) => {

@@ -88,6 +88,7 @@ pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettin
         allowed_playbooks: allowed_playbooks(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
         disallowed_playbook_reasons: disallowed_playbook_reasons(cluster, &playbooks).collect(),
         maintenance_windows: cluster.maintenance_windows.clone(),
+        defragment_window: cluster.defragment_window.clone(),
         threshold_overrides: cluster.threshold_overrides.clone(),
         vip_provider: cluster.vip.as_ref().and_then(|vip| vip.provider),
     };

@@ -39,6 +39,11 @@ pub enum Action {
         /// Timeout of the whole sequence.
         timeout: Duration,
     },
+    /// Defragments the node's etcd member, which does not respond in the meantime.
+    DefragmentEtcd {
+        /// Timeout of the call.
+        timeout: Duration,
+    },
     /// Moves etcd's leadership from the node's member to another voter.
     MoveEtcdLeader {
         /// The new leader. `None` until the step starts.
@@ -299,6 +304,7 @@ impl Action {
             | Action::RenewCertificates { .. }
             | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
             Action::ReclaimEtcdSpace { .. }
+            | Action::DefragmentEtcd { .. }
             | Action::MoveEtcdLeader { .. }
             | Action::PromoteEtcdLearner { .. }
             | Action::RemoveEtcdLearner { .. } => ActionRiskLevel::ModifiesEtcdData,
@@ -349,6 +355,16 @@ impl Action {
         )
     }
 
+    /// Whether the action is a request to etcd, which Talos does not forward.
+    pub fn uses_etcd_credential(&self) -> bool {
+        self.risk_level() == ActionRiskLevel::ModifiesEtcdData
+    }
+
+    /// Whether the action is planned work on a healthy cluster, so that nobody needs to hear of its success.
+    pub fn is_routine(&self) -> bool {
+        matches!(self, Action::DefragmentEtcd { .. })
+    }
+
     /// Whether only nodes that defib reaches over SSH support the action.
     pub fn requires_ssh(&self) -> bool {
         matches!(self, Action::AnnounceVip { .. } | Action::RemoveVip { .. } | Action::RenewCertificates { .. })
@@ -361,6 +377,7 @@ impl Action {
     pub fn required_check_names(&self) -> &'static [&'static str] {
         match self {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. } => &["container-restartable"],
+            Action::DefragmentEtcd { .. } => &["defragmentation-due", "all-voters-serving"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
             Action::RemoveEtcdLearner { .. } => &["learner-stalled", "all-voters-serving", "operator-confirmed"],
             Action::RestartK3sOrRke2 { .. } => &["server-restart-needed"],
@@ -395,6 +412,7 @@ impl Action {
             | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
             Action::CollectDiagnostics
             | Action::ReclaimEtcdSpace { .. }
+            | Action::DefragmentEtcd { .. }
             | Action::MoveEtcdLeader { .. }
             | Action::PromoteEtcdLearner { .. }
             | Action::RemoveEtcdLearner { .. }
@@ -409,6 +427,7 @@ impl Action {
             | Action::StartService { timeout, .. }
             | Action::RestartContainer { timeout, .. }
             | Action::ReclaimEtcdSpace { timeout }
+            | Action::DefragmentEtcd { timeout }
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
             | Action::RemoveEtcdLearner { timeout, .. }
@@ -445,6 +464,8 @@ impl Action {
             Action::RestartContainer { .. } | Action::RenewCertificates { .. } => Duration::from_secs(25),
             // The members stop reporting the alarm as soon as it is disarmed.
             Action::ReclaimEtcdSpace { .. } => Duration::from_secs(5),
+            // The member reports its new size as soon as it responds again.
+            Action::DefragmentEtcd { .. } => Duration::from_secs(5),
             // The member reports its new role as soon as it has applied the change.
             Action::PromoteEtcdLearner { .. } => Duration::from_secs(5),
             // The node joins again and copies all data before it votes.
@@ -478,6 +499,7 @@ impl fmt::Display for Action {
             Action::StartService { service, .. } => write!(f, "start-service {}", service.name()),
             Action::RestartContainer { container, .. } => write!(f, "restart-container {}", container.name()),
             Action::ReclaimEtcdSpace { .. } => f.write_str("reclaim-space etcd"),
+            Action::DefragmentEtcd { .. } => f.write_str("defragment"),
             Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),

@@ -28,6 +28,7 @@ mod leadership_transfer;
 mod node_metrics;
 mod observation_significance;
 mod operator_commands;
+mod optional_runs;
 mod outage_period;
 mod playbook_selection;
 mod post_repair_checks;

@@ -183,6 +183,8 @@ pub struct Evidence {
     pub causal_link_modifiers: CausalLinkModifiers,
     /// The condition may still be normal, so the finding does not open yet. Safety checks see it as pending.
     pub keeps_finding_pending: bool,
+    /// For a risk with a deadline: little time or space is left.
+    pub is_deadline_near: bool,
 }
 
 /// How a finding's evidence narrows or widens its links in the causal map.
@@ -226,6 +228,11 @@ impl RuleVerdict {
             evidence.onset_age = evidence.onset_age.max(age);
             evidence.time_since_last_severe = Some(age);
         })
+    }
+
+    /// See [`Evidence::is_deadline_near`].
+    pub fn mark_deadline_near_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.is_deadline_near = condition)
     }
 
     /// See [`Evidence::keeps_finding_pending`].

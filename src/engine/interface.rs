@@ -3,6 +3,7 @@
 pub mod command;
 pub mod component_evidence;
 pub mod event;
+pub mod maintenance_gate;
 pub mod record;
 pub mod saved_state;
 pub mod settings;

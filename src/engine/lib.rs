@@ -42,6 +42,7 @@ pub mod finding;
 pub mod fleet;
 pub mod incident;
 pub mod interface;
+mod maintenance_gate;
 pub mod observation;
 pub mod platform;
 pub mod playbook;

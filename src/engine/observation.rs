@@ -40,7 +40,7 @@ pub use component_report::{
     ComponentReport, ConfigApply, ConfigSummary, ConsumedResource, Consumers, ErrorClass, LogLevel, LogMessage,
     LogSummary, NodeProgram, ProcessEnd, ProcessExit,
 };
-pub use consistency::{NodeConsistency, ResourceUsage, ServiceAccountKeys, are_disjoint};
+pub use consistency::{BootProblems, NodeConsistency, ResourceUsage, ServiceAccountKeys, are_disjoint};
 pub use container_exit::{ContainerExit, ExitCause};
 pub use control_plane_objects::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit};
 pub use counters::{CounterIncrease, CounterKind, CounterSample};

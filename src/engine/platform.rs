@@ -125,7 +125,9 @@ impl Platform {
                 VmOperation::Start | VmOperation::Resume | VmOperation::RaiseCpuWeight => Disruption::NONE,
             },
             // Defragmentation pauses the member.
-            Action::ReclaimEtcdSpace { .. } => Disruption { stops_etcd: true, ..Disruption::NONE },
+            Action::ReclaimEtcdSpace { .. } | Action::DefragmentEtcd { .. } => {
+                Disruption { stops_etcd: true, ..Disruption::NONE }
+            }
             Action::RestartService {
                 service: RestartableService::Haproxy | RestartableService::Keepalived, ..
             }

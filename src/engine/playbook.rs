@@ -12,8 +12,9 @@ use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
 use crate::platform::Platform;
+use crate::safety::action_ledger::MAX_RATE_LIMIT_WINDOW;
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
-use crate::safety::rate_limit::PlaybookLimits;
+use crate::safety::rate_limit::{PlaybookLimits, RateLimit};
 use crate::safety_check::{SafetyCheck, leadership_blocks_repair};
 
 /// One recovery: when it applies, what it requires, what it does, and how defib verifies it.
@@ -44,6 +45,24 @@ pub struct Playbook {
 }
 
 impl Playbook {
+    /// Builds a playbook that defib defines itself. It has the strictest rate limits, and verifies nothing.
+    pub(crate) fn with_single_step(name: &str, rule: &'static DiagnosisRule, step: Action) -> Playbook {
+        let once = RateLimit { max_runs: 1, window: MAX_RATE_LIMIT_WINDOW };
+        Playbook {
+            name: name.to_owned(),
+            trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
+            required_checks: Vec::new(),
+            limits: PlaybookLimits { per_node: once, per_cluster: once, cooldown: Duration::ZERO },
+            announcement_lead_time: Duration::ZERO,
+            steps: vec![step],
+            verification: Verification::NONE,
+            next_playbook_on_failure: None,
+            test_evidence: PlaybookTestEvidence::SimulatedOnly,
+            source_yaml: String::new(),
+            resumed_run_id: None,
+        }
+    }
+
     /// Returns the risk level of the riskiest step.
     pub fn risk_level(&self) -> ActionRiskLevel {
         self.steps.iter().map(Action::risk_level).max().unwrap_or(ActionRiskLevel::ReadOnly)

@@ -7,18 +7,19 @@
 mod all_voters_serving;
 mod another_apiserver_ready;
 pub(crate) mod another_voter_can_lead;
-mod api_availability_preserved;
+pub(crate) mod api_availability_preserved;
 mod apiserver_pod_unchanged;
 mod apiserver_ready;
 mod certificates_renewable;
 mod container_restartable;
 mod controller_stuck;
-mod defib_not_isolated;
+pub(crate) mod defib_not_isolated;
+mod defragmentation_due;
 mod etcd_connection_stale;
 mod etcd_member_lost;
 mod etcd_member_serving;
 mod etcd_not_corrupt;
-mod fresh_observations;
+pub(crate) mod fresh_observations;
 mod holds_vip;
 mod hypervisor_reachable;
 mod k3s_or_rke2_restart_needed;
@@ -27,7 +28,7 @@ mod kubelet_back_off_remaining;
 pub(crate) mod leadership_blocks_repair;
 mod learner_caught_up;
 pub(crate) mod learner_stalled;
-mod machine_identity_matches;
+pub(crate) mod machine_identity_matches;
 mod no_corruption_or_full_storage;
 pub(crate) mod no_maintenance_in_progress;
 mod no_ready_apiserver;
@@ -41,7 +42,7 @@ mod one_run_at_a_time;
 mod operator_confirmed;
 mod operator_override;
 mod playbook_permitted;
-mod quorum_preserved;
+pub(crate) mod quorum_preserved;
 mod talos_reachable;
 mod two_sources_confirm_fault;
 mod vip_held_without_lease;
@@ -151,6 +152,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &vip_service_stuck::KEEPALIVED_CHECK,
     &container_restartable::CHECK,
     &all_voters_serving::CHECK,
+    &defragmentation_due::CHECK,
     &learner_caught_up::CHECK,
     &learner_stalled::CHECK,
     &vip_unannounced::CHECK,
@@ -249,6 +251,34 @@ pub struct OtherActiveRun<'a> {
 }
 
 impl<'a> SafetyCheckContext<'a> {
+    /// Builds the context of an automatic run in `act` mode, with no pause and no other run.
+    pub(crate) fn for_automatic_run(
+        view: ClusterView<'a>,
+        playbook: &'a Playbook,
+        target_node: &'a NodeName,
+    ) -> SafetyCheckContext<'a> {
+        SafetyCheckContext {
+            peers_with_simultaneous_finding: &[],
+            view,
+            playbook,
+            target_node,
+            enabled_checks: EnabledSafetyChecks::default(),
+            run_history: view.action_ledger,
+            operating_mode: OperatingMode::Act,
+            operator_request: None,
+            active_pauses: &[],
+            is_journal_available: true,
+            unacknowledged_regression: None,
+            other_active_run: None,
+            now: ClockReading { monotonic: view.now, wall: view.wall_clock_now },
+            repairs_awaiting_leader_move: &[],
+            has_reserved_rate_limit: false,
+            assumes_target_is_follower: false,
+            check_duration_argument: Duration::ZERO,
+            required_probes: &[],
+        }
+    }
+
     /// Returns what the playbook's steps disrupt on this cluster's platform.
     pub fn playbook_disruption(&self) -> Disruption {
         let mut total = Disruption::default();

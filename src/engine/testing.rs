@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use crate::action::Action;
-use crate::interface::settings::{ClusterSettings, OperatingMode};
+use crate::interface::settings::ClusterSettings;
 use crate::observation::{
-    ClusterId, NodeName, NodeService, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
+    ClusterId, NodeService, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
 };
 use crate::platform::talos;
-use crate::playbook::{Playbook, PlaybookTrigger, Verification};
+use crate::playbook::{Playbook, Verification};
 use crate::safety::action_ledger::ActionLedger;
-use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 use crate::safety::rate_limit::PlaybookLimits;
-use crate::safety_check::{EnabledSafetyChecks, SafetyCheckContext};
 use crate::state::store::ObservationStore;
 use crate::state::view::{ClusterView, CrossClusterContext};
 use crate::time::{ClockReading, MonotonicTime};
@@ -53,21 +51,13 @@ pub(crate) fn talos_service(id: &str, state: &str, is_healthy: Option<bool>) -> 
 pub(crate) fn single_step_playbook(step: Action, limits: PlaybookLimits) -> Playbook {
     let rule = crate::diagnosis::ALL_RULES[0];
     Playbook {
-        name: "p".into(),
-        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
-        required_checks: Vec::new(),
         limits,
-        announcement_lead_time: Duration::ZERO,
-        steps: vec![step],
         verification: Verification {
             rules_to_clear: vec![rule],
             clear_timeout: Duration::from_secs(180),
             stay_clear_duration: Duration::from_secs(20),
         },
-        next_playbook_on_failure: None,
-        test_evidence: PlaybookTestEvidence::SimulatedOnly,
-        source_yaml: String::new(),
-        resumed_run_id: None,
+        ..Playbook::with_single_step("p", rule, step)
     }
 }
 
@@ -91,33 +81,5 @@ pub(crate) fn cluster_view<'a>(
         rejects_stale_observations: true,
         extends_max_age_of_timeouts: false,
         unauthenticated_kernel_log: None,
-    }
-}
-
-/// Builds the context of an automatic run in `act` mode, with no pause and no other run.
-pub(crate) fn automatic_run_context<'a>(
-    view: ClusterView<'a>,
-    playbook: &'a Playbook,
-    target_node: &'a NodeName,
-) -> SafetyCheckContext<'a> {
-    SafetyCheckContext {
-        peers_with_simultaneous_finding: &[],
-        view,
-        playbook,
-        target_node,
-        enabled_checks: EnabledSafetyChecks::default(),
-        run_history: view.action_ledger,
-        operating_mode: OperatingMode::Act,
-        operator_request: None,
-        active_pauses: &[],
-        is_journal_available: true,
-        unacknowledged_regression: None,
-        other_active_run: None,
-        now: ClockReading { monotonic: view.now, wall: view.wall_clock_now },
-        repairs_awaiting_leader_move: &[],
-        has_reserved_rate_limit: false,
-        assumes_target_is_follower: false,
-        check_duration_argument: Duration::ZERO,
-        required_probes: &[],
     }
 }

@@ -148,6 +148,10 @@ pub struct NotificationAck {
 pub enum NotificationEvent {
     /// An operator sent a test notification.
     Test,
+    /// A risk has a deadline. Only for receivers with `warnings: on`.
+    Warning,
+    /// The deadline of a risk is near. Only for receivers with `warnings: on`.
+    LastWarning,
     /// The outage is ongoing. Unknown reasons from a newer version are read as this value.
     #[default]
     Reminder,
@@ -218,6 +222,11 @@ impl NotificationBody {
     /// Whether the outage is over, or this was a test.
     pub fn is_recovery_or_test(&self) -> bool {
         matches!(self.event, NotificationEvent::Recovered | NotificationEvent::Test)
+    }
+
+    /// Whether the notification is about a risk, and so belongs to no outage.
+    pub fn is_warning(&self) -> bool {
+        matches!(self.event, NotificationEvent::Warning | NotificationEvent::LastWarning)
     }
 
     pub fn is_outage(&self) -> bool {

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use defib_engine::finding::FindingSubject;
 use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::maintenance_gate::GateOutcome;
 use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
@@ -41,6 +42,7 @@ const READY_APISERVERS_METRIC: &str = "defib_route_ready_apiservers";
 const SNAPSHOT_TIMESTAMP: &str = "defib_snapshot_timestamp_seconds";
 const SNAPSHOT_BYTES: &str = "defib_snapshot_bytes";
 const GOOD_BACKUP_AGE: &str = "defib_last_good_backup_age_seconds";
+const PREFLIGHT_METRIC: &str = "defib_preflight_passed";
 const HYPERVISOR_MEMORY_METRIC: &str = "defib_host_memory_percent";
 const HYPERVISOR_CPU_METRIC: &str = "defib_host_cpu_percent";
 const LOOP_HEARTBEAT_METRIC: &str = "defib_heartbeat_timestamp_seconds";
@@ -115,6 +117,7 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
         "Unix time of the newest retained etcd snapshot. Only present if a snapshot schedule is configured."
     );
     describe_gauge!(GOOD_BACKUP_AGE, "Age of the newest etcd backup that passed its checks. NaN if there is none.");
+    describe_gauge!(PREFLIGHT_METRIC, "1 if the node may go down, or will come back. 0 if not, or if that is unknown.");
     describe_gauge!(SNAPSHOT_BYTES, "Size of the newest retained etcd snapshot in bytes.");
     describe_gauge!(
         HYPERVISOR_CPU_METRIC,
@@ -243,6 +246,8 @@ struct PublishedGauges {
     findings: BTreeSet<GaugeLabels>,
     blockers: BTreeSet<GaugeLabels>,
     root_causes: BTreeSet<&'static str>,
+    /// By node: whether it may go down, and whether it will come back.
+    preflight: BTreeMap<String, [bool; 2]>,
     /// The last published limit usage, and whether the journal was available. Without the journal the usage is unknown.
     limits: Option<(Arc<[PlaybookRateLimitUsage]>, bool)>,
     /// The playbooks that ran, each with its node or cluster.
@@ -312,10 +317,31 @@ impl ClusterGauges {
         sync_gauges(&mut published.root_causes, roots, |root, value| {
             gauge!(INCIDENT_METRIC, "cluster" => cluster.clone(), "root" => *root).set(value);
         });
+        update_preflight(cluster, status, &mut published.preflight);
         if is_high_cardinality_enabled() {
             update_blockers(cluster, status, &mut published.blockers);
         }
         changed
+    }
+}
+
+/// Publishes the answers of the maintenance gate that have changed. A node that was removed has none.
+fn update_preflight(cluster: &ClusterId, status: &ClusterStatus, published: &mut BTreeMap<String, [bool; 2]>) {
+    let set = |node: &String, values: [f64; 2]| {
+        for (question, value) in ["may-go-down", "will-come-back"].into_iter().zip(values) {
+            gauge!(PREFLIGHT_METRIC, "cluster" => cluster.clone(), "node" => node.clone(), "question" => question)
+                .set(value);
+        }
+    };
+    let nodes = &status.maintenance_gate.nodes;
+    published.extract_if(.., |node, _| !nodes.contains_key(node)).for_each(|(node, _)| set(&node, [f64::NAN; 2]));
+    for (node, gate) in nodes {
+        let answers = [&gate.may_go_down, &gate.will_come_back]
+            .map(|checks| GateOutcome::worst_of(checks) == GateOutcome::Passed);
+        if published.get(node) != Some(&answers) {
+            set(node, answers.map(f64::from));
+            published.insert(node.clone(), answers);
+        }
     }
 }
 

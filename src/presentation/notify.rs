@@ -5,6 +5,7 @@
 //! - No message that is sent has more than 500 characters (`length_limit`).
 //! - `notification_thread` decides which message is due, as a pure function of the earlier messages, the state, and the
 //!   time.
+//! - `risk_warnings` does the same for the warnings about risks with a deadline.
 //! - Earlier messages are read from the journal, and events from its replay (`journal_replay`).
 //! - A restart therefore neither repeats a message nor forgets an outage.
 //! - `outbox` writes a message to the journal, sends it to every receiver, and records each delivery.
@@ -34,6 +35,7 @@ mod outbox;
 mod pagerduty;
 mod receiver;
 mod recovery_summary;
+pub mod risk_warnings;
 pub(crate) mod sentences;
 mod slack;
 mod teams;
@@ -161,6 +163,9 @@ async fn send_notifications(
             due.extend(due_notifications(hub, threads, now, &events_to_send_early));
             hub.set_open_outages(&unresolved_notifications(hub, threads));
         }
+        if outbox.has_receiver_for_warnings() {
+            due.extend(due_warnings(hub, threads));
+        }
         outbox.enqueue(std::mem::take(&mut due)).await;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -186,6 +191,11 @@ impl NotificationThreads {
         }
         let significance = self.history.apply_record_and_prune_history(position, cluster, body);
         let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
+        if let RecordBody::Notification(warning) = body
+            && warning.is_warning()
+        {
+            return thread.risk_warnings.apply_sent(warning, now.wall);
+        }
         thread.apply_record(
             body,
             significance,
@@ -237,6 +247,14 @@ fn due_notifications(
     hub.settings().clusters.iter().filter_map(due).collect()
 }
 
+fn due_warnings(hub: &StatusHub, threads: &mut BTreeMap<String, ClusterNotificationState>) -> Vec<NotificationBody> {
+    let due = |cluster: &MonitoredClusterInfo| {
+        let status = hub.latest_status(&cluster.name).1?;
+        Some(threads.get_mut(&cluster.name)?.risk_warnings.take_due(&status, || hub.cluster_state(cluster)))
+    };
+    hub.settings().clusters.iter().filter_map(due).flatten().collect()
+}
+
 /// Flushes pending journal writes and reads the rows.
 async fn flush_and_read_rows(journal: &Weak<Journal>, journal_dir: &Path) -> Vec<RecordRow> {
     append_records(journal, Vec::new()).await;
@@ -257,6 +275,6 @@ fn read_rows(journal_dir: &Path) -> Vec<RecordRow> {
     }
 }
 
-fn to_hex(bytes: &[u8]) -> String {
+pub(crate) fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -22,6 +22,7 @@ mod metrics_listener;
 mod monitoring;
 mod openapi;
 mod page;
+mod preflight;
 mod request_guard;
 mod server_sent_events;
 mod write_timeout;
@@ -82,7 +83,7 @@ impl WebServerSetup {
         let request_guard = RequestGuard::new(address.ip(), host_names);
         let request_guard =
             request_guard.ok_or_else(|| std::io::Error::other("the system's random number generator failed"))?;
-        let login_tokens = Arc::new(LoginTokens::new(address));
+        let login_tokens = Arc::new(LoginTokens::new(address, host_names.first().cloned()));
         Ok(WebServerSetup {
             listener: listener.into_std()?,
             prometheus_handle,

@@ -53,7 +53,8 @@ pub struct SimulatedStep {
 impl SimulatedStep {
     /// Whether the step stops or pauses its node's etcd. Deliberately independent of the engine's safety checks.
     pub fn stops_etcd(&self) -> bool {
-        self.stops_all_node_processes() || matches!(self.action, Action::ReclaimEtcdSpace { .. })
+        self.stops_all_node_processes()
+            || matches!(self.action, Action::ReclaimEtcdSpace { .. } | Action::DefragmentEtcd { .. })
     }
 
     /// Whether the step stops its node's API server.
@@ -336,8 +337,8 @@ impl SimulatedWorld {
                 Duration::ZERO,
                 StepOutcome::Failed("no etcd credential is configured; add `etcd` to the cluster".to_owned()),
             ),
-            // defib contacts each member directly, with its own etcd credential.
             Action::ReclaimEtcdSpace { .. } => self.reclaim_space(),
+            Action::DefragmentEtcd { .. } => (Duration::from_secs(3), StepOutcome::Done("defragmented".to_owned())),
             Action::MoveEtcdLeader { new_leader, .. } => self.model.etcd.move_leader(&step.node, new_leader.as_ref()),
             Action::ReplaceEtcdMember { .. }
             | Action::PromoteEtcdLearner { .. }

@@ -7,13 +7,17 @@ use defib_harness::exit_codes::EXIT_USAGE;
 
 use crate::{CliTestEnv, isolated_defib_command, read_file, run_to_completion};
 
+/// The test configuration allows a playbook, and has no credentials.
+pub(crate) const NO_NODE_ACCESS_WARNING: &str = "defib: warning: cluster \"prod\" allows repairs, but there is no node \
+                                                 access (`talos`, or `defib node install --operator`)\n";
+
 #[test]
 fn config_check_reports_every_error_or_a_summary() {
     let env = CliTestEnv::new();
     let (code, stdout, stderr) = env.run_defib(&["config", "check"]);
-    assert_eq!((code, stderr.as_str()), (0, ""));
+    assert!(code == 0 && stderr.contains("allows repairs, but there is no node access"), "{stderr}");
     assert!(
-        stdout.ends_with("defib.yaml is valid (act mode). Cluster \"prod\" has 1 node and allows restart-kubelet.\n"),
+        stdout.contains("defib.yaml is valid (act mode). Cluster \"prod\" has 1 node and allows restart-kubelet.\n"),
         "{stdout}"
     );
 
@@ -40,6 +44,68 @@ fn config_check_reports_every_error_or_a_summary() {
     let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == EXIT_USAGE && stderr.contains("other.yaml:10:40: receiver phone: cannot use the file"), "{stderr}");
     assert!(!env.journal_dir().exists(), "`config check` must not create a journal");
+}
+
+/// Returns stdout and stderr for a cluster with these keys.
+fn check_cluster(mode: &str, keys: &str) -> [String; 2] {
+    let env = CliTestEnv::new();
+    env.write_config(format!(
+        "mode: {mode}\nclusters: [{{ name: a, nodes: [{{ name: n, address: 127.0.0.1 }}], {keys} }}]"
+    ));
+    let (code, stdout, stderr) = env.run_defib(&["config", "check", "--without-credentials"]);
+    assert_eq!(code, 0, "{stderr}");
+    [stdout, stderr].map(|text| crate::collapse_whitespace(&text))
+}
+
+const ETCD: &str = "etcd: { ca: a, certificate: b, key: c }";
+const TALOS: &str = "talos: { talosconfig: t }";
+const SSH: &str = "ssh: { known-hosts: h, reader-key: r, operator-key: o }";
+
+/// These lists are released. An upgrade must never add to them.
+#[test]
+fn recommended_playbooks_are_fixed_and_can_all_run() {
+    let on_kubeadm = "start-kubelet, restart-containerd, start-haproxy, start-keepalived, restart-kubelet, \
+                      restart-apiserver, restart-controller-manager, restart-scheduler, announce-vip, restart-haproxy, \
+                      restart-keepalived, renew-certificates, reclaim-space, defragment";
+    let window = "defragment-window: { days: [sun], from: 03:00, to: 05:00 }";
+    for (keys, expected) in [
+        (TALOS.to_owned(), "start-kubelet, restart-kubelet, restart-apiserver, release-vip"),
+        (format!("{TALOS}, {ETCD}"), "start-kubelet, restart-kubelet, restart-apiserver, release-vip, reclaim-space"),
+        (format!("distribution: kubeadm, {SSH}, {ETCD}, {window}"), on_kubeadm),
+    ] {
+        let [stdout, stderr] = check_cluster("auto-repair", &format!("arm: recommended, {keys}"));
+        assert!(
+            stderr.is_empty() && stdout.contains(&format!("can run automatically: {expected}.")),
+            "{stdout}{stderr}"
+        );
+    }
+    let [stdout, _] = check_cluster("approval", &format!("arm: recommended, distribution: k3s, {SSH}, {ETCD}"));
+    assert!(stdout.contains("(ask mode). Cluster \"a\" has 1 node and allows quorum-lost."), "{stdout}");
+}
+
+#[test]
+fn config_check_says_why_repairs_cannot_run() {
+    let read_only = "distribution: kubeadm, ssh: { known-hosts: h, reader-key: r }";
+    for (mode, keys, reason, warning) in [
+        ("act", TALOS.to_owned(), "`arm` does not allow them: start-kubelet", "no repair can run"),
+        ("monitor-only", format!("arm: [release-vip], {TALOS}"), "is `observe`: release-vip.", "so none runs"),
+        (
+            "act",
+            format!("arm: [reclaim-space], {TALOS}"),
+            "no `etcd` credential: ",
+            "but there is no `etcd` credential",
+        ),
+        ("act", format!("arm: [defragment], {TALOS}, {ETCD}"), "no `defragment-window`: defragment.", "no repair can"),
+        (
+            "ask",
+            format!("arm: [restart-kubelet], {read_only}"),
+            "the SSH key is read-only",
+            "but the SSH key is read-only",
+        ),
+    ] {
+        let [stdout, stderr] = check_cluster(mode, &keys);
+        assert!(stdout.contains(reason) && stderr.contains(warning), "{keys}: {stdout}\n{stderr}");
+    }
 }
 
 #[test]
@@ -142,7 +208,7 @@ fn windows_files_are_read_and_stray_characters_are_reported() {
     write("url", "http://127.0.0.1:8080/topic\r\n");
     write("token", "tk_abc123\r\n");
     let (code, _, stderr) = env.run_defib(&["config", "check"]);
-    assert_eq!((code, stderr.as_str()), (0, ""));
+    assert_eq!((code, stderr.as_str()), (0, NO_NODE_ACCESS_WARNING));
 
     write("url", "http://127.0.0.1:180800/topic");
     write("token", "Bearer tk_abc123");
@@ -248,5 +314,5 @@ fn a_value_that_yaml_reads_as_a_comment_gets_a_warning() {
     };
     let stderr = check("#platform-oncall");
     assert!(stderr.contains("key `owner` on line 9 has no value"), "{stderr}");
-    assert_eq!(check("\"#platform-oncall\""), "");
+    assert_eq!(check("\"#platform-oncall\""), NO_NODE_ACCESS_WARNING);
 }

@@ -29,13 +29,16 @@ fn help_subcommand_lists_the_commands_in_groups() {
     let (code, text, _) = env.run_defib(&["help"]);
     assert_eq!((code, &text), (0, &env.stdout_of(&["--help"])));
     let order = [
-        " DIAGNOSE",
+        " SEE WHAT IS WRONG",
         "  top ",
-        "  audit ",
         " REPAIR",
         "  recover ",
-        " SET UP AND TEST",
+        " PREVENT OUTAGES",
+        "  audit ",
+        " LOOK BACK",
+        " SET UP",
         "  init ",
+        " TEST AND TUNE",
         "  completions ",
         "Options:",
     ];

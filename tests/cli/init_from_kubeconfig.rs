@@ -187,19 +187,23 @@ fn init_asks_on_a_terminal() {
     for (answer, expected_code) in [("\n", EXIT_REJECTED), ("y\n", 0)] {
         assert!(host.server.state().writes.is_empty());
         let mut command = Command::new("script");
-        command.args(["--quiet", "--return", "--command", "\"$DEFIB\" init", "/dev/null"]);
+        command.args(["--quiet", "--return", "--command", "timeout --foreground 60 \"$DEFIB\" init", "/dev/null"]);
         command.current_dir(host.env.temp_dir.path()).env_clear().env("HOME", host.env.temp_dir.path());
         command.env("PATH", std::env::var_os("PATH").unwrap()).envs([("DEFIB", DEFIB_BIN), ("SHELL", "/bin/sh")]);
         let mut script = ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         let mut stdout = script.0.stdout.take().unwrap();
-        let mut screen = Vec::new();
-        while !screen.ends_with(b"[y/N] ") {
-            let mut byte = [0];
-            assert_eq!(stdout.read(&mut byte).unwrap(), 1, "{}", String::from_utf8_lossy(&screen));
-            screen.extend(byte);
-        }
         let mut stdin = script.0.stdin.take().unwrap();
-        stdin.write_all(answer.as_bytes()).unwrap();
+        let mut screen = Vec::new();
+        for (question, answer) in
+            [("for none): ", "\n"), ("[off] ", "\n"), ("SSH? [y/N] ", "\n"), ("Continue? [y/N] ", answer)]
+        {
+            while !screen.ends_with(question.as_bytes()) {
+                let mut byte = [0];
+                assert_eq!(stdout.read(&mut byte).unwrap(), 1, "{}", String::from_utf8_lossy(&screen));
+                screen.extend(byte);
+            }
+            stdin.write_all(answer.as_bytes()).unwrap();
+        }
         stdout.read_to_end(&mut screen).unwrap();
         assert_eq!(script.0.wait().unwrap().code(), Some(expected_code), "{}", String::from_utf8_lossy(&screen));
     }
@@ -376,4 +380,21 @@ fn init_omits_a_vip_that_the_certificate_lacks() {
     host.write(".kube/config", &kubeconfig);
     host.assert_output("init --yes", 0, &["has no `vip`"]);
     host.assert_output("check", 0, &["HEALTHY"]);
+}
+
+#[test]
+fn flags_answer_the_questions_and_a_failed_test_alert_is_reported() {
+    let Some(host) = OperatorHost::new() else { return };
+    let closed_port = crate::reserve_port();
+    let line = format!("init --repairs off --alert-url http://127.0.0.1:{closed_port}/secret-topic --alert-type ntfy");
+    host.assert_output(&line, EXIT_USAGE, &["--dry-run or --yes"]);
+    host.assert_output("init --yes --alert-url topic", EXIT_USAGE, &["expected a URL"]);
+    host.assert_output("init --yes --repairs ask --node-access no", EXIT_USAGE, &["repairs require node access"]);
+    host.assert_output(&format!("{line} --dry-run"), 0, &["write alert-url", "only monitor", "your URL (ntfy)"]);
+    host.assert_no_files();
+    let text = host.run_expecting_exit_code(&format!("{line} --yes"), EXIT_ERROR);
+    assert!(text.contains("notify test") && !text.contains("secret-topic"), "{text}");
+    let config = defib_config::load_config(&host.env.path_in_temp_dir("defib.yaml")).unwrap();
+    assert!(config.notification_receivers[0].gets_warnings && config.clusters[0].ssh.is_none());
+    assert_eq!(std::fs::metadata(host.env.path_in_temp_dir("alert-url")).unwrap().mode() & 0o077, 0);
 }

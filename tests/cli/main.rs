@@ -26,6 +26,7 @@ mod cluster_transfer;
 mod command_routing;
 mod config;
 mod daemon_interfaces;
+mod dashboard_login;
 mod fake_apiserver;
 mod fake_cluster;
 mod first_run;
@@ -39,6 +40,7 @@ mod node;
 mod notify;
 mod outage;
 mod playbook;
+mod preflight;
 mod prometheus;
 mod proxmox;
 mod recover;
@@ -328,6 +330,7 @@ fn help_has_examples_for_every_command() {
         "run",
         "recover",
         "explain",
+        "preflight",
         "pause",
         "resume",
         "reload",
@@ -430,65 +433,6 @@ fn send_raw_http_to_port(port: u16, request: &str) -> String {
     // A client that is not served may get a connection reset.
     let _ = stream.read_to_string(&mut response);
     response
-}
-
-#[test]
-fn dashboard_is_public_but_commands_need_a_login_link() {
-    let env = CliTestEnv::new();
-    let daemon = env.start_daemon();
-    let host = format!("127.0.0.1:{}", env.daemon_port);
-    let get = |path: &str, cookie: &str| {
-        send_raw_http(
-            &env,
-            &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\nConnection: close\r\n\r\n"),
-        )
-    };
-    let post = |body: &str, cookie: &str| {
-        let length = body.len();
-        send_raw_http(
-            &env,
-            &format!(
-                "POST /clusters/prod/pause HTTP/1.1\r\nHost: {host}\r\nOrigin: http://{host}\r\nCookie: {cookie}\r\n\
-             Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
-            ),
-        )
-    };
-    let page = get("/clusters/prod", "");
-    assert!(page.contains("Events") && !page.contains("<form") && !page.contains("name=\"token\""), "{page}");
-    assert!(post("reason=x&for=1h&number=1&token=", "").starts_with("HTTP/1.1 403"));
-    let style = page.split("href=\"/assets/page.").nth(1).unwrap().split('"').next().unwrap();
-    assert!(
-        get(&format!("/assets/page.{style}"), "").contains("immutable") && page.contains("cache-control: no-store")
-    );
-
-    let (code, link, stderr) = env.run_defib(&["dashboard"]);
-    assert_eq!(code, 0, "{stderr}");
-    let path = link.trim().strip_prefix(&format!("http://{host}")).unwrap();
-    let login_response = get(path, "");
-    let cookie =
-        login_response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap().split(';').next().unwrap();
-    assert!(get(path, "").starts_with("HTTP/1.1 403"), "a link works only once");
-    let page = get("/clusters/prod", cookie);
-    let token = page.split("name=\"token\" value=\"").nth(1).unwrap().split('"').next().unwrap();
-    assert!(
-        post(&format!("reason=x&for=1h&number=1&token={token}"), "").starts_with("HTTP/1.1 403"),
-        "the token alone"
-    );
-    assert!(post("reason=x&for=1h&number=1&token=0", cookie).starts_with("HTTP/1.1 403"), "the cookie alone");
-    let is_compressed = |cookie: &str| {
-        let mut stream = std::net::TcpStream::connect(("127.0.0.1", env.daemon_port)).unwrap();
-        let headers = "Accept-Encoding: gzip\r\nConnection: close";
-        write!(stream, "GET /clusters/prod HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n{headers}\r\n\r\n").unwrap();
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response).unwrap();
-        String::from_utf8_lossy(&response).contains("content-encoding: gzip")
-    };
-    assert!(!is_compressed(cookie), "the compressed length would leak the token");
-    assert_eq!(env.pauses_from_status().len(), 0);
-    assert!(post(&format!("reason=x&for=1h&number=1&token={token}"), cookie).starts_with("HTTP/1.1 303"));
-    let paused_by = env.pauses_from_status()[0]["by"].as_str().unwrap().to_owned();
-    assert!(paused_by.ends_with(" on the dashboard"), "{paused_by}");
-    drop(daemon);
 }
 
 #[test]

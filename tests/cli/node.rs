@@ -93,7 +93,8 @@ fn removing_the_package_warns_about_the_access_on_the_nodes() {
 fn a_playbook_is_proven_only_where_it_has_run() {
     for (keys, is_unproven) in [
         ("distribution: kubeadm, arm: [restart-kubelet]", false),
-        ("distribution: kubeadm, arm: [reclaim-space]", true),
+        ("distribution: kubeadm, arm: [reclaim-space]", false),
+        ("distribution: kubeadm, arm: [move-leader]", true),
         ("distribution: k3s, arm: [restart-kubelet]", true),
         ("distribution: rke2, arm: [start-haproxy]", true),
         ("distribution: rke2, arm-unproven: [start-haproxy]", false),

@@ -529,3 +529,44 @@ fn a_reload_restarts_only_the_receivers_that_it_changes() {
         "the webhook still waits for its answer"
     );
 }
+
+/// An earlier process has journaled a warning and was killed before it could send it.
+#[test]
+fn warning_reaches_only_the_receivers_that_opt_in_and_is_silent() {
+    let mock_receiver = MockReceiver::with_status(200);
+    let receivers = [("webhook", "/hook"), ("ntfy", "/topic"), ("alertmanager", "/am")];
+    let env = env_with_receivers(&mock_receiver, &receivers);
+    for kind in ["ntfy", "alertmanager"] {
+        env.replace_in_config(&format!("url-file: {kind} }}"), &format!("url-file: {kind}, warnings: on }}"));
+    }
+    let now = wall_clock_now();
+    let is_up_to_date = |(name, _): &(&str, &str)| {
+        RecordBody::NotificationDelivered(NotificationDeliveredBody {
+            receiver: (*name).to_owned(),
+            idempotency_key: String::new(),
+        })
+    };
+    let warning = NotificationBody {
+        idempotency_key: "prod/etcd-near-quota/1".to_owned(),
+        event: NotificationEvent::Warning,
+        cluster: "prod".to_owned(),
+        at_ms: now.0,
+        ..NotificationBody::default()
+    };
+    let bodies = receivers.iter().map(is_up_to_date).chain([RecordBody::Notification(warning)]);
+    let records = bodies.map(|body| NewRecord { at_ms: now.0, cluster: "prod".to_owned(), body }).collect();
+    append_to_journal(&env.journal_dir(), now, WriteBatch { records, ..WriteBatch::default() });
+    let _daemon = env.start_daemon();
+    let alerts = || mock_receiver.requests_to("/am/api/v2/alerts");
+    wait_until("the outage follows the warning", || {
+        mock_receiver.requests_to("/topic").len() >= 2
+            && !mock_receiver.requests_to("/hook").is_empty()
+            && !alerts().is_empty()
+    });
+    let priorities =
+        Vec::from_iter(mock_receiver.requests_to("/topic").iter().map(|request| request.headers["priority"].clone()));
+    assert_eq!(priorities[..2], ["2", "5"]);
+    assert!(mock_receiver.requests_to("/hook")[0].body.contains("\"event\":\"outage\""));
+    let labels = &serde_json::from_str::<Value>(&alerts()[0].body).unwrap()[0]["labels"];
+    assert_eq!((&labels["alertname"], &labels["severity"]), (&"ControlPlaneRisk".into(), &"info".into()));
+}

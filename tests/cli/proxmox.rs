@@ -55,7 +55,7 @@ fn each_unusable_file_is_reported_with_its_location() {
     write("watch", "11111111-2222-3333-4444-555555555555\n", 0o600);
     write("act", "11111111-2222-3333-4444-555555555555\n", 0o640);
     let (code, _, stderr) = env.run_defib(&["config", "check"]);
-    assert_eq!((code, stderr.as_str()), (0, ""));
+    assert_eq!((code, stderr.as_str()), (0, crate::config::NO_NODE_ACCESS_WARNING));
 }
 
 #[test]

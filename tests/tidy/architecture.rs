@@ -96,9 +96,10 @@ const ENGINE_LAYERS: &[&str] = &[
     "state::counter_streaks state::node_baselines",
     "state::etcd_member_liveness state::apiserver_failures state::etcd_membership state::pod_start_failures",
     "state::store state::probe_lookup state::view",
-    "diagnosis incident incident::etcd_restore_plan interface::component_evidence interface::status",
+    "diagnosis incident incident::etcd_restore_plan interface::component_evidence",
+    "interface::maintenance_gate interface::status",
     "safety_check playbook playbook::finish_interrupted_restart",
-    "component_evidence cluster",
+    "maintenance_gate component_evidence cluster",
     "fleet",
     // Fixtures for unit tests.
     "testing",

@@ -54,7 +54,8 @@ fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
             }
         };
         let name = format!("`{}`", playbook.name);
-        let row = page.lines().find(|line| line.starts_with('|') && line.contains(&name));
+        let mut table = page.lines().skip_while(|line| !line.starts_with("| Playbook |"));
+        let row = table.find(|line| line.starts_with('|') && line.contains(&name));
         let row = row.ok_or_else(|| format!("docs/repairs.md: no row has {name}"))?;
         assert!(row.contains(key), "{name} needs {key}, and docs/repairs.md has: {row}");
     }

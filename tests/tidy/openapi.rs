@@ -3,7 +3,7 @@
 //! `tests/cli/api.rs` validates real responses against the result.
 
 use defib_journal::RecordBody;
-use defib_presentation::api::{API_VERSION, ClusterStateJson, CommandResponse, EventRecordJson};
+use defib_presentation::api::{API_VERSION, ClusterStateJson, CommandResponse, EventRecordJson, PreflightJson};
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator, json_schema};
@@ -88,6 +88,7 @@ fn build_paths(generator: &mut SchemaGenerator) -> Value {
     let states = generator.subschema_for::<Vec<ClusterStateJson>>();
     let command_response = generator.subschema_for::<CommandResponse>();
     let records = generator.subschema_for::<Vec<EventRecordJson>>();
+    let preflight = generator.subschema_for::<PreflightJson>();
     let json_response = |description: &str, schema: &Schema| {
         let content = json!({ "application/json": { "schema": schema } });
         json!({ "description": description, "content": content })
@@ -115,6 +116,15 @@ fn build_paths(generator: &mut SchemaGenerator) -> Value {
             "200": json_response("The plans; or `answer` is `refused`, and `text` says why.", &command_response),
             "503": json_response("defib is busy, or is ending.", &command_response),
             "504": json_response("defib's loop did not answer in time.", &command_response),
+        })),
+        "/api/v1/clusters/{cluster}/preflight/{node}": get_operation("preflight", "Whether a node may go down now", &[
+            ("path", "cluster", "The cluster."), ("path", "node", "The node."),
+        ], json!({
+            "200": json_response("Yes.", &preflight),
+            "404": json_response("defib does not watch this node.", &command_response),
+            "409": json_response("No, or the node may not come back.", &preflight),
+            "503": json_response("Unknown.", &preflight),
+            "504": json_response("defib has no fresh probe results.", &command_response),
         })),
         "/api/v1/history": get_operation("history", "The newest 500 records since defib started, the oldest first", &[
             ("query", "after", "Only records with a greater `revision`."),

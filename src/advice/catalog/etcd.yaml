@@ -767,12 +767,14 @@ steps:
           option.
   talos-defragment-off-peak:
     kind: fix
+    actions: [defragment]
     text: Defragment etcd on {node} during off-peak hours[[, one node at a time]]
     command: talosctl -n {address} etcd defrag
     needs: [talos-api, etcd]
     stops: etcd
   defragment-off-peak:
     kind: fix
+    actions: [defragment]
     text: Defragment etcd during off-peak hours[[, one node at a time and the leader last]]
     command: etcdctl defrag --command-timeout 120s
     needs: [etcd]

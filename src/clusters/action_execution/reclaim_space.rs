@@ -39,6 +39,27 @@ pub(super) async fn run(
     .await
 }
 
+/// Only defragments one member.
+pub(super) async fn defragment(members: &[NodeNameAndEtcdClient], node: &str, timeout: Duration) -> StepOutcome {
+    let deadline = StallExcludingInstant::now() + timeout;
+    step_outcome::run_multi_part_step(timeout, async |completed_parts| {
+        completed_parts.push(defragment_if_all_healthy(members, node, deadline).await?);
+        Ok(())
+    })
+    .await
+}
+
+async fn defragment_if_all_healthy(
+    members: &[NodeNameAndEtcdClient],
+    node: &str,
+    deadline: StallExcludingInstant,
+) -> Result<String, StepError> {
+    fetch_statuses(members).await.map_err(StepError::Failed)?;
+    let result = super::find_member(members, node)?.defragment(deadline).await;
+    result.map_err(|error| StepError::from_etcd_error(&format!("defragmentation on {node}"), &error))?;
+    Ok(format!("defragmented {node}"))
+}
+
 async fn reclaim(
     members: &[NodeNameAndEtcdClient],
     step: &StepExecutionPermit,
@@ -60,13 +81,8 @@ async fn reclaim(
         .await
         .map_err(|error| StepError::from_etcd_error(&format!("compaction on {name}"), &error))?;
     completed_parts.push(format!("compacted at revision {revision}"));
-    for (name, member) in leader_last(members, &before) {
-        fetch_statuses(members).await.map_err(StepError::Failed)?;
-        member
-            .defragment(deadline)
-            .await
-            .map_err(|error| StepError::from_etcd_error(&format!("defragmentation on {name}"), &error))?;
-        completed_parts.push(format!("defragmented {name}"));
+    for (name, _) in leader_last(members, &before) {
+        completed_parts.push(defragment_if_all_healthy(members, name, deadline).await?);
     }
     let after = fetch_statuses(members).await.map_err(StepError::Failed)?;
     let size_before = largest_db_size(&before);

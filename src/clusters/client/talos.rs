@@ -13,6 +13,7 @@
 mod codec;
 mod container_stats;
 pub mod cosi_resources;
+mod credentials;
 mod endpoint;
 mod etcd_quorum;
 mod etcd_recovery;
@@ -57,6 +58,7 @@ use transport::{ProxyTarget, TalosTransport};
 use ttl_cache::TtlCache;
 use wire::machine_service_client::MachineServiceClient;
 
+pub use self::credentials::read_talos_access_level;
 pub use self::endpoint::{TALOS_API_PORT, TalosEndpoint};
 pub use self::etcd_recovery::{DirectoryEntry, TalosFileStream};
 pub use self::reset::EtcdDataLocation;

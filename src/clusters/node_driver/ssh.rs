@@ -4,6 +4,7 @@
 //! Probes use two persistent sessions with the reader key, and the watch uses a third. Each action uses a new session
 //! with the operator key.
 
+pub mod boot;
 pub mod component_report;
 pub mod consistency;
 pub mod counters;
@@ -61,6 +62,8 @@ pub struct SshDriver {
     verified_certificates: consistency::VerifiedCertificates,
     counters: tokio::sync::Mutex<counters::NodeCounterTracker>,
     last_disk_usage: tokio::sync::Mutex<Option<(Instant, String)>>,
+    last_boot_response: tokio::sync::Mutex<Option<(Instant, Option<String>)>>,
+    is_checked_once: bool,
 }
 
 impl SshDriver {
@@ -77,6 +80,8 @@ impl SshDriver {
             verified_certificates: Default::default(),
             counters: Default::default(),
             last_disk_usage: Default::default(),
+            last_boot_response: Default::default(),
+            is_checked_once: cluster.is_checked_once,
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
             slow_query_session: fast_query_session.new_session_to_same_node(),
             fast_query_session,

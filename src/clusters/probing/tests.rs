@@ -20,6 +20,7 @@ pub(crate) fn minimal_cluster_config(name: &str, nodes: Vec<NodeConfig>, ports: 
         datastore: None,
         is_etcd_service: false,
         is_checked_once: false,
+        defragment_window: None,
         vip: None,
         nodes,
         ports,

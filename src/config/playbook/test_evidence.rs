@@ -52,7 +52,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_quota::reclaims_space",
             test_run_summary: "on real components, in every `make test-lab` run",
-            is_tested_on_kubeadm: false,
+            is_tested_on_kubeadm: true,
         },
     ),
     (
@@ -112,6 +112,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("start-kubelet", tested_over_ssh("kubeadm::starts_kubelet")),
     ("restart-controller-manager", tested_over_ssh("kubeadm::restarts_controllers")),
     ("restart-scheduler", tested_over_ssh("kubeadm::restarts_controllers")),
+    ("defragment", tested_over_ssh("kubeadm::defragments_and_reclaims_space")),
     ("unwedge-kubelet", tested_with_mock_talos("repair_series::restarts_stuck_kubelet")),
     ("move-leader", tested_with_mock_talos("repair_series::moves_stalling_leader")),
     ("move-leader-for-reboot", tested_with_mock_talos("repair_series::reboots_leader_with_hung_runtime")),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use defib_clusters::node_driver::ssh::installation::AdminLogin;
 use defib_config::ClusterConfig;
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct AdminLoginArgs {
     /// Your SSH user on the nodes (default: from your SSH configuration)
     #[arg(long, value_name = "NAME")]

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use defib_config::{Config, NodeConfig};
 use defib_engine::diagnosis;
-use defib_engine::observation::ProbeConfigPrerequisite;
+use defib_engine::observation::{ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::playbook::Playbook;
 use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::api::{AdviceJson, CheckReport, HealthLevel, OpenFindingJson, add_log_shipping_advice};
@@ -168,6 +168,11 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
     for (index, advice) in report.advice.iter().enumerate() {
         lines.push(String::new());
         lines.extend(render_advice(index + 1, advice, command_prefix));
+    }
+    // Without node access, every answer is unknown.
+    if report.probe_results.iter().any(|probe| probe.kind == ProbeKind::MachineIdentity.name()) {
+        let section = super::preflight::render_all_nodes(&report.preflight);
+        lines.extend(section.iter().map(|line| substitute_cli_invocation(line, command_prefix)));
     }
     lines
 }

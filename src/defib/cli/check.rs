@@ -12,8 +12,8 @@ use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
 use defib_presentation::report::status_screen;
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::checker::probe_and_diagnose_once;
-use self::checker::{ClusterChecker, MAX_RESAMPLES};
+use self::checker::MAX_RESAMPLES;
+pub(super) use self::checker::{ClusterChecker, fetch_daemon_states, probe_and_diagnose_once};
 use super::discovered_config::DiscoveredConfig;
 use super::kubeconfig_args::KubeconfigArgs;
 use super::{
@@ -22,7 +22,7 @@ use super::{
 };
 
 /// How long `--wait` waits by default: longer than a kubelet's longest back-off and a reboot together.
-const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The interval between passes of `--wait` is a quarter of the elapsed time, within these bounds.
 const MIN_WAIT_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_WAIT_INTERVAL: Duration = Duration::from_secs(15);
@@ -185,8 +185,12 @@ async fn check_until_condition(
             ));
         }
         last_printed = current;
-        sleep((started.elapsed() / 4).clamp(MIN_WAIT_INTERVAL, MAX_WAIT_INTERVAL).min(remaining)).await;
+        sleep(wait_interval(started.elapsed()).min(remaining)).await;
     }
+}
+
+pub(super) fn wait_interval(elapsed: Duration) -> Duration {
+    (elapsed / 4).clamp(MIN_WAIT_INTERVAL, MAX_WAIT_INTERVAL)
 }
 
 /// Returns a warning for each address that the daemon could not bind. Call only when no daemon is running.

@@ -1,13 +1,17 @@
 //! `defib config`: checks a configuration, and prints its schema. It contacts no cluster and changes nothing.
 
+mod repair_summary;
+
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use defib_clusters::client::talos::read_talos_access_level;
 use defib_config::Config;
 use defib_engine::playbook::Playbook;
 use defib_presentation::plural::pluralize;
 
-use super::{CliExit, print_error, print_json, print_line, run_with_config};
+use self::repair_summary::RepairSummary;
+use super::{CliExit, print_error, print_json, print_line, print_wrapped_text, run_with_config};
 use crate::{config_file_checks, engine_settings_from_config};
 
 #[derive(Debug, Args)]
@@ -29,8 +33,8 @@ pub(super) struct ConfigArgs {
 enum ConfigSubcommand {
     /// Validate a configuration, its playbooks and its credentials
     ///
-    /// Every error is shown with its line number. If there are no errors, a one-line summary of the configuration is
-    /// printed. This command does not contact any cluster.
+    /// Every error is shown with its line number. If there are no errors, a summary says which repairs can run,
+    /// and why the others cannot. This command does not contact any cluster.
     #[command(after_help = "Exit codes:\n  \
                       0  no problems found\n  \
                       2  problems found, or a playbook enabled in the file cannot run with this configuration")]
@@ -83,5 +87,18 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
     };
     let clusters: Vec<String> = config.clusters.iter().map(describe_cluster).collect();
     print_line(&format!("{} is valid ({} mode). {}", config.file.display(), config.mode, clusters.join(" ")));
+    print_repair_summaries(config, playbooks, without_credentials);
     CliExit::Success
+}
+
+pub(super) fn print_repair_summaries(config: &Config, playbooks: &[Playbook], without_credentials: bool) {
+    for cluster in &config.clusters {
+        let talos = cluster.talos_credential.as_ref().filter(|_| !without_credentials);
+        let summary = RepairSummary::new(config, cluster, playbooks, talos.and_then(read_talos_access_level));
+        summary.warning().iter().for_each(|text| print_error(&format!("defib: warning: {text}")));
+        for paragraph in summary.paragraphs() {
+            print_line("");
+            print_wrapped_text(&paragraph);
+        }
+    }
 }

@@ -14,7 +14,7 @@ pub(super) fn confirm_by_typing(description: &str, expected: &str) -> bool {
     prompt(&format!("Type {description} ({expected}) to continue: ")) == expected
 }
 
-fn prompt(question: &str) -> String {
+pub(super) fn prompt(question: &str) -> String {
     // Input that was typed before the plan appeared is not an answer.
     let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
     let _ = write!(std::io::stderr(), "{question}");

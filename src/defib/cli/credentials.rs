@@ -2,7 +2,7 @@
 //! names, before anything else starts.
 
 pub(super) mod certificate_request;
-mod issue;
+pub(super) mod issue;
 pub(super) mod privileges;
 mod proxmox;
 mod renew;

@@ -122,13 +122,25 @@ pub(super) struct AckArgs {
                   # Print a login link\n  \
                   defib dashboard\n\n  \
                   # Open the link in a browser\n  \
-                  firefox \"$(defib dashboard)\"\n\nThe link can be used once and expires after five minutes. The \
-                  browser session lasts twelve hours, or until the daemon stops, and lets you pause defib, resume it \
-                  and run repairs. Without the link, the dashboard is read-only.\n\nExit codes:\n  \
+                  firefox \"$(defib dashboard)\"\n\n  \
+                  # Stay logged in on a phone, and end that session\n  \
+                  defib dashboard --for 30d\n  \
+                  defib dashboard --revoke all\n\nThe link can be used once and expires after five minutes. By \
+                  default, the session lasts twelve hours, or until the daemon stops. It lets you pause defib, resume \
+                  it and run repairs. Without the link, the dashboard is read-only.\n\nExit codes:\n  \
                   0  link printed\n  \
-                  3  the daemon is not serving a dashboard\n  \
+                  3  the daemon is not serving a dashboard, or refused the request\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct DashboardArgs {
+    /// Keep the session this long, at most 30d, even if the daemon restarts. The link uses the first of `names`
+    #[arg(long = "for", value_name = "DURATION", value_parser = super::parse_duration, group = "action")]
+    duration: Option<Duration>,
+    /// List the sessions
+    #[arg(long, group = "action")]
+    list: bool,
+    /// End the session with this ID, or `all`
+    #[arg(long, value_name = "ID", group = "action")]
+    revoke: Option<String>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
@@ -185,7 +197,13 @@ pub(super) fn run_pause(args: PauseArgs, config: &Config) -> CliExit {
 }
 
 pub(super) fn run_dashboard(args: &DashboardArgs, config: &Config) -> CliExit {
-    send_command("dashboard", &OperatorCommandRequest::default(), args.output, config)
+    let request = OperatorCommandRequest {
+        session_duration_ms: args.duration.map(|duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
+        lists_sessions: args.list,
+        session_to_revoke: args.revoke.clone(),
+        ..OperatorCommandRequest::default()
+    };
+    send_command("dashboard", &request, args.output, config)
 }
 
 pub(super) fn run_reload(args: &ReloadArgs, config: &Config) -> CliExit {

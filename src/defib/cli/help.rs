@@ -12,42 +12,13 @@ use super::invocation::{is_kubectl_plugin, prefix_commands_with_kubectl, program
 use super::{CliExit, defib_command_prefix, output, print_error, print_line, print_styled_line};
 
 /// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
-const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
-    (
-        "Diagnose",
-        &[
-            "top",
-            "status",
-            "check",
-            "explain",
-            "logs",
-            "history",
-            "incidents",
-            "report",
-            "evidence",
-            "bundle",
-            "mcp",
-            "audit",
-            "dashboard",
-        ],
-    ),
-    ("Repair", &["recover", "approve", "pause", "resume", "ack", "snapshot"]),
-    (
-        "Set up and test",
-        &[
-            "rehearse",
-            "init",
-            "node",
-            "credentials",
-            "config",
-            "run",
-            "reload",
-            "notify",
-            "playbook",
-            "replay",
-            "journal",
-        ],
-    ),
+const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
+    ("See what is wrong", &["top", "status", "check", "explain", "dashboard"]),
+    ("Repair", &["recover", "approve", "pause", "resume", "ack"]),
+    ("Prevent outages", &["preflight", "audit", "snapshot"]),
+    ("Look back", &["incidents", "report", "history", "logs", "evidence", "bundle", "mcp"]),
+    ("Set up", &["init", "run", "config", "reload", "notify", "node", "credentials"]),
+    ("Test and tune", &["rehearse", "playbook", "replay", "journal"]),
 ];
 /// Narrow, because the man page indents these lines.
 const HELP_COLUMNS: usize = 72;

@@ -95,6 +95,25 @@ pub(super) fn main(args: &NodeArgs, config: &Config) -> CliExit {
     result.err().unwrap_or(CliExit::Success)
 }
 
+/// Installs the access that `defib init` offers. Says how to try again if that fails.
+pub(super) fn install_for_init(config: &Config, login: AdminLoginArgs, operator: bool, yes: bool) -> CliExit {
+    let etcd = config.clusters.iter().all(ClusterConfig::has_etcd);
+    let flags = [(operator, "--operator"), (etcd, "--etcd")].into_iter().filter(|(is_set, _)| *is_set);
+    let flags = Vec::from_iter(flags.map(|(_, flag)| flag.to_owned()).chain(login.flags())).join(" ");
+    let setup = NodeSetupArgs { cluster: None, login, print: false, yes };
+    let exit = main(
+        &NodeArgs { command: NodeCommand::Install(InstallArgs { operator, etcd, config_backup: false, setup }) },
+        config,
+    );
+    if exit != CliExit::Success {
+        print_error(&format!(
+            "To set up node access later, run:\n  {} node install {flags}",
+            defib_command_prefix(config)
+        ));
+    }
+    exit
+}
+
 fn select_supported_cluster<'a>(args: &NodeSetupArgs, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
     super::reject_simulation_journal(config)?;
     let cluster = select_cluster(args.cluster.as_deref(), config)?;

@@ -36,6 +36,10 @@ pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
     if config.notification_receivers.is_empty() {
         return report_usage_error(&format!("{} has no receivers under `notify`", config.file.display()));
     }
+    send_tests(config)
+}
+
+pub(super) fn send_tests(config: &Config) -> CliExit {
     // Shows the same warnings as the daemon, such as the one about a bypassed proxy.
     init_logging("warn");
     match build_tokio_runtime() {

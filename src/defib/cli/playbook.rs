@@ -35,8 +35,11 @@ pub(super) struct PlaybookArgs {
 
 #[derive(Debug, Subcommand)]
 enum PlaybookSubcommand {
-    /// List all playbooks with their triggers and steps, and the clusters that allow them
+    /// List all playbooks with their triggers, and the clusters that allow them
     List {
+        /// Also show the steps, the risk and the testing of each playbook
+        #[arg(long)]
+        long: bool,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: OutputFormat,
@@ -62,8 +65,8 @@ pub(super) fn main(args: &PlaybookArgs, config_file: &Path) -> CliExit {
     let result = match &args.command {
         PlaybookSubcommand::Schema => return print_json(&playbook::playbook_schema()),
         PlaybookSubcommand::Lint { files } => lint(files, config_file),
-        PlaybookSubcommand::List { output } => load_config_and_playbooks(config_file)
-            .map(|(config, sources)| list_playbooks(*output, config.as_ref(), &sources)),
+        PlaybookSubcommand::List { output, long } => load_config_and_playbooks(config_file)
+            .map(|(config, sources)| list_playbooks(*output, *long, config.as_ref(), &sources)),
         PlaybookSubcommand::Show { name } => {
             load_config_and_playbooks(config_file).map(|(_, sources)| show_playbook(name, &sources))
         }
@@ -146,7 +149,12 @@ fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     CliExit::Success
 }
 
-fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[PlaybookWithSource]) -> CliExit {
+fn list_playbooks(
+    output: OutputFormat,
+    is_long: bool,
+    config: Option<&Config>,
+    sources: &[PlaybookWithSource],
+) -> CliExit {
     let playbooks = to_playbooks(sources);
     let allowed_clusters = |playbook: &Playbook| -> Vec<&str> {
         let clusters = config.map(|config| config.clusters.as_slice()).unwrap_or_default();
@@ -178,31 +186,49 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
         };
         return print_json(&json!({ "playbooks": sources.iter().map(to_json).collect::<Vec<_>>() }));
     }
-    let print_row = |text: String| wrap_words(&text, 13, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
+    if !is_long {
+        print_table(&playbooks, |playbook| allowed_clusters(playbook).join(", "));
+        return CliExit::Success;
+    }
     for source in sources {
-        let playbook = &source.playbook;
-        let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
-        let trigger = &playbook.trigger;
-        print_line(&playbook.name);
-        print_row(format!(
-            "  trigger    {} for {}",
-            trigger.rule.name,
-            HumanDuration(trigger.min_finding_open_duration)
-        ));
-        print_row(format!("  steps      {}", steps.join(", then ")));
-        print_row(format!("  risk       {}", describe_risk_level(playbook.risk_level().name())));
-        print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
-        let allowed = allowed_clusters(playbook);
+        let allowed = allowed_clusters(&source.playbook);
         let allowed = match (config, allowed.is_empty()) {
             (None, _) => "no (defib.yaml not found)".to_owned(),
             (Some(_), true) => "no".to_owned(),
             (Some(_), false) => format!("in {}", allowed.join(", ")),
         };
-        print_row(format!("  testing    {}", playbook.test_evidence));
-        print_row(format!("  allowed    {allowed}"));
-        if !source.is_builtin() {
-            print_row(format!("  file       {}", source.file.display()));
-        }
+        print_details(source, &allowed);
     }
     CliExit::Success
+}
+
+fn print_table(playbooks: &[Playbook], allowed_clusters: impl Fn(&Playbook) -> String) {
+    let rows = playbooks.iter().map(|playbook| {
+        let is_proven = if playbook.test_evidence.is_lab_tested_or_read_only() { "yes" } else { "no" };
+        let allowed = Some(allowed_clusters(playbook)).filter(|names| !names.is_empty()).unwrap_or("-".to_owned());
+        [playbook.name.clone(), playbook.trigger.rule.name.to_owned(), is_proven.to_owned(), allowed]
+    });
+    let rows =
+        Vec::from_iter([["PLAYBOOK", "TRIGGER", "PROVEN", "ALLOWED IN"].map(str::to_owned)].into_iter().chain(rows));
+    let [name_width, trigger_width] = [0, 1].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    for [name, trigger, is_proven, allowed] in &rows {
+        print_line(&format!("{name:<name_width$}  {trigger:<trigger_width$}  {is_proven:<6}  {allowed}"));
+    }
+}
+
+fn print_details(source: &PlaybookWithSource, allowed: &str) {
+    let print_row = |text: String| wrap_words(&text, 13, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
+    let playbook = &source.playbook;
+    let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
+    let trigger = &playbook.trigger;
+    print_line(&playbook.name);
+    print_row(format!("  trigger    {} for {}", trigger.rule.name, HumanDuration(trigger.min_finding_open_duration)));
+    print_row(format!("  steps      {}", steps.join(", then ")));
+    print_row(format!("  risk       {}", describe_risk_level(playbook.risk_level().name())));
+    print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
+    print_row(format!("  testing    {}", playbook.test_evidence));
+    print_row(format!("  allowed    {allowed}"));
+    if !source.is_builtin() {
+        print_row(format!("  file       {}", source.file.display()));
+    }
 }

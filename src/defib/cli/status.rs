@@ -306,6 +306,7 @@ fn notices_not_in_activity_row(state: &ClusterStateJson) -> Vec<String> {
     // A healthy cluster has no such row, and during a run the row describes only the run.
     if state.headline.health_level != HealthLevel::Healthy && state.active_run.is_none() {
         unreported.repair_regression = None;
+        unreported.proposed_run.take_if(|_| state.is_approval_first_step());
         unreported.observe_only_reason.take_if(|reason| state.headline.current_activity_text.contains(reason.as_str()));
     }
     recover::plan_display::render_daemon_notices(&unreported)

@@ -33,6 +33,7 @@ pub(super) fn start_servers(
 ) -> Result<ServerThreads, DaemonError> {
     let mut threads = Vec::new();
     let login_tokens = web_setup.as_ref().map(|web_setup| Arc::clone(&web_setup.login_tokens));
+    login_tokens.iter().for_each(|login_tokens| login_tokens.load_sessions(journal));
     let socket_hub = Arc::clone(hub);
     let journal_dir = journal.to_owned();
     match ControlSocket::bind(journal) {

@@ -107,6 +107,12 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         }),
     },
     ActionSpec {
+        name: "defragment",
+        description: "defragments the node's etcd member, which does not respond in the meantime. Deletes no data. \
+                      Requires an `etcd` credential",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::DefragmentEtcd { timeout }),
+    },
+    ActionSpec {
         name: "move-leader",
         description: "transfers etcd leadership to the most up-to-date healthy voting member. Fails if this node is no \
                       longer the leader",

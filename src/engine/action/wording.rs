@@ -49,6 +49,7 @@ impl Action {
         let mut all = vec![
             Action::CollectDiagnostics,
             Action::ReclaimEtcdSpace { timeout },
+            Action::DefragmentEtcd { timeout },
             Action::MoveEtcdLeader { new_leader: None, timeout },
             Action::ReplaceEtcdMember { timeout },
             Action::PromoteEtcdLearner { timeout },
@@ -95,6 +96,7 @@ impl Action {
                 ("restart", "restarted", format!("{} on {names}", container.name()))
             }
             Action::ReclaimEtcdSpace { .. } => ("reclaim", "reclaimed", format!("space in etcd on {names}")),
+            Action::DefragmentEtcd { .. } => ("defragment", "defragmented", format!("etcd on {names}")),
             Action::MoveEtcdLeader { new_leader: Some(leader), .. } => {
                 ("transfer", "transferred", format!("etcd leadership to {leader}"))
             }

@@ -5,12 +5,14 @@
 
 use std::time::Duration;
 
+use super::finding_table::FindingTable;
 use super::rule_applicability::{applies_to_roles, is_about_nonexistent_server, is_rule_applicable};
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, node_metrics};
 use crate::action::{ActionOnNode, ActionRiskLevel};
 use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::apiserver::not_ready;
+use crate::diagnosis::machine::{booting, unreachable};
 use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
 use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, GroupingInput, StartedRepair};
 use crate::interface::record::JournalRecord;
@@ -20,7 +22,7 @@ use crate::observation::{ClusterChangeKind, NodeName, ProbeKind, ProbeScope, Pro
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::{ClusterView, ProbeLookup};
-use crate::time::ClockReading;
+use crate::time::{ClockReading, MonotonicTime};
 
 /// A fault that begins on most nodes within this window is one shared fault.
 pub(super) const MAJORITY_FAULT_ONSET_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -105,6 +107,12 @@ fn evidence_from_forwarded_logs(
     })
 }
 
+/// Returns when the last of the machines that are restarting or unreachable went down.
+fn last_machine_down_at(findings: &FindingTable) -> Option<MonotonicTime> {
+    let is_down = |rule: &DiagnosisRule| [booting::RULE.name, unreachable::RULE.name].contains(&rule.name);
+    findings.active_or_recent().filter_map(|(_, tracked)| tracked.open_since().filter(|_| is_down(tracked.rule))).max()
+}
+
 impl ClusterEngine {
     /// Re-evaluates every rule.
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
@@ -114,6 +122,7 @@ impl ClusterEngine {
         let view =
             ClusterView { extends_max_age_of_timeouts: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
         let memory_increases = view.observations.memory_histories.memory_increases();
+        let machine_went_down_at = last_machine_down_at(&tracker);
         let mut newly_suspect_targets = Vec::new();
         let mut unmonitored = Vec::new();
         tracker.update_all(|key, tracked| {
@@ -135,6 +144,7 @@ impl ClusterEngine {
             if let Some((_, at)) = memory_increases.iter().find(|(node, _)| key.subject.node() == Some(node)) {
                 tracked.forget_flaps_before(*at);
             }
+            tracked.forget_flaps_before_restart(machine_went_down_at);
             let log_evidence = evidence_from_forwarded_logs(&view, rule, &key.subject, &verdict);
             let timing = || self.debounce_timing(rule);
             if let Some(record) = tracked.apply_verdict(key, verdict, log_evidence, timing, now) {

@@ -2,7 +2,6 @@
 
 use super::ClusterEngine;
 use super::escalation::EscalationPosition;
-use super::playbook_selection::PlaybookEvaluation;
 use crate::interface::command::ManualRunOptions;
 use crate::observation::{EtcdStatus, NodeName};
 use crate::playbook::Playbook;
@@ -34,21 +33,6 @@ impl ClusterEngine {
                 && (skips_escalation || matches!(self.escalation_position(repair, node), EscalationPosition::Eligible))
         };
         self.action_policy.playbooks.iter().map(|playbook| &**playbook).filter(is_due).collect()
-    }
-
-    /// Whether the evaluation is of a transfer that cannot start automatically. The blocked repair is reported instead.
-    pub(super) fn is_non_automatic_leader_move(&self, evaluation: &PlaybookEvaluation) -> bool {
-        let PlaybookEvaluation { playbook, node, .. } = evaluation;
-        playbook.is_preparatory_leader_move()
-            && self.current_run_of(playbook, node).is_none()
-            && (evaluation.is_unneeded_leader_move() || !self.settings.allowed_playbooks.contains(&playbook.name))
-    }
-}
-
-impl PlaybookEvaluation {
-    /// Whether the playbook prepares a repair, but etcd leadership blocks none on this node.
-    pub(super) fn is_unneeded_leader_move(&self) -> bool {
-        self.playbook.is_preparatory_leader_move() && self.check_results.is_not_applicable()
     }
 }
 

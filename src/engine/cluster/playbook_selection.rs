@@ -71,7 +71,7 @@ impl ClusterEngine {
             for &(key, tracked) in &open_findings {
                 if std::ptr::eq(tracked.rule, playbook.trigger.rule)
                     && let Some(evaluation) = self.evaluate_for_finding(view, playbook, key, tracked, now)
-                    && !self.is_non_automatic_leader_move(&evaluation)
+                    && !self.is_non_automatic_optional_run(&evaluation)
                 {
                     evaluations.push(evaluation);
                 }
@@ -263,6 +263,10 @@ impl ClusterEngine {
         let required = playbook.trigger.min_finding_open_duration;
         if let Some(cause) = &tracked.last_unknown_reason {
             let reason = reason!("the current state of {finding} is unknown ({why})", finding = name, why = cause);
+            return Some(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange));
+        }
+        if let Some(fault) = self.fault_that_postpones(playbook).filter(|_| operator_request.is_none()) {
+            let reason = reason!("routine work waits until {finding} is resolved", finding = fault.to_string());
             return Some(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange));
         }
         let open_for = now.monotonic.duration_since(since);
@@ -515,7 +519,7 @@ impl ClusterEngine {
                 if let Some((tracked, _)) = open {
                     self.block_if_clearing(&mut evaluation.check_results, tracked, now);
                 }
-                let is_triggered = open.is_some() && !evaluation.is_unneeded_leader_move();
+                let is_triggered = open.is_some() && !evaluation.is_unneeded_optional_run();
                 let plan = self.build_plan(&evaluation, is_triggered.then_some(key), poll);
                 candidates.push(RecoveryCandidate { evaluation, plan });
             }

@@ -13,6 +13,7 @@ use crate::finding::FindingKey;
 use crate::incident::{FindingGraph, etcd_restore_plan};
 use crate::interface::settings::ControlPlaneTopology;
 use crate::interface::status::{self, ClusterStatus};
+use crate::maintenance_gate::evaluate_gate;
 use crate::observation::ProbeKind;
 use crate::playbook::Playbook;
 use crate::reason::UnknownVerdictReason;
@@ -30,6 +31,7 @@ impl ClusterEngine {
         let findings = self.findings_for_status(open_findings, now);
         let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open_findings.contains_key(key));
         let flapping_absent = open_findings.currently_clear_flapping_findings.iter().chain(absent).cloned().collect();
+        let active_run = self.active_run_status();
         let mut status = ClusterStatus {
             evaluated_at: now,
             topology: ControlPlaneTopology {
@@ -53,9 +55,14 @@ impl ClusterEngine {
                 .tracked_findings
                 .active_or_recent_keys_where(TrackedFinding::has_only_unauthenticated_evidence)
                 .collect(),
+            findings_near_deadline: self
+                .tracked_findings
+                .active_or_recent_keys_where(TrackedFinding::is_deadline_near)
+                .collect(),
             playbook_decisions: evaluations.into_iter().map(to_playbook_decision).collect(),
             rate_limit_usage: self.limit_usage(now),
-            active_run: self.active_run_status(),
+            maintenance_gate: evaluate_gate(self.cluster_view(poll), active_run.as_ref()),
+            active_run,
             proposed_run: self.proposal_status(poll),
             approved_follow_ups: self.approved_follow_ups(),
             etcd_voter_count: self.cluster_view(poll).voter_count(),

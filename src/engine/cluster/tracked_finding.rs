@@ -55,6 +55,7 @@ pub(super) struct DetectionHistory {
     recurrences: RecurrenceTracker,
     /// The newest evidence.
     pub(super) latest_evidence: String,
+    is_deadline_near: bool,
     /// When the condition was last seen.
     pub(super) last_seen_at: ClockReading,
     /// A fault of another component is among `causes_since_opening`.
@@ -216,6 +217,10 @@ impl TrackedFinding {
         self.history().open_from_unauthenticated_logs_since.is_some()
     }
 
+    pub(crate) fn is_deadline_near(&self) -> bool {
+        self.is_raised && self.history().is_deadline_near
+    }
+
     pub(crate) fn is_open_pending_or_unknown(&self) -> bool {
         self.debouncer().open_or_pending_since().is_some() || self.last_unknown_reason.is_some()
     }
@@ -253,6 +258,18 @@ impl TrackedFinding {
             flaps.forget_before(at);
         }
         history.recurrences.forget_before(at);
+    }
+
+    /// Each restart of a node can cause an election and a flap on every node. Those of a rolling restart must not add
+    /// up. An outage, or a finding that is flapping already, keeps its count.
+    pub(crate) fn forget_flaps_before_restart(&mut self, restarted_at: Option<MonotonicTime>) {
+        if let Some(at) = restarted_at
+            && let Some(flaps) = self.history.as_mut().and_then(|history| history.flaps.as_mut())
+            && flaps.flapping_since().is_none()
+            && self.rule.severity != Severity::Outage
+        {
+            flaps.forget_before(at);
+        }
     }
 
     /// Applies a verdict, and the evidence from unauthenticated logs if it is unknown. Returns a record if the finding
@@ -325,7 +342,7 @@ impl TrackedFinding {
 
     fn apply_evidence(
         &mut self,
-        Evidence { text, onset_age, time_since_last_severe, causal_link_modifiers, .. }: Evidence,
+        Evidence { text, onset_age, time_since_last_severe, causal_link_modifiers, is_deadline_near, .. }: Evidence,
         now: ClockReading,
     ) {
         let is_open = self.is_open_ignoring_flapping();
@@ -350,6 +367,7 @@ impl TrackedFinding {
             ..causal_link_modifiers
         };
         history.latest_evidence = text;
+        history.is_deadline_near = is_deadline_near;
         history.last_seen_at = now;
     }
 

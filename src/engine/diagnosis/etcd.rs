@@ -8,7 +8,7 @@ pub(crate) mod data_copies;
 pub(crate) mod data_lost;
 pub(super) mod even_voter_count;
 pub(crate) mod force_new_cluster;
-pub(super) mod fragmented;
+pub(crate) mod fragmented;
 pub(crate) mod leader_flapping;
 pub(super) mod learner_stuck;
 pub(crate) mod member_down;

@@ -47,6 +47,8 @@ pub enum Assessor {
 pub enum RuleTag {
     /// The user impact and a short reason, which is empty if the impact is enough. Every outage has this tag.
     Outage(OutageImpact, &'static str),
+    /// The risk leads to a failure unless somebody acts in time, so operators get a warning.
+    HasDeadline,
     /// The condition may come and go faster than the finding opens.
     MayFlap,
     /// The finding skips its opening delay if something that it explains has failed, as every warning does.

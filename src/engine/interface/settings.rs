@@ -87,6 +87,8 @@ pub struct ClusterSettings {
     /// For each playbook that the configuration lists and that may not run here: a sentence with the reason.
     pub disallowed_playbook_reasons: Vec<String>,
     pub maintenance_windows: Vec<MaintenanceWindow>,
+    /// When etcd may be defragmented automatically; `None` for never.
+    pub defragment_window: Option<MaintenanceWindow>,
     /// Overrides of finding thresholds and debounce times.
     pub threshold_overrides: ThresholdOverrides,
     /// `None` if the configuration does not specify it.

@@ -13,6 +13,7 @@ use crate::finding::{FindingKey, NodeImpact, Severity, StackLayer};
 use crate::incident::Incident;
 use crate::incident::etcd_restore_plan::EtcdRestorePlan;
 use crate::interface::component_evidence::ComponentEvidence;
+use crate::interface::maintenance_gate::MaintenanceGate;
 use crate::interface::record::OutagePeriod;
 use crate::interface::settings::{ControlPlaneTopology, OperatingMode};
 use crate::observation::{ClusterChange, DefibLocation, NodeName, SnapshotStatus, WorkerPool};
@@ -58,6 +59,8 @@ pub struct ClusterStatus {
     pub pending_findings: Vec<FindingKey>,
     /// The open findings based only on received log lines, which anybody could have sent.
     pub findings_from_unauthenticated_logs: BTreeSet<FindingKey>,
+    /// The risks whose deadline is near.
+    pub findings_near_deadline: BTreeSet<FindingKey>,
     /// What defib would do about the open findings, or why it is blocked.
     pub playbook_decisions: Vec<PlaybookDecision>,
     /// How much of each playbook's rate limits is used.
@@ -90,6 +93,7 @@ pub struct ClusterStatus {
     pub workers: Option<WorkerPool>,
     /// The scheduled backups; `None` if there is no schedule, or their state is unknown.
     pub backups: Option<SnapshotStatus>,
+    pub maintenance_gate: MaintenanceGate,
     /// Forces observe mode for this cluster; `None` if every configured credential is readable.
     pub unreadable_credentials: Option<UnreadableCredential>,
     pub is_journal_available: bool,

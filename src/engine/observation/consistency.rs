@@ -27,6 +27,21 @@ pub struct NodeConsistency {
     pub resources: Vec<ResourceUsage>,
     /// When Talos last changed the API server's manifest, by the node's clock.
     pub apiserver_manifest_changed_at: Option<UnixMs>,
+    /// `None` on Talos, and if the node did not report them.
+    pub boot_problems: Option<BootProblems>,
+}
+
+/// What would go wrong at a node's next boot. Each entry is a clause.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BootProblems {
+    /// Swap that the kubelet would reject.
+    pub swap: Vec<String>,
+    /// The services that would not start.
+    pub services: Vec<String>,
+    /// The files that are missing, or that differ from what runs.
+    pub configuration: Vec<String>,
+    /// The images that the node lacks; `None` if the container runtime did not list its images.
+    pub images: Option<Vec<String>>,
 }
 
 /// Something that a node can run out of.

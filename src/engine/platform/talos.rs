@@ -33,15 +33,19 @@ pub fn with_derived_role_and_state(service: NodeService) -> NodeService {
 
 /// Sets the node access of a Talos credential from the roles in its certificate. Other credentials get none.
 pub fn with_permissions_from_talos_roles(credential: CredentialInfo) -> CredentialInfo {
+    let node_api_access_level = access_of_roles(&credential.groups).filter(|_| credential.target_service == "talos");
+    CredentialInfo { node_api_access_level, ..credential }
+}
+
+/// Returns the most that these Talos roles allow; `None` if there is no role.
+pub fn access_of_roles(roles: &[String]) -> Option<NodeAccessLevel> {
     let access_of = |role: &String| {
         let access = [NodeAccessLevel::Admin, NodeAccessLevel::RestartAndReboot]
             .into_iter()
             .find(|access| role_name(*access) == role);
         access.unwrap_or(NodeAccessLevel::Read)
     };
-    let node_api_access_level =
-        if credential.target_service == "talos" { credential.groups.iter().map(access_of).max() } else { None };
-    CredentialInfo { node_api_access_level, ..credential }
+    roles.iter().map(access_of).max()
 }
 
 /// Returns the Talos role that grants this access.

@@ -17,12 +17,11 @@ use std::time::Duration;
 use crate::action::Action;
 use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::observation::{LifecycleStage, ProbeKind, RequiredProbes};
-use crate::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
+use crate::playbook::{Playbook, RequiredCheck, Verification};
 use crate::reason::{ReasonMessage, reason};
-use crate::safety::action_ledger::{FINISH_RESTART_PLAYBOOK_PREFIX, InterruptedRestart, MAX_RATE_LIMIT_WINDOW};
+use crate::safety::action_ledger::{FINISH_RESTART_PLAYBOOK_PREFIX, InterruptedRestart};
 use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
-use crate::safety::rate_limit::{PlaybookLimits, RateLimit};
 use crate::safety_check::{SafetyCheck, SafetyCheckContext};
 
 /// After this time defib no longer starts the service, because somebody may rely on it being stopped.
@@ -33,28 +32,22 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Builds the playbook that starts the service which `restart` left stopped.
 pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> Playbook {
     let rule = &kubelet_left_stopped::RULE;
-    let once = RateLimit { max_runs: 1, window: MAX_RATE_LIMIT_WINDOW };
+    let name = format!("{FINISH_RESTART_PLAYBOOK_PREFIX}{}", restart.run_id);
+    let step = Action::StartService { service: restart.service, timeout: START_TIMEOUT };
     Playbook {
-        name: format!("{FINISH_RESTART_PLAYBOOK_PREFIX}{}", restart.run_id),
-        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
         required_checks: vec![RequiredCheck { check: &OWN_RESTART_CHECK, duration: None }],
-        // The restarts that this playbook completes have their own limits.
-        limits: PlaybookLimits { per_node: once, per_cluster: once, cooldown: Duration::ZERO },
-        announcement_lead_time: Duration::ZERO,
-        steps: vec![Action::StartService { service: restart.service, timeout: START_TIMEOUT }],
         verification: Verification {
             rules_to_clear: vec![rule],
             clear_timeout: Duration::from_secs(60),
             stay_clear_duration: Duration::from_secs(20),
         },
-        next_playbook_on_failure: None,
         test_evidence: PlaybookTestEvidence::LabTested {
             test_name: "drill::client_disconnect",
             test_run_summary: "on real components, in every `make test-lab` run",
             is_tested_on_kubeadm: false,
         },
-        source_yaml: String::new(),
         resumed_run_id: Some(restart.run_id.to_owned()),
+        ..Playbook::with_single_step(&name, rule, step)
     }
 }
 
@@ -170,7 +163,7 @@ mod tests {
     use crate::observation::{MachineMetrics, NodeService, NodeServices, ProbeData};
     use crate::safety::action_ledger::{ActionLedger, RepairStatus, StepReservation, UnconfirmedRestart};
     use crate::state::store::ObservationStore;
-    use crate::testing::{automatic_run_context, cluster_view, cp1_talos_response, talos_service};
+    use crate::testing::{cluster_view, cp1_talos_response, talos_service};
     use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
     const PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::NodeServices, ProbeKind::MachineMetrics];
@@ -234,7 +227,7 @@ mod tests {
         let restart =
             InterruptedRestart { run_id: "R-7", service, age: Duration::ZERO, was_cluster_paused_since: false };
         let repair = build_service_start_playbook(&restart);
-        let ctx = automatic_run_context(view, &repair, &node);
+        let ctx = SafetyCheckContext::for_automatic_run(view, &repair, &node);
         (
             stopped.is_some_and(|(restart, _)| restart.run_id == "R-7"),
             (OWN_RESTART_CHECK.evaluate)(&ctx).map(|_| ()).map_err(|blocker| blocker.reason.to_string()),

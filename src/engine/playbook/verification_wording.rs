@@ -40,6 +40,11 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
     ("etcd-corrupt", "etcd's CORRUPT alarm is cleared", "etcd still has a CORRUPT alarm"),
     ("etcd-member-down", "etcd on {node} is running again", "etcd on {node} is still down"),
     ("etcd-member-hung", "etcd on {node} no longer hangs", "etcd on {node} is still unresponsive"),
+    (
+        "etcd-fragmented",
+        "etcd on {node} has returned its free space",
+        "the etcd database on {node} is still fragmented",
+    ),
     ("etcd-no-space", "etcd accepts writes again", "etcd still rejects writes (NOSPACE)"),
     ("etcd-starved", "etcd on {node} is keeping up again", "etcd on {node} is still sending heartbeats late"),
     ("haproxy-down", "HAProxy on {node} is running again", "HAProxy on {node} is still down"),

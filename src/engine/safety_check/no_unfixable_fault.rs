@@ -141,6 +141,7 @@ fn causes_disk_io(action: &Action) -> bool {
         | Action::RestartContainer { .. }
         | Action::RestartK3sOrRke2 { .. }
         | Action::RenewCertificates { .. }
+        | Action::DefragmentEtcd { .. }
         | Action::ReplaceEtcdMember { .. }
         | Action::RebootNode { .. } => true,
         Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),

@@ -16,7 +16,7 @@ use crate::safety::action_ledger::{RepairStatus, StepReservation};
 use crate::safety::rate_limit::{PlaybookLimits, RateLimit};
 use crate::state::store::ObservationStore;
 use crate::state::view::CrossClusterContext;
-use crate::testing::{automatic_run_context, cluster_view, node_observation, single_step_playbook, talos_service};
+use crate::testing::{cluster_view, node_observation, single_step_playbook, talos_service};
 use crate::time::{MonotonicTime, UnixMs};
 
 const SECS_PER_DAY: u64 = 86_400;
@@ -55,7 +55,7 @@ fn with_context<T>(
     let playbook = reboot_playbook();
     let ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], now);
     let view = ClusterView { fleet, ..cluster_view(&cluster, &settings, store, &ledger, now) };
-    f(&automatic_run_context(view, &playbook, &target_node))
+    f(&SafetyCheckContext::for_automatic_run(view, &playbook, &target_node))
 }
 
 /// A blocker with its reason rendered as text.

@@ -11,15 +11,16 @@ use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
 use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology};
 use defib_engine::observation::{
-    ApiserverStatus, CertificateFile, ClusterApiState, ComponentReport, ConfigApply, ConfigSummary, Consumers,
-    ContainerExit, ControlPlaneObjects, CounterIncrease, CounterSample, CpuTimes, CrashLoopBackOff, CredentialInfo,
-    DefibSubsystemHealth, DiskError, DiskStats, EtcdDataVersion, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus,
-    FilesystemUsage, GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog,
-    KubeletReport, LeaderElectionLeases, LogMessage, LogSummary, MachineIdentity, MachineMetrics, MemoryConsumer,
-    MirrorPod, NewWorkloads, NodeConsistency, NodeLeases, NodeService, NodeServices, NodeSetting, Observation, OomKill,
-    OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind, ProcessExit, ReceivedLogsSummary, ResourceUsage,
-    ServerCertificate, ServiceAccountKeys, SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipStatus,
-    VirtualMachine, VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
+    ApiserverStatus, BootProblems, CertificateFile, ClusterApiState, ComponentReport, ConfigApply, ConfigSummary,
+    Consumers, ContainerExit, ControlPlaneObjects, CounterIncrease, CounterSample, CpuTimes, CrashLoopBackOff,
+    CredentialInfo, DefibSubsystemHealth, DiskError, DiskStats, EtcdDataVersion, EtcdMember, EtcdMembers, EtcdMetrics,
+    EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault,
+    KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage, LogSummary, MachineIdentity, MachineMetrics,
+    MemoryConsumer, MirrorPod, NewWorkloads, NodeConsistency, NodeLeases, NodeService, NodeServices, NodeSetting,
+    Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind, ProcessExit,
+    ReceivedLogsSummary, ResourceUsage, ServerCertificate, ServiceAccountKeys, SnapshotInfo, SnapshotStatus,
+    StartedHostTask, SwapStatus, VipStatus, VirtualMachine, VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport,
+    WorkerVm,
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -394,7 +395,9 @@ fields! {
         unapplied_config: "unapplied_config",
         resources: "resources",
         apiserver_manifest_changed_at: "apiserver_manifest_changed_at",
+        boot_problems: "boot_problems",
     }
+    BootProblems { swap: "swap", services: "services", configuration: "configuration", images: "images" }
     ResourceUsage { name: "name", used: "used", limit: "limit" }
     SnapshotStatus {
         interval: "every",
@@ -427,6 +430,7 @@ fields! {
         allowed_playbooks: "armed",
         disallowed_playbook_reasons: "not_armed" or Vec::new(),
         maintenance_windows: "maintenance",
+        defragment_window: "defragment_window" or None,
         threshold_overrides: "thresholds",
         topology: "topology" or ControlPlaneTopology::default(),
         vip_provider: "vip_provider";

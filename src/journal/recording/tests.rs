@@ -198,6 +198,11 @@ fn counters() -> ProbeData {
 
 fn consistency() -> ProbeData {
     ProbeData::NodeConsistency(Box::new(NodeConsistency {
+        boot_problems: Some(defib_engine::observation::BootProblems {
+            swap: vec!["a".into()],
+            images: Some(Vec::new()),
+            ..Default::default()
+        }),
         shared_values: [("ca.crt".to_owned(), vec!["1f".to_owned()])].into(),
         token_flags: [("--api-audiences".to_owned(), vec!["vault".to_owned()])].into(),
         signing_key_id: Some("a".to_owned()),

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{
     AdviceJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterWithOperatingMode, MissingCredential,
-    audit, build_cluster_state, headline,
+    PreflightJson, audit, build_cluster_state, headline,
 };
 
 /// The result of a one-off check of one cluster, for `check` and `audit`.
@@ -25,6 +25,8 @@ pub struct CheckReport {
     pub probe_results: Vec<ProbeResultJson>,
     /// Recommendations that are not urgent.
     pub advice: Vec<AdviceJson>,
+    /// For each node: whether it may go down now, and whether it will come back.
+    pub preflight: Vec<PreflightJson>,
     /// The credentials that are not configured.
     #[serde(rename = "missing")]
     pub missing_credentials: Vec<MissingCredential>,
@@ -81,6 +83,7 @@ pub fn build_check_report(
         took_ms: status.evaluated_at.monotonic.0,
         probe_results: probes.iter().map(|observation| probe_to_json(observation)).collect(),
         advice: audit::build_advice(cluster_and_mode, status),
+        preflight: PreflightJson::for_all_nodes(&cluster_and_mode.cluster.name, status),
         missing_credentials,
         has_other_clusters: cluster_and_mode.cluster.has_other_clusters,
         next_command_override: None,

@@ -61,6 +61,15 @@ pub struct OperatorCommandRequest {
     /// Whether the repair was completed and verified. `None` when it starts (guided-repair).
     #[serde(rename = "succeeded", skip_serializing_if = "Option::is_none")]
     pub has_succeeded: Option<bool>,
+    /// The duration in milliseconds of a session that outlasts a restart (dashboard).
+    #[serde(rename = "session_ms", skip_serializing_if = "Option::is_none")]
+    pub session_duration_ms: Option<u64>,
+    /// List the sessions (dashboard).
+    #[serde(rename = "list_sessions", skip_serializing_if = "std::ops::Not::not")]
+    pub lists_sessions: bool,
+    /// The ID of the session to end, or `all` (dashboard).
+    #[serde(rename = "revoke", skip_serializing_if = "Option::is_none")]
+    pub session_to_revoke: Option<String>,
 }
 
 impl OperatorCommandRequest {

@@ -160,6 +160,24 @@ pub enum ClusterStateSource {
 }
 
 impl ClusterStateJson {
+    /// Whether the first of the next steps is to approve the proposed run.
+    pub fn is_approval_first_step(&self) -> bool {
+        let suggested = self.headline.suggested_repair.as_ref();
+        self.proposed_run.as_ref().is_some_and(|proposal| !proposal.is_blocked)
+            && suggested.is_some_and(|repair| repair.needs_approval && repair.step_index == 0)
+    }
+
+    /// Returns the activity without repeating the approval command of the next steps.
+    pub fn activity_text_below_next_steps(&self) -> String {
+        match self.proposed_run.as_ref().filter(|_| self.is_approval_first_step()) {
+            Some(proposal) => {
+                let until = defib_system::wall_clock::format_utc_time_of_day(proposal.expires_at_ms);
+                format!("is waiting for approval of {} until {until}.", proposal.run)
+            }
+            None => self.headline.current_activity_text.clone(),
+        }
+    }
+
     /// Returns the daemon's last published state, if this state comes from the journal.
     pub(crate) fn recorded_state_if_from_journal(&self) -> Option<&record_body::ClusterStateBody> {
         if let ClusterStateSource::Journal(recorded) = &self.source { recorded.as_deref() } else { None }

@@ -16,6 +16,8 @@ use super::http::NotificationHttpRequest;
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(60);
 /// An alert expires after this time unless defib resends it.
 const ALERT_TTL: Duration = Duration::from_secs(5 * 60);
+/// A warning is sent only once. Its alert must outlast a route's `group_wait`.
+const WARNING_TTL: Duration = Duration::from_secs(60 * 60);
 /// Alertmanager ignores an `endsAt` in its own future, and its clock may be behind.
 const RESOLVE_BACKDATE: Duration = Duration::from_secs(30);
 
@@ -39,12 +41,14 @@ pub(super) fn build_request(notification: &NotificationBody, now: UnixMs) -> Not
             now.earlier_by(RESOLVE_BACKDATE)
         } else if notification.event == NotificationEvent::Test {
             now.later_by(RESEND_INTERVAL)
+        } else if notification.is_warning() {
+            now.later_by(WARNING_TTL)
         } else {
             now.later_by(ALERT_TTL)
         };
         json!({
             "labels": {
-                "alertname": "ControlPlane",
+                "alertname": if notification.is_warning() { "ControlPlaneRisk" } else { "ControlPlane" },
                 "cluster": notification.cluster_name_at_outage_start(),
                 "incident": notification.outage_id,
                 "severity": severity,
@@ -54,7 +58,11 @@ pub(super) fn build_request(notification: &NotificationBody, now: UnixMs) -> Not
             "endsAt": format_utc_date_time(ends_at.0),
         })
     };
-    let alerts = json!([alert("critical", is_critical), alert("warning", !is_critical)]);
+    let alerts = if notification.is_warning() {
+        json!([alert("info", true)])
+    } else {
+        json!([alert("critical", is_critical), alert("warning", !is_critical)])
+    };
     NotificationHttpRequest { path: ALERTS_PATH, ..NotificationHttpRequest::json(&alerts) }
 }
 

@@ -28,7 +28,9 @@ pub(super) fn sort_notifications_for_grouping(notifications: &mut [NotificationB
 /// Merges adjacent notifications that belong to one group.
 pub(super) fn group_notifications(notifications: &[NotificationBody]) -> Vec<NotificationBody> {
     notifications
-        .chunk_by(|notification, next| notification.at_ms == next.at_ms && group_key(notification) == group_key(next))
+        .chunk_by(|notification, next| {
+            !notification.is_warning() && notification.at_ms == next.at_ms && group_key(notification) == group_key(next)
+        })
         .filter_map(merge_group)
         .collect()
 }

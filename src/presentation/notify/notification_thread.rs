@@ -8,12 +8,16 @@
 
 use std::time::Duration;
 
+use defib_engine::action::ActionOnNode;
 use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
 use defib_journal::record_body::FindingRef;
-use defib_journal::{NotificationAck, NotificationBody, NotificationEvent, NotificationLine, RecordBody};
+use defib_journal::{
+    NotificationAck, NotificationBody, NotificationEvent, NotificationLine, RecordBody, StepIntentOutcome,
+};
 
 use super::acknowledge;
 use super::recovery_summary::RecoverySummary;
+use super::risk_warnings::RiskWarnings;
 use super::sentences::capitalize;
 use super::text::{self, CAUSE_SEPARATOR};
 use crate::api::{ClusterStateJson, HealthLevel, unconfigured_probe};
@@ -75,6 +79,7 @@ pub struct ClusterNotificationState {
     reported_cause: Option<(String, String)>,
     /// The root cause and the actions that the final "recovered" notification lists.
     recovery_summary: RecoverySummary,
+    pub risk_warnings: RiskWarnings,
 }
 
 impl ClusterNotificationState {
@@ -86,6 +91,9 @@ impl ClusterNotificationState {
         at: MonotonicMs,
         now: MonotonicMs,
     ) {
+        if is_completed_routine_step(body) {
+            return;
+        }
         let acted = matches!(significance, Some(RecordSignificance::ActionTaken | RecordSignificance::RunFailed));
         self.recovery_summary.apply_record(body, acted.then_some(at));
         let event = match (body, significance) {
@@ -155,7 +163,7 @@ impl ClusterNotificationState {
     }
 
     /// Whether the cluster is still healthy and there is nothing to report.
-    pub(super) fn is_idle(&self, level: HealthLevel) -> bool {
+    pub fn is_idle(&self, level: HealthLevel) -> bool {
         let is_still_healthy = self
             .health_level_and_since
             .is_some_and(|(known, _)| known == HealthLevel::Healthy && paging_level(level) == HealthLevel::Healthy);
@@ -411,6 +419,12 @@ impl ClusterNotificationState {
     }
 }
 
+fn is_completed_routine_step(body: &RecordBody) -> bool {
+    let RecordBody::StepOutcome(step) = body else { return false };
+    step.outcome() == Some(StepIntentOutcome::Done)
+        && ActionOnNode::from_name(&step.action).is_some_and(|step| step.action.is_routine())
+}
+
 fn is_severe(level: HealthLevel, event: NotificationEvent) -> bool {
     level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator
 }
@@ -458,6 +472,8 @@ fn event_suffix(event: NotificationEvent, ack: Option<&NotificationAck>, proposa
         NotificationEvent::RunProposed => format!(", {} needs approval", proposal.unwrap_or("a repair")),
         NotificationEvent::NeedsOperator => ", manual action required".to_owned(),
         NotificationEvent::Test
+        | NotificationEvent::Warning
+        | NotificationEvent::LastWarning
         | NotificationEvent::Outage
         | NotificationEvent::Degraded
         | NotificationEvent::HealthUnknown

@@ -62,6 +62,10 @@ impl NotificationOutbox {
         NotificationOutbox { journal: journal.clone(), clock, queues: Vec::new(), cluster_names: Vec::new() }
     }
 
+    pub(super) fn has_receiver_for_warnings(&self) -> bool {
+        self.queues.iter().any(|queue| queue.receiver.gets_warnings)
+    }
+
     /// Stops the task of each receiver that is not in `receivers`. If a cluster was removed, Alertmanager tasks stop
     /// too, because they would resend that cluster's alert forever.
     pub(super) fn stop_outdated_receivers(
@@ -145,12 +149,13 @@ impl NotificationOutbox {
     }
 }
 
-/// Groups the notifications for this receiver, unless it is Alertmanager or PagerDuty, which keep one alert per
-/// cluster.
+/// Selects the notifications for this receiver. Groups them unless it is Alertmanager or PagerDuty, which keep one
+/// alert per cluster.
 fn group_for_receiver(
     receiver: &NotificationReceiverConfig,
-    notifications: Vec<NotificationBody>,
+    mut notifications: Vec<NotificationBody>,
 ) -> Vec<NotificationBody> {
+    notifications.retain(|notification| receiver.gets_warnings || !notification.is_warning());
     if matches!(receiver.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::PagerDuty) {
         notifications
     } else {
@@ -226,7 +231,7 @@ async fn delivery_loop(
                 append_records(&journal, vec![record]).await;
                 if notification.is_recovery_or_test() {
                     open_alerts.remove(&alert_key(&notification));
-                } else if receiver.kind == NotificationReceiverKind::Alertmanager {
+                } else if receiver.kind == NotificationReceiverKind::Alertmanager && !notification.is_warning() {
                     open_alerts.insert(alert_key(&notification), notification);
                 }
             }

@@ -54,7 +54,7 @@ fn add_trigger_payload(
     unshortened: &NotificationBody,
     ack_link: Option<&str>,
 ) -> Value {
-    let severity = if notification.event == NotificationEvent::Test {
+    let severity = if notification.event == NotificationEvent::Test || notification.is_warning() {
         "info"
     } else if notification.is_critical {
         "critical"

@@ -184,13 +184,13 @@ pub async fn send_notification(
     secrets.send(receiver, requests).await
 }
 
-/// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
+/// Whether to deliver silently: the notification is a warning, or falls in quiet hours and is not urgent.
 fn should_send_silently(receiver: &NotificationReceiverConfig, notification: &NotificationBody) -> bool {
     let is_quiet_hours = receiver
         .quiet_hours
         .as_ref()
         .is_some_and(|hours| hours.time_left_if_active(UnixMs(notification.at_ms)).is_some());
-    is_quiet_hours && !notification.is_urgent()
+    notification.is_warning() || is_quiet_hours && !notification.is_urgent()
 }
 
 pub(super) async fn send_request(

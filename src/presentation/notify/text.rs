@@ -11,6 +11,7 @@ use defib_engine::diagnosis::adapt_title_to_platform;
 use defib_engine::platform::Platform;
 use defib_engine::reason::join_with_and;
 use defib_formats::sanitize::escape_invisible_chars;
+use defib_journal::record_body::FindingRef;
 use defib_journal::{
     NotificationAck, NotificationBody, NotificationLine, NotificationLineKind, RecordBody, StepIntentOutcome,
 };
@@ -147,6 +148,18 @@ pub(super) fn state_lines(
         lines.extend(runbook.map(|text| trusted_line(NotificationLineKind::Runbook, &text)));
     }
     lines
+}
+
+/// Builds the lines of a warning about this finding.
+pub(super) fn warning_lines(state: &ClusterStateJson, about: &FindingRef) -> Vec<NotificationLine> {
+    let mut findings = state.open_findings.iter();
+    let finding = findings.find(|finding| finding.key.finding == about.finding && finding.key.scope == about.scope);
+    let evidence = finding.map(|finding| format!("Evidence: {}", to_sentence(&finding.evidence)));
+    let step = finding.and_then(|finding| finding.next_steps.first());
+    let step = step.map_or(FALLBACK_NEXT_STEP.to_owned(), |step| format!("Next step → {step}"));
+    let simulation = state.simulated.then(|| trusted_line(NotificationLineKind::SimulationNotice, REHEARSAL_NOTICE));
+    let evidence = evidence.map(|text| line_from_untrusted_text(NotificationLineKind::Evidence, &[text]));
+    simulation.into_iter().chain(evidence).chain([trusted_line(NotificationLineKind::NextStep, &step)]).collect()
 }
 
 /// Builds the lines of a recovery notification. `summary` holds the lines about the root cause and the fix.

@@ -143,7 +143,7 @@ impl ClusterStateJson {
         };
         if visible {
             page.push_with_hanging_indent(
-                &with_label("defib", &self.headline.current_activity_text, invocation),
+                &with_label("defib", &self.activity_text_below_next_steps(), invocation),
                 TEXT_COLUMN,
             );
         }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `GET /api/v1/status[?cluster=NAME]` | what is known: a list of `api::ClusterStateJson` |
 //! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not |
+//! | `GET /api/v1/clusters/NAME/preflight/NODE` | whether the node may go down: an `api::PreflightJson` |
 //! | `GET /api/v1/history[?after=REVISION]` | the latest records: a list of `api::EventRecordJson`, 500 at most |
 //! | `GET /api/v1/events[?after=REVISION]` | live server-sent events: `status`, `record` and `beat` (heartbeat) |
 //! | `POST /api/v1/{recover,pause,resume,ack,approve}` | an `api::CommandResponse`, once the command is durable |
@@ -35,6 +36,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::blocking_pool::BlockingPool;
+use super::login::{LoginError, LoginTokens};
 use crate::api::{
     self, API_PATH_PREFIX, ClusterStateJson, CommandOutcome, CommandResponse, OperatorCommandRequest,
     RELOAD_CONFIG_HINT,
@@ -85,7 +87,7 @@ pub(super) async fn handle_get(
         }
         ["openapi.json"] => super::openapi::openapi_response(),
         ["events"] => stream_events(hub, after_revision().unwrap_or_else(|| hub.latest_status_revision(ALL_CLUSTERS))),
-        _ => not_found(hub),
+        _ => super::preflight::respond(hub, path).await.unwrap_or_else(|| not_found(hub)),
     }
 }
 
@@ -275,7 +277,7 @@ pub fn cluster_state(hub: &StatusHub, name: &str) -> Option<ClusterStateJson> {
     hub.settings().clusters.iter().find(|cluster| cluster.name == name).map(|cluster| hub.cluster_state(cluster))
 }
 
-fn json_response(hub: &StatusHub, value: &impl Serialize) -> ApiResponse {
+pub(super) fn json_response(hub: &StatusHub, value: &impl Serialize) -> ApiResponse {
     match serde_json::to_string(value) {
         Ok(text) => raw_json_response(StatusCode::OK, &text),
         Err(error) => error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
@@ -300,15 +302,32 @@ fn message_response(hub: &StatusHub, status: StatusCode, outcome: CommandOutcome
     raw_json_response(status, &serde_json::to_string(&response).unwrap_or_default())
 }
 
-/// Responds with a dashboard login link. `Ok(None)` means that no random token could be generated.
-pub(super) fn login_link_response(hub: &StatusHub, link: Result<Option<String>, &str>) -> ApiResponse {
-    match link {
-        Ok(Some(link)) => message_response(hub, StatusCode::OK, CommandOutcome::Done, link),
-        Ok(None) => {
-            error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "the system's random number generator failed")
+/// Issues a dashboard login link, or lists or ends sessions. An empty body requests a link.
+pub(super) async fn handle_login(
+    hub: &Arc<StatusHub>,
+    blocking_pool: &BlockingPool,
+    logins: Option<Arc<LoginTokens>>,
+    user: String,
+    body: &[u8],
+) -> ApiResponse {
+    let request = match OperatorCommandRequest::parse(if body.is_empty() { b"{}" } else { body }) {
+        Ok(request) => request,
+        Err(reason) => return error_response(hub, StatusCode::BAD_REQUEST, format!("invalid command: {reason}")),
+    };
+    let shared_hub = Arc::clone(hub);
+    let respond = move || {
+        let now = super::login::now();
+        let result = logins.ok_or(LoginError::NoDashboard).and_then(|logins| match &request.session_to_revoke {
+            Some(id) => logins.revoke(id),
+            None if request.lists_sessions => Ok(logins.describe_sessions(now)),
+            None => logins.issue_link(&user, request.session_duration_ms.map(Duration::from_millis), now),
+        });
+        match result {
+            Ok(text) => message_response(&shared_hub, StatusCode::OK, CommandOutcome::Done, text),
+            Err(error) => error_response(&shared_hub, error.http_status(), error.to_string()),
         }
-        Err(reason) => error_response(hub, StatusCode::NOT_FOUND, reason),
-    }
+    };
+    respond_on_blocking_pool(hub, blocking_pool, respond).await
 }
 
 fn not_found(hub: &StatusHub) -> ApiResponse {

@@ -168,16 +168,6 @@ async fn respond(state: &SocketState, username: String, request: Request<Incomin
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     match head.method {
-        Method::POST if path.strip_prefix(api::API_PATH_PREFIX) == Some("dashboard") => {
-            let no_dashboard_message = "this daemon does not serve the dashboard";
-            api_routes::login_link_response(
-                hub,
-                login_tokens
-                    .as_ref()
-                    .map(|login_tokens| login_tokens.issue_login_link(&username))
-                    .ok_or(no_dashboard_message),
-            )
-        }
         Method::POST if path.strip_prefix(api::API_PATH_PREFIX) == Some("reload") => {
             api_routes::handle_reload(hub, username).await
         }
@@ -187,6 +177,9 @@ async fn respond(state: &SocketState, username: String, request: Request<Incomin
         Method::POST => {
             let read_body = Limited::new(body, api_routes::MAX_COMMAND_BYTES).collect();
             match tokio::time::timeout(BODY_TIMEOUT, read_body).await {
+                Ok(Ok(body)) if path.strip_prefix(api::API_PATH_PREFIX) == Some("dashboard") => {
+                    api_routes::handle_login(hub, blocking_pool, login_tokens.clone(), username, &body.to_bytes()).await
+                }
                 Ok(Ok(body)) => api_routes::handle_post(hub, username, path, &body.to_bytes()).await,
                 _ => api_routes::error_response(
                     hub,

@@ -1,4 +1,5 @@
-//! `metrics-listen`: a second listener, for a Prometheus on another host. It serves only the monitoring endpoints.
+//! `metrics-listen`: a second listener, for a Prometheus on another host. It serves only the monitoring endpoints and
+//! the maintenance gate.
 //!
 //! With a certificate it uses TLS. With a token it requires that bearer token. Its address may appear after defib has
 //! started. If a file is unusable, connections are closed and defib keeps running; the reason is logged once.
@@ -14,7 +15,8 @@ use defib_transport::metrics_auth;
 use defib_transport::metrics_auth::MetricsAuth;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
-use hyper::{Request, StatusCode};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, StatusCode};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -22,7 +24,9 @@ use tokio_rustls::TlsAcceptor;
 use super::blocking_pool::BlockingPool;
 use super::monitoring::MonitoringEndpoints;
 use super::write_timeout::WriteTimeoutStream;
-use super::{HEADER_READ_TIMEOUT, HttpResponse, accept_loop, request_guard, serve_connection, text_response};
+use super::{
+    HEADER_READ_TIMEOUT, HttpResponse, accept_loop, preflight, request_guard, serve_connection, text_response,
+};
 
 struct MetricsListener {
     config: MetricsListenerConfig,
@@ -62,7 +66,9 @@ impl MetricsListener {
             return;
         };
         let handler = move |request: Request<Incoming>| {
-            std::future::ready(handle_request(&self.endpoints, bearer_token.as_deref(), &request))
+            let endpoints = Arc::clone(&self.endpoints);
+            let bearer_token = bearer_token.clone();
+            async move { handle_request(&endpoints, bearer_token.as_deref(), request.into_parts().0).await }
         };
         let stream = WriteTimeoutStream::new(stream);
         let Some(tls_config) = tls_config else { return serve_connection(stream, handler).await };
@@ -96,17 +102,21 @@ impl MetricsListener {
     }
 }
 
-fn handle_request(endpoints: &MonitoringEndpoints, token: Option<&str>, request: &Request<Incoming>) -> HttpResponse {
-    if token.is_some_and(|token| !has_bearer_token(request.headers(), token)) {
+async fn handle_request(endpoints: &MonitoringEndpoints, token: Option<&str>, request: Parts) -> HttpResponse {
+    if token.is_some_and(|token| !has_bearer_token(&request.headers, token)) {
         let message = "missing or invalid token; send the header `Authorization: Bearer TOKEN`\n";
         let mut response = text_response(StatusCode::UNAUTHORIZED, "text/plain", message);
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         return response;
     }
-    let not_found = || {
-        text_response(StatusCode::NOT_FOUND, "text/plain", "this listener serves only /metrics, /healthz and /readyz\n")
-    };
-    endpoints.respond(request.method(), request.uri().path()).unwrap_or_else(not_found)
+    if request.method == Method::GET
+        && let Some(response) = preflight::respond(&endpoints.hub, request.uri.path()).await
+    {
+        return response;
+    }
+    let message = "this listener serves only /metrics, /healthz, /readyz and the preflight route\n";
+    let not_found = || text_response(StatusCode::NOT_FOUND, "text/plain", message);
+    endpoints.respond(&request.method, request.uri.path()).unwrap_or_else(not_found)
 }
 
 fn has_bearer_token(headers: &HeaderMap, token: &str) -> bool {

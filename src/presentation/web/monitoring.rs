@@ -24,7 +24,7 @@ const METRICS_CACHE_TTL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct MonitoringEndpoints {
     /// Holds the latest status that the main loop published for each cluster.
-    hub: Arc<StatusHub>,
+    pub(super) hub: Arc<StatusHub>,
     metrics: PrometheusHandle,
     /// When the metrics were last rendered, and their text.
     cached: Mutex<(Option<Instant>, Bytes)>,

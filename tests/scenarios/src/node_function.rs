@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{
-    CounterIncrease, CounterKind, CounterSample, NodeConsistency, ProbeData, ProbeKind, ResourceUsage,
+    BootProblems, CounterIncrease, CounterKind, CounterSample, NodeConsistency, ProbeData, ProbeKind, ResourceUsage,
     ServiceAccountKeys,
 };
 use defib_engine::time::MonotonicTime;
@@ -75,7 +75,10 @@ impl SimNodeFunction {
 
     pub(super) fn probe_data(&self, kind: ProbeKind, now: MonotonicTime) -> ProbeData {
         match kind {
-            ProbeKind::NodeConsistency => ProbeData::NodeConsistency(Box::new(self.consistency.clone())),
+            ProbeKind::NodeConsistency => {
+                let boot_problems = Some(BootProblems { images: Some(Vec::new()), ..BootProblems::default() });
+                ProbeData::NodeConsistency(Box::new(NodeConsistency { boot_problems, ..self.consistency.clone() }))
+            }
             ProbeKind::ServiceAccountKeys => ProbeData::ServiceAccountKeys(ServiceAccountKeys {
                 key_ids: self.key_ids.clone().unwrap_or(vec!["a".to_owned()]),
             }),

@@ -266,6 +266,7 @@ impl ScenarioRunner {
             }
             "screen" => self.output_lines.extend(self.status_screen_lines()),
             "restore plan" => self.output_lines.extend(self.restore_plan_lines()),
+            "preflight cp1" => self.output_lines.extend(self.preflight_lines()),
             "defib restarts" => {
                 // The host's monotonic clock gives each reservation's age, whatever the wall clock says.
                 for (row, at) in self.saved_state.rate_limit_reservations.iter_mut().zip(&self.reserved_at) {

@@ -2,6 +2,7 @@
 //! because that starts dozens of processes on the node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use defib_engine::observation::{APISERVER_POD_NAME, NodeConsistency, ResourceUsage, is_same_hostname};
 use defib_formats::sanitize::sanitize_server_text;
@@ -9,13 +10,16 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::SshDriver;
+use super::boot::parse_boot_problems;
 use super::responses::{node_time_ms, pairs_for_key, value_for_key, values_for_key};
 use crate::node_driver::compared_flags::{is_token_flag, split_flag, token_flags};
 
 /// The kubelet reads the manifests every 20 s, and an API server may take 30 s to shut down.
 const MANIFEST_APPLY_TIME_S: i64 = 60;
+/// For the daemon. The request starts systemctl and crictl.
+const BOOT_REQUEST_INTERVAL: Duration = Duration::from_secs(100);
 const MAX_ENTRIES: usize = 32;
-const MANIFEST_DIR: &str = "/etc/kubernetes/manifests/";
+pub(super) const MANIFEST_DIR: &str = "/etc/kubernetes/manifests/";
 
 /// The `changed` lines at the last verification of the certificates, and its output.
 pub(super) type VerifiedCertificates = tokio::sync::Mutex<Option<(String, String)>>;
@@ -33,11 +37,24 @@ impl SshDriver {
             Some(known) => known,
             empty => empty.insert((change_times, self.query_if_supported("verify-certificates", deadline).await?)),
         };
-        Ok(parse_consistency(&output, certificates, node_time_ms(&output)? / 1_000, &self.other_nodes))
+        let consistency = parse_consistency(&output, certificates, node_time_ms(&output)? / 1_000, &self.other_nodes);
+        let boot = self.fetch_boot_response(deadline).await;
+        let boot_problems = boot.map(|boot| parse_boot_problems(&boot, &output, self.platform.kubelet_unit()));
+        Ok(NodeConsistency { boot_problems, ..consistency })
+    }
+
+    /// A failure is kept as long as a response, so that a slow node gets no more requests than a healthy one.
+    async fn fetch_boot_response(&self, deadline: StallExcludingInstant) -> Option<String> {
+        let mut last = self.last_boot_response.lock().await;
+        last.take_if(|(fetched_at, _)| self.is_checked_once || fetched_at.elapsed() >= BOOT_REQUEST_INTERVAL);
+        match &mut *last {
+            Some(known) => known.1.clone(),
+            empty => empty.insert((Instant::now(), self.query_if_supported("boot", deadline).await.ok())).1.clone(),
+        }
     }
 }
 
-fn bounded_clauses(clauses: impl Iterator<Item = String>) -> Vec<String> {
+pub(super) fn bounded_clauses(clauses: impl Iterator<Item = String>) -> Vec<String> {
     clauses.take(MAX_ENTRIES).map(|clause| sanitize_server_text(&clause)).collect()
 }
 
@@ -59,7 +76,7 @@ pub fn parse_consistency(output: &str, certificates: &str, now_s: i64, other_nod
         invalid_certificates: bounded_clauses(unsigned.chain(wrong_keys).chain(foreign)),
         unapplied_config: bounded_clauses(second_manifests(output).chain(unapplied_flags(output, now_s))),
         resources: parse_resources(output),
-        apiserver_manifest_changed_at: None,
+        ..NodeConsistency::default()
     }
 }
 

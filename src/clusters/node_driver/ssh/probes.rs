@@ -20,7 +20,8 @@ use super::{SshDriver, SshRole, responses, units};
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_EVIDENCE_BYTES_PER_REQUEST: usize = 256 << 10;
 /// etcd comes first, because a node with external etcd has only the others.
-static KUBEADM_STATIC_PODS: [&str; 4] = ["etcd", APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME];
+pub(super) static KUBEADM_STATIC_PODS: [&str; 4] =
+    ["etcd", APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME];
 
 /// Returns the static pods whose kubeadm manifest is missing only during maintenance.
 pub(super) fn required_static_pods(platform: Platform, roles: NodeRoles) -> &'static [&'static str] {

@@ -40,17 +40,20 @@ const RESAMPLE_INTERVAL: Duration = Duration::from_secs(3);
 /// A load balancer in front of one unready API server fails every second or third request.
 const MAX_ENDPOINT_RETRIES: usize = 5;
 
+/// Returns the state of every cluster, or nothing if no daemon responds.
+pub(in crate::cli) async fn fetch_daemon_states(config: &Config) -> Vec<ClusterStateJson> {
+    if defib_journal::writer_pid(&config.journal_dir).is_none() {
+        return Vec::new();
+    }
+    let response = timeout(DAEMON_TIMEOUT, DaemonClient::new(&config.journal_dir).get("status")).await;
+    response.ok().and_then(Result::ok).unwrap_or_default()
+}
+
 /// Returns each cluster's failures in defib's own subsystems: notifications, and the API fallback, a proxy that keeps
 /// the API servers reachable without the VIP. Only a running daemon can report them.
 async fn fetch_failed_subsystems(config: &Config) -> BTreeMap<ClusterId, String> {
-    if defib_journal::writer_pid(&config.journal_dir).is_none() {
-        return BTreeMap::new();
-    }
-    let response =
-        timeout(DAEMON_TIMEOUT, DaemonClient::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
-    let Ok(Ok(states)) = response else { return BTreeMap::new() };
     let mut failed_subsystems = BTreeMap::new();
-    for state in states {
+    for state in fetch_daemon_states(config).await {
         let broken = state
             .open_findings
             .into_iter()
@@ -76,7 +79,7 @@ pub(in crate::cli) async fn probe_and_diagnose_once(
 
 /// State reused across passes. The clients keep their connections and track calls that still hang on a machine, so that
 /// those calls are not duplicated.
-pub(super) struct ClusterChecker<'a> {
+pub(in crate::cli) struct ClusterChecker<'a> {
     config: &'a Config,
     has_multiple_clusters: bool,
     clock: Clock,
@@ -90,7 +93,11 @@ pub(super) struct ClusterChecker<'a> {
 }
 
 impl ClusterChecker<'_> {
-    pub(super) fn new(config: &Config, has_multiple_clusters: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
+    pub(in crate::cli) fn new(
+        config: &Config,
+        has_multiple_clusters: bool,
+        playbooks: Vec<Playbook>,
+    ) -> ClusterChecker<'_> {
         let clock = Clock::start();
         let settings = FleetSettings {
             is_one_shot_check: true,
@@ -206,7 +213,7 @@ impl ClusterChecker<'_> {
         if probes.is_empty() { driver } else { evaluate(observations, self.run_probes(probes).await, now).0 }
     }
 
-    pub(super) async fn check_once(&mut self, max_resamples: usize) -> Vec<CheckReport> {
+    pub(in crate::cli) async fn check_once(&mut self, max_resamples: usize) -> Vec<CheckReport> {
         let first_pass = !std::mem::replace(&mut self.has_printed_warnings, true);
         let ClusterChecker { config, has_multiple_clusters, settings, clients, observer, .. } = &*self;
         let probes = observer.configured_probes().into_iter().map(|(target, _, kind)| (target, kind));

@@ -36,14 +36,18 @@ impl CertificateArgs {
         self.days.is_some() || self.timeout.is_some()
     }
 
+    pub(in crate::cli) fn days(&self) -> u32 {
+        self.days.unwrap_or(DEFAULT_DAYS)
+    }
+
     pub(in crate::cli) fn options<'a>(&self, group: Option<&'a str>) -> CertificateOptions<'a> {
-        let validity = DAY * self.days.unwrap_or(DEFAULT_DAYS);
+        let validity = DAY * self.days();
         CertificateOptions { group, validity, timeout: self.timeout.unwrap_or(DEFAULT_TIMEOUT) }
     }
 
     /// Describes the requested validity, such as `365 days`.
     pub(in crate::cli) fn describe_validity(&self) -> String {
-        match self.days.unwrap_or(DEFAULT_DAYS) {
+        match self.days() {
             1 => "1 day".to_owned(),
             days => format!("{days} days"),
         }

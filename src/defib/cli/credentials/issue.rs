@@ -166,6 +166,21 @@ fn issue_certificates(args: &IssueCredentialsArgs) -> Result<Vec<String>, String
     Ok(render_summary(&args.out, &bundles))
 }
 
+/// Issues both certificates with the root secrets of a Talos node. Returns the CA, the certificate and the key for
+/// Kubernetes, and then for etcd.
+pub(in crate::cli) fn issue_from_talos_secrets(origin: &Path, secrets: &str, days: u32) -> Result<Vec<String>, String> {
+    let now = SystemTime::now();
+    let mut contents = Vec::new();
+    for (profile, ca) in [KUBERNETES_PROFILE, ETCD_PROFILE].iter().zip(talos_ca::parse_root_secrets(origin, secrets)) {
+        let (certificate, key) = ca.ok_or_else(|| format!("the node has no {} CA", profile.name))?;
+        let ca = CertificateAuthority::load(certificate, key, now).map_err(|error| format_error_chain(&error))?;
+        let issued = ca.issue_client_certificate(DEFIB_KUBERNETES_USER, profile.group, days, now);
+        let issued = issued.map_err(|error| format_error_chain(&error))?;
+        contents.extend([ca.certificate_pem(), issued.certificate_pem, issued.key_pem]);
+    }
+    Ok(contents)
+}
+
 /// Returns the CA file that verifies the API servers. `None` if `client_ca` does that too.
 fn find_server_ca(args: &IssueCredentialsArgs, client_ca: &CertificateAuthority) -> Result<Option<PathBuf>, String> {
     if args.server_ca.is_some() {

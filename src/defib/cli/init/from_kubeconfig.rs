@@ -29,8 +29,10 @@ use super::super::{
     CliExit, DEFAULT_CONFIG_FILE, build_tokio_runtime, print_error, print_line, print_wrapped_text, report_usage_error,
     shell_quote,
 };
+use super::choices::SetupChoices;
+use super::finish::finish_setup;
 use super::setup_files::SetupFiles;
-use super::{InitArgs, SCHEMA_FILE, write_schema};
+use super::{InitArgs, write_schema};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,13 +40,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 struct SetupPlan<'a> {
     args: &'a InitArgs,
     files: SetupFiles,
+    choices: &'a SetupChoices,
     client: KubectlClient,
     cluster: DiscoveredCluster,
     server_ca_pem: String,
     rbac_changes: Vec<(RbacObject, RbacChange)>,
 }
 
-pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), CliExit> {
+pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<CliExit, CliExit> {
     let files = SetupFiles::new(args);
     files.check_writable().map_err(|reason| report_usage_error(&reason))?;
     if !args.yes && !args.dry_run && !can_prompt() {
@@ -54,13 +57,20 @@ pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), Cl
         ));
     }
     let runtime = build_tokio_runtime()?;
-    let result = runtime.block_on(plan_and_apply(args, kubeconfig, files));
+    let mut choices = SetupChoices::default();
+    let result = runtime.block_on(plan_and_apply(args, kubeconfig, files, &mut choices));
     // A thread may still be blocked in a DNS lookup.
     runtime.shutdown_background();
-    result
+    result?;
+    Ok(if args.is_guided() && !args.dry_run { finish_setup(args, &choices) } else { CliExit::Success })
 }
 
-async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: SetupFiles) -> Result<(), CliExit> {
+async fn plan_and_apply(
+    args: &InitArgs,
+    kubeconfig: &KubeconfigArgs,
+    mut files: SetupFiles,
+    choices: &mut SetupChoices,
+) -> Result<(), CliExit> {
     let (client, mut cluster) = kubeconfig.discover_cluster().await?;
     cluster.endpoint_only_reason = daemon_incompatibility_reason(&client).or(cluster.endpoint_only_reason);
     let command_prefix = &kubeconfig.command_prefix();
@@ -69,7 +79,12 @@ async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: Set
     omit_unverifiable_vip(&client, &mut cluster).await;
     let rbac_changes =
         rbac::plan_changes(&client).await.map_err(|error| report_credential_setup_error(&error, command_prefix))?;
-    let plan = SetupPlan { args, files, client, cluster, server_ca_pem, rbac_changes };
+    if args.is_guided() {
+        *choices = args.choices.ask(args.may_prompt(), cluster.platform.kubelet_unit().is_some())?;
+        files.alert_file = choices.alert_file(&args.output);
+        files.check_writable().map_err(|reason| report_usage_error(&reason))?;
+    }
+    let plan = SetupPlan { args, files, choices, client, cluster, server_ca_pem, rbac_changes };
     plan.print();
     if args.dry_run {
         plan.print_text("Dry run; nothing was changed.");
@@ -176,13 +191,13 @@ impl SetupPlan<'_> {
         }
         self.print_unwrapped(&lines.join("\n"));
         self.print_text("On this host, defib will:");
-        let mut files = Vec::from(self.files.credential_files());
-        if let Some(config_file) = &self.files.config_file {
-            files.extend([config_file.clone(), config_file.with_file_name(SCHEMA_FILE)]);
+        self.print_unwrapped(&self.files.describe_writes().join("\n"));
+        if self.args.is_guided() {
+            self.print_unwrapped(&self.choices.describe().join("\n"));
         }
-        let verb = |file: &Path| if file.exists() { "overwrite" } else { "write" };
-        let lines = Vec::from_iter(files.iter().map(|file| format!("  {} {}", verb(file), file.display())));
-        self.print_unwrapped(&lines.join("\n"));
+        if self.choices.installs_node_access {
+            self.print_text("Then it runs `defib node install`, which shows its changes to the nodes first.");
+        }
         self.print_unwrapped("The key stays on this host, and defib does not store your own credential.");
     }
 
@@ -199,8 +214,9 @@ impl SetupPlan<'_> {
             print_error("defib: no API server accepted the new certificate, so no file was written");
             return Err(CliExit::StateUnknown);
         }
-        let config = self.files.render_config(&self.cluster);
-        self.files.write_all(&config, &self.server_ca_pem, issued).map_err(|reason| report_usage_error(&reason))?;
+        let config = self.files.render_config(&self.cluster, self.choices);
+        let credentials = [&self.server_ca_pem, &issued.certificate_pem, &issued.key_pem].map(String::as_str);
+        self.files.write_all(&config, &credentials).map_err(|reason| report_usage_error(&reason))?;
         match &self.files.config_file {
             Some(file) => write_schema(file),
             None => print_line(config.trim_end()),
@@ -219,10 +235,12 @@ impl SetupPlan<'_> {
             }
             _ => program_name().to_owned(),
         };
-        self.print_text("To check the cluster once, and then monitor it, run:");
-        self.print_unwrapped(&format!("  {command_prefix} check\n  {command_prefix} run"));
+        if !self.args.is_guided() {
+            self.print_text("To check the cluster once, and then monitor it, run:");
+            self.print_unwrapped(&format!("  {command_prefix} check\n  {command_prefix} run"));
+        }
         let supports_ssh = self.cluster.platform.kubelet_unit().is_some();
-        if supports_ssh {
+        if supports_ssh && !self.choices.installs_node_access {
             self.print_text("To let defib also read the nodes' services and logs over SSH, run:");
             self.print_unwrapped(&format!("  {command_prefix} node install"));
             self.print_text("If the cluster uses etcd, add --etcd to monitor it directly.");

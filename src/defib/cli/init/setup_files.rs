@@ -1,21 +1,22 @@
-//! The files that `defib init` writes for a cluster from a kubeconfig: the configuration and the credential.
+//! The files that `defib init` writes together: the configuration, the credentials and the alert URL.
 
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use defib_clusters::certificate_authority::IssuedCertificate;
 use defib_clusters::discovery::{DiscoveredCluster, render_cluster_entry};
 use defib_system::private_files::{chown_to_dir_owner, create_private_dir_all, parent_dir};
 use rustix::fs::{Access, Mode, OFlags};
 
 use super::super::credentials::staged_file::StagedFile;
-use super::template::{CONFIG_PREAMBLE_LINES, quote_config_path};
-use super::{InitArgs, output_dir, with_schema_comment};
+use super::choices::SetupChoices;
+use super::template::quote_config_path;
+use super::{InitArgs, SCHEMA_FILE, output_dir, with_schema_comment};
 
 /// The CA, the certificate and the key, named as by `defib credentials issue`.
-const CREDENTIAL_FILE_NAMES: [&str; 3] = ["kubernetes-ca.crt", "kubernetes.crt", "kubernetes.key"];
+pub(super) const CREDENTIAL_FILE_NAMES: [&str; 3] = ["kubernetes-ca.crt", "kubernetes.crt", "kubernetes.key"];
+pub(super) const ETCD_FILE_NAMES: [&str; 3] = ["etcd-ca.crt", "etcd.crt", "etcd.key"];
 /// The configuration contains no secret, and the daemon may run as another user.
 const CONFIG_MODE: u32 = 0o644;
 
@@ -24,7 +25,11 @@ pub(super) struct SetupFiles {
     pub(super) config_file: Option<PathBuf>,
     /// Absolute. Empty if the configuration goes to stdout.
     config_dir: PathBuf,
-    pki_dir: PathBuf,
+    pub(super) pki_dir: PathBuf,
+    /// The files in `pki_dir`.
+    pub(super) credential_names: Vec<&'static str>,
+    /// The file for the alert URL, and its content.
+    pub(super) alert_file: Option<(PathBuf, String)>,
     may_overwrite: bool,
 }
 
@@ -34,18 +39,39 @@ impl SetupFiles {
             config_file: Some(args.output.clone()).filter(|output| output != Path::new("-")),
             config_dir: output_dir(&args.output),
             pki_dir: args.pki_dir.clone().unwrap_or_else(|| args.output.with_file_name("pki")),
+            credential_names: CREDENTIAL_FILE_NAMES.into(),
+            alert_file: None,
             may_overwrite: args.force,
         }
     }
 
-    /// Returns the CA, the certificate and the key.
-    pub(super) fn credential_files(&self) -> [PathBuf; 3] {
-        CREDENTIAL_FILE_NAMES.map(|name| self.pki_dir.join(name))
+    /// Returns the files that only their owner may read: the credentials, and then the alert URL.
+    fn private_files(&self) -> impl Iterator<Item = PathBuf> {
+        let credentials = self.credential_names.iter().map(|name| self.pki_dir.join(name));
+        credentials.chain(self.alert_file.iter().map(|(file, _)| file.clone()))
+    }
+
+    /// Returns the lines of the plan.
+    pub(super) fn describe_writes(&self) -> Vec<String> {
+        let public = self.config_file.iter().flat_map(|file| [file.clone(), file.with_file_name(SCHEMA_FILE)]);
+        let verb = |file: &Path| if file.exists() { "overwrite" } else { "write" };
+        self.private_files().chain(public).map(|file| format!("  {} {}", verb(&file), file.display())).collect()
+    }
+
+    fn credential_map(&self, names: [&str; 3]) -> String {
+        let [ca, certificate, key] = names.map(|name| quote_config_path(&self.config_dir, &self.pki_dir.join(name)));
+        format!("{{ ca: {ca}, certificate: {certificate}, key: {key} }}")
+    }
+
+    /// Returns the cluster's keys `kubernetes` and `etcd`.
+    pub(super) fn credential_lines(&self) -> [String; 2] {
+        let keys = [("kubernetes", CREDENTIAL_FILE_NAMES), ("etcd", ETCD_FILE_NAMES)];
+        keys.map(|(key, names)| format!("    {key}: {}", self.credential_map(names)))
     }
 
     /// Returns why the files cannot be written, as far as that is known beforehand.
     pub(super) fn check_writable(&self) -> Result<(), String> {
-        let files = self.config_file.iter().cloned().chain(self.credential_files());
+        let files = self.config_file.iter().cloned().chain(self.private_files());
         let existing: Vec<PathBuf> = files.filter(|file| file.symlink_metadata().is_ok()).collect();
         if let Some(other) = existing.iter().find(|file| !file.is_file()) {
             return Err(format!("{} is not a regular file", other.display()));
@@ -68,47 +94,45 @@ impl SetupFiles {
 
     /// Renders the configuration for the cluster. The journal's default location is next to the file, so the
     /// user who may write the file may also run the daemon.
-    pub(super) fn render_config(&self, cluster: &DiscoveredCluster) -> String {
-        let credential_map = |names: [&str; 3]| {
-            let [ca, certificate, key] =
-                names.map(|name| quote_config_path(&self.config_dir, &self.pki_dir.join(name)));
-            format!("{{ ca: {ca}, certificate: {certificate}, key: {key} }}")
-        };
+    pub(super) fn render_config(&self, cluster: &DiscoveredCluster, choices: &SetupChoices) -> String {
+        let [kubernetes, etcd] = self.credential_lines();
         let mut lines = vec![
             "# Generated by `defib init` from a kubeconfig.".to_owned(),
-            CONFIG_PREAMBLE_LINES.join("\n"),
+            choices.preamble(),
             render_cluster_entry(cluster).trim_end().to_owned(),
             "    # To renew the certificate, run `defib credentials renew`.".to_owned(),
-            format!("    kubernetes: {}", credential_map(CREDENTIAL_FILE_NAMES)),
+            kubernetes,
         ];
-        if cluster.is_etcd_reachable {
+        lines.extend(choices.repair_lines());
+        if cluster.is_etcd_reachable && !choices.installs_node_access {
             lines.push(
                 "    # Without `defib node install --etcd`, add this (see `defib help credentials issue`):".to_owned(),
             );
-            lines.push(format!("    # etcd: {}", credential_map(["etcd-ca.crt", "etcd.crt", "etcd.key"])));
+            lines.push(format!("    # {}", etcd.trim_start()));
         }
         lines.join("\n") + "\n"
     }
 
-    /// Writes all files, or none if one of them cannot be written.
-    pub(super) fn write_all(&self, config: &str, ca_pem: &str, issued: &IssuedCertificate) -> Result<(), String> {
+    /// Writes all files, or none if one of them cannot be written. `credentials` has the order of their names.
+    pub(super) fn write_all(&self, config: &str, credentials: &[&str]) -> Result<(), String> {
         // A file may have appeared while the operator read the plan.
         self.check_writable()?;
-        let is_new_dir = !self.pki_dir.exists();
-        let result = self.stage_and_commit(is_new_dir, config, [ca_pem, &issued.certificate_pem, &issued.key_pem]);
+        let is_new_dir = !self.pki_dir.exists() && !credentials.is_empty();
+        let result = self.stage_and_commit(is_new_dir, config, credentials);
         if result.is_err() && is_new_dir {
             let _ = std::fs::remove_dir(&self.pki_dir);
         }
         result
     }
 
-    fn stage_and_commit(&self, is_new_dir: bool, config: &str, credential: [&str; 3]) -> Result<(), String> {
+    fn stage_and_commit(&self, is_new_dir: bool, config: &str, credentials: &[&str]) -> Result<(), String> {
         let describe = |file: &Path, error: io::Error| format!("cannot write {}: {error}", file.display());
         if is_new_dir {
             self.create_pki_dir().map_err(|error| describe(&self.pki_dir, error))?;
         }
         let mut staged = Vec::new();
-        for (file, text) in self.credential_files().into_iter().zip(credential) {
+        let alert_url = self.alert_file.iter().map(|(_, text)| text.as_str());
+        for (file, text) in self.private_files().zip(credentials.iter().copied().chain(alert_url)) {
             let temp = StagedFile::write(&file, text, |temp| chown_to_dir_owner(temp, &file));
             staged.push((temp.map_err(|error| describe(&file, error))?, file));
         }

@@ -12,8 +12,8 @@ use defib_transport::credential_cache::CredentialCache;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
+use super::talos_discovery::{DISCOVERY_TIMEOUT, DiscoveredControlPlane, DiscoveredNode, resolve_talos_endpoints};
 use super::template::DEFAULT_APISERVER_PORT;
-use super::{DISCOVERY_TIMEOUT, DiscoveredControlPlane, DiscoveredNode, resolve_talos_endpoints};
 
 /// A VIP, and how it was found.
 #[derive(Debug, PartialEq, Eq)]

@@ -122,9 +122,10 @@ fn edit_text(config: &Config, updated: &ClusterConfig, changes: &[KeyChange]) ->
     }
     let edited = UnvalidatedConfig::new(&config.file, &text).into_validated().ok()?;
     let is_intended = |(old, new): (&ClusterConfig, &ClusterConfig)| {
-        // `etcd_metrics` may differ, because adding an etcd credential enables it.
+        // An etcd credential enables `etcd_metrics`, and some of the recommended playbooks.
         if old.name == updated.name {
-            *new == ClusterConfig { etcd_metrics: new.etcd_metrics, ..updated.clone() }
+            let allowed_playbooks = new.allowed_playbooks.clone();
+            *new == ClusterConfig { etcd_metrics: new.etcd_metrics, allowed_playbooks, ..updated.clone() }
         } else {
             old == new
         }

@@ -5,7 +5,7 @@
 //! certificate counts too. The Talos API certificate, which Talos renews by itself, is covered by
 //! `talos-certificate-expiring`.
 
-use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::defib_self::credential_expiring::{describe_upcoming_expiry, is_expiry_near};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
@@ -26,6 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::HasDeadline,
         RuleTag::Label("certificate renewal due"),
         RuleTag::AppliesToAllNodeRoles,
         RuleTag::PluralTitle(
@@ -57,7 +58,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         return RuleVerdict::raised(format!(
             "the etcd certificate expired{}",
             tls_endpoints::ETCD.expiry_date_suffix(view, node)
-        ));
+        ))
+        .mark_deadline_near_if(true);
     }
     let warning_period = view.threshold_duration(&EXPIRY_WARNING_PERIOD);
     let served_certificates = view.node_probe_data::<Vec<ServerCertificate>>(node);
@@ -78,6 +80,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         }
     }
     let mut expiring: Vec<String> = Vec::new();
+    let mut is_near = false;
     for &(server, not_after) in &expiries {
         // An expired certificate may have been replaced since it was listed, so it is reported only if its server also
         // fails. The exception is etcd's peer certificate, because no health probe uses that port.
@@ -89,10 +92,11 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             certificate_renewal_margin(warning_period, certificate.and_then(|certificate| certificate.validity_period));
         if let Some(expiry) = describe_upcoming_expiry(not_after, view.wall_clock_now, margin) {
             expiring.push(format!("the {} certificate {}", server.name(), expiry));
+            is_near |= is_expiry_near(not_after, view.wall_clock_now, margin);
         }
     }
     if !expiring.is_empty() {
-        return RuleVerdict::raised(expiring.join("; "));
+        return RuleVerdict::raised(expiring.join("; ")).mark_deadline_near_if(is_near);
     }
     let knows_apiserver = expiries.iter().any(|(server, _)| *server == TlsServer::Apiserver);
     match (apiserver_not_after, served_certificates) {

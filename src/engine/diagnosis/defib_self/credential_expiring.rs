@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind, certificate_renewal_margin};
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::HasDeadline],
     probe_kinds: &[ProbeKind::Credentials],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&EXPIRY_WARNING_PERIOD],
@@ -54,7 +54,13 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     }
     problems.extend(credentials.iter().filter_map(|credential| describe_ca_expiry(view, credential)));
     if !problems.is_empty() {
-        return RuleVerdict::raised(problems.join("; "));
+        let is_near = |credential: &CredentialInfo| {
+            let period = view.threshold_duration(&EXPIRY_WARNING_PERIOD);
+            let margin = certificate_renewal_margin(period, credential.validity_period);
+            let expiries = [(credential.not_after, margin), (credential.ca_not_after, period)];
+            expiries.iter().any(|(at, margin)| at.is_some_and(|at| is_expiry_near(at, view.wall_clock_now, *margin)))
+        };
+        return RuleVerdict::raised(problems.join("; ")).mark_deadline_near_if(credentials.iter().any(is_near));
     }
     let undated: Vec<_> = credentials
         .iter()
@@ -95,6 +101,11 @@ fn describe_ca_expiry(view: &ClusterView<'_>, credential: &CredentialInfo) -> Op
         view.threshold_duration(&EXPIRY_WARNING_PERIOD),
     )?;
     Some(format!("the {} server CA {expiry_text}", credential.target_service))
+}
+
+/// Whether the last quarter of the warning period has begun.
+pub(crate) fn is_expiry_near(not_after: UnixMs, now: UnixMs, warn_before: Duration) -> bool {
+    not_after.duration_since(now) < warn_before / 4
 }
 
 /// Describes when a certificate expires, or returns `None` if that is later than `warn_before`.

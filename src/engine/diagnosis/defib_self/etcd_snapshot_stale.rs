@@ -3,7 +3,7 @@
 //! The limit is two intervals, so a single postponed (by an outage or an active run) or failed snapshot opens no
 //! finding. The etcd and Talos guides give no number, only "regularly".
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::HasDeadline],
     probe_kinds: &[ProbeKind::Snapshots],
     // The first snapshot of a new schedule is taken within this time.
     debounce_timing: DebounceTiming::open_after_ms(5 * 60_000),

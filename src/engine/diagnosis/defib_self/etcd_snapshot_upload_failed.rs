@@ -1,6 +1,6 @@
 //! The bucket lacks the newest backup, or old backups cannot be deleted from it.
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::HasDeadline],
     probe_kinds: &[ProbeKind::Snapshots],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

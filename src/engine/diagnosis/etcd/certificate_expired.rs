@@ -1,7 +1,7 @@
 //! The certificates of etcd have expired. It serves clients that are connected, but no new connection. So API servers
 //! fail one after the other, at their next start at the latest. Whether etcd has quorum is unknown.
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, TlsServer};
 use crate::reason::{join_with_and, reason};
@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdCerts,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::HasDeadline],
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Certificates, ProbeKind::Credentials],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],

@@ -4,10 +4,11 @@
 //! of more than [`MIN_DB_SIZE_MIB`] MiB. Defragment one member at a time, the leader last, and never while another
 //! member is unhealthy: defragmentation blocks its member.
 
+use super::near_quota;
 use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::finding::{RuleVerdict, Severity};
+use crate::finding::{FindingSubject, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -15,7 +16,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-fragmented",
     description: "the member's database file is larger than 100 MiB and less than 50% of it is in use (resolves at \
-                  60%)",
+                  60%). Near the space quota, less than 80% is enough",
     title: "the etcd database on {node} is fragmented",
     past_title: "the etcd database on {node} was fragmented",
     component: Component::EtcdData,
@@ -64,6 +65,9 @@ pub(crate) static MIN_DB_SIZE_MIB: Threshold = Threshold {
     default_value_source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio uses 100 MiB",
 };
 
+/// Near the quota, a smaller gain is worth a defragmentation.
+const IN_USE_PERCENT_NEAR_QUOTA: u64 = 80;
+
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let status = match view.node_probe_data::<EtcdStatus>(node) {
         Ok(status) => status,
@@ -77,7 +81,11 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     }
     let percent = used.saturating_mul(100) / size;
     let threshold = if finding_was_open { &IN_USE_PERCENT_CLEAR_THRESHOLD } else { &IN_USE_PERCENT_OPEN_THRESHOLD };
-    if percent >= view.threshold_as_integer(threshold) {
+    let is_near_quota = || {
+        let verdict = near_quota::RULE.assess(view, &FindingSubject::Node(node.clone()), finding_was_open);
+        matches!(verdict, RuleVerdict::Raised(_))
+    };
+    if percent >= view.threshold_as_integer(threshold) && (percent >= IN_USE_PERCENT_NEAR_QUOTA || !is_near_quota()) {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!("only {} MiB of the {} MiB file is in use ({percent}%)", used / MIB, size / MIB))

@@ -21,10 +21,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdData,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle(
-        "the etcd databases on {node} are at or near their space quota",
-        "the etcd databases on {node} were at or near their space quota",
-    )],
+    tags: &[
+        RuleTag::HasDeadline,
+        RuleTag::PluralTitle(
+            "the etcd databases on {node} are at or near their space quota",
+            "the etcd databases on {node} were at or near their space quota",
+        ),
+    ],
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(10_000),
     thresholds: &[&QUOTA_USAGE_OPEN_THRESHOLD, &QUOTA_USAGE_CLEAR_THRESHOLD],
@@ -77,6 +80,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, {})",
         describe_crossed_percent_threshold(percent, limit, current_limit)
     ))
+    .mark_deadline_near_if(percent >= limit.midpoint(100.0))
     // A large database slows backend commits, but not WAL fsyncs. So it can explain `etcd-slow-disk` only while fsyncs
     // are known to be fast.
     .mark_not_a_cause_if(fsync_p99.is_none_or(|p99| p99 >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::apiserver::certificate_expiring::EXPIRY_WARNING_PERIOD;
-use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::defib_self::credential_expiring::{describe_upcoming_expiry, is_expiry_near};
 use crate::diagnosis::tls_endpoints::wrong_local_clock_evidence;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -21,6 +21,7 @@ pub(crate) static CONTROL_PLANE_RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::HasDeadline,
         RuleTag::RequiresSsh,
         RuleTag::AppliesToAllNodeRoles,
         RuleTag::PluralTitle(
@@ -44,6 +45,7 @@ pub(crate) static CA_OR_CUSTOM_CERT_RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::HasDeadline,
         RuleTag::RequiresSsh,
         RuleTag::AppliesToAllNodeRoles,
         RuleTag::PluralTitle(
@@ -69,6 +71,7 @@ pub(crate) static KUBELET_RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::HasDeadline,
         RuleTag::RequiresSsh,
         RuleTag::PluralTitle(
             "the kubelets on {node} have not rotated their certificates",
@@ -112,9 +115,11 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, is_selected: fn(&CertificateF
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let mut expiring = Vec::new();
+    let mut is_near = false;
     for file in files.iter().filter(|file| is_selected(file)) {
         if let Some(expiry) = describe_expiry(view, file) {
             expiring.push((file.not_after, &file.path, expiry));
+            is_near |= is_expiry_near(file.not_after, view.wall_clock_now, warning_period(view, file));
         }
     }
     let Some((_, path, expiry)) = expiring.iter().min() else { return RuleVerdict::ConditionAbsent };
@@ -125,6 +130,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, is_selected: fn(&CertificateF
         1 => format!("{path} {expiry}"),
         count => format!("{path} {expiry}. In total, {count} files need renewal"),
     })
+    .mark_deadline_near_if(is_near)
 }
 
 /// Says when the certificate expires, as text that follows its path. `None` if it does not need renewal yet.

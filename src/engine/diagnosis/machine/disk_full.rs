@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Disk,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("disks on {node} are full", "disks on {node} were full")],
+    tags: &[RuleTag::HasDeadline, RuleTag::PluralTitle("disks on {node} are full", "disks on {node} were full")],
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
     thresholds: &[&FREE_MB_OPEN_THRESHOLD, &FREE_MB_CLEAR_THRESHOLD],
@@ -68,7 +68,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             }
         ))
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
-        .mark_severe_if(true),
+        .mark_severe_if(true)
+        .mark_deadline_near_if(true),
         None => RuleVerdict::ConditionAbsent,
     }
 }

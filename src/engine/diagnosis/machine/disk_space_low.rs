@@ -27,6 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::HasDeadline,
         RuleTag::Label("low disk space"),
         RuleTag::PluralTitle("disks on {node} are almost full", "disks on {node} were almost full"),
     ],
@@ -73,6 +74,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
                 format!("the finding resolves at {}", view.threshold_as_integer(&FREE_PERCENT_CLEAR_THRESHOLD))
             };
             RuleVerdict::raised(format!("{} ({percent}%, {threshold_text}%)", describe_free_space(fullest)))
+                .mark_deadline_near_if(percent < limit / 2)
         }
         _ => RuleVerdict::ConditionAbsent,
     }

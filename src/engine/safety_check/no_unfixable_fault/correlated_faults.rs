@@ -26,8 +26,10 @@ const APISERVER_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let is_restart = |step: &Action| matches!(step, Action::RestartService { .. } | Action::RestartContainer { .. });
     let interrupts = ctx.playbook_disruption().stops_etcd || ctx.playbook.steps.iter().any(is_restart);
-    // Certificates that are issued together expire together.
-    if ctx.operator_request.is_some() || !interrupts || ctx.playbook.renews_certificates() {
+    // Certificates that are issued together expire together, and every member's database has the same free space.
+    let is_shared_by_nature = ctx.playbook.renews_certificates()
+        || matches!(ctx.playbook.mutating_step(), Some(Action::DefragmentEtcd { .. }));
+    if ctx.operator_request.is_some() || !interrupts || is_shared_by_nature {
         return Ok(());
     }
     let requires_back_off = ctx.playbook.requires_check(kubelet_back_off_remaining::CHECK.name);

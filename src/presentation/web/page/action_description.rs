@@ -32,6 +32,7 @@ fn reversibility(action: &Action) -> Option<&'static str> {
         Action::RestartService { .. }
         | Action::StartService { .. }
         | Action::RestartContainer { .. }
+        | Action::DefragmentEtcd { .. }
         | Action::MoveEtcdLeader { .. }
         | Action::RestartK3sOrRke2 { .. }
         | Action::AnnounceVip { .. } => return None,

@@ -113,7 +113,7 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
         section id=(rule.name) {
             h2 {
                 @if let Some(level) = HealthLevel::implied_by_rule(rule.name) {
-                    (components::health_level_symbol(level)) " "
+                    b class={ "sign " (level) } { (level.symbol()) } " "
                 }
                 (components::capitalize(&rule.render_title(&[]))) " " code { (rule.name) }
             }

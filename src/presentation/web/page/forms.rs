@@ -73,9 +73,9 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 pub(super) fn read_only_notice() -> Markup {
     html! {
         p.quiet {
-            "The dashboard is read-only until you log in. To log in, run " (components::render_copyable_command("defib \
-                dashboard", false))
-            " on the defib host and open the URL that it prints."
+            "The dashboard is read-only until you log in. To log in, run this on the defib host and open the URL \
+             that it prints. With " code { "--for 30d" } ", you stay logged in for 30 days."
+            (components::render_copyable_command("defib dashboard", true))
         }
     }
 }

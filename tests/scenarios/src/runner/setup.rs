@@ -68,15 +68,7 @@ impl ClusterSetup {
             ["others", "at", "work"] => cluster_settings
                 .enabled_probes
                 .extend(ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::ClusterApiManagementCluster)),
-            ["etcd", "through", "talos"] => {
-                self.queries_etcd_through_talos = true;
-                cluster_settings.enabled_probes.retain(|kind| {
-                    !matches!(
-                        kind.spec().config_prerequisite,
-                        ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort
-                    )
-                });
-            }
+            ["etcd", "through", "talos"] => self.query_etcd_through_talos(),
             // Addresses outside the cluster, with which defib tests its own network.
             ["canaries", count] => {
                 let count: usize = parse_number(count)?;
@@ -100,6 +92,9 @@ impl ClusterSetup {
             ["maintenance", day, from, "to", to, scope] => {
                 cluster_settings.maintenance_windows.push(parse_window(day, from, to, scope)?)
             }
+            ["defragment", day, from, "to", to] => {
+                cluster_settings.defragment_window = Some(parse_window(day, from, to, "everything")?)
+            }
             ["threshold", finding, key, value] => {
                 let rule = diagnosis::find_rule(finding).ok_or_else(|| format!("unknown finding `{finding}`"))?;
                 defib_config::override_threshold(&mut cluster_settings.threshold_overrides, rule, key, value)?;
@@ -115,6 +110,16 @@ impl ClusterSetup {
             }
         }
         Ok(())
+    }
+
+    fn query_etcd_through_talos(&mut self) {
+        self.queries_etcd_through_talos = true;
+        self.cluster_settings.enabled_probes.retain(|kind| {
+            !matches!(
+                kind.spec().config_prerequisite,
+                ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort
+            )
+        });
     }
 
     /// Replaces the Talos credential with SSH keys.

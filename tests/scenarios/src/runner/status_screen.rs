@@ -66,6 +66,16 @@ impl ScenarioRunner {
         lines.into_iter().flatten().map(|line| format!("| {line}")).collect()
     }
 
+    /// Returns the gate's answer for the first node, and the checks that did not pass.
+    pub(crate) fn preflight_lines(&self) -> Vec<String> {
+        let status = self.fleet_engine.cluster_status(&self.cluster);
+        let answers = status.map(|status| defib_presentation::api::PreflightJson::for_all_nodes(&self.cluster, status));
+        let Some(gate) = answers.iter().flatten().next() else { return Vec::new() };
+        let downtime = if gate.causes_downtime { ", with downtime" } else { "" };
+        let problems = gate.problems().map(|check| format!("|   {:?} {}: {}", check.result, check.check, check.text));
+        [format!("| {:?}{downtime}", gate.answer)].into_iter().chain(problems).collect()
+    }
+
     /// Builds the cluster description that the daemon would derive from its configuration file.
     fn build_cluster_info(&self) -> MonitoredClusterInfo {
         let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();

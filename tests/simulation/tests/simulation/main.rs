@@ -22,6 +22,7 @@ mod invariants;
 mod k3s_restart_safety;
 mod node_history;
 mod playbooks;
+mod quiet_month;
 mod regret;
 mod regret_counterfactuals;
 mod regret_detection;

@@ -19,7 +19,7 @@ use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::observation::{ClusterId, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
+use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
@@ -152,7 +152,11 @@ pub(crate) struct SimulatedDaemon {
     rng: SplitMix64,
     /// The directory for flight recordings, if any.
     pub(crate) recordings_dir: Option<PathBuf>,
+    pub(crate) edit_observation: Option<ObservationEditor>,
 }
+
+/// Adds to a probe result what the model does not have. Gets the wall clock.
+type ObservationEditor = Box<dyn Fn(&mut Observation, UnixMs)>;
 
 impl SimulatedDaemon {
     /// Creates a stopped instance. The settings must have exactly one cluster.
@@ -176,6 +180,7 @@ impl SimulatedDaemon {
             last_command_id: 0,
             rng: SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d),
             recordings_dir: None,
+            edit_observation: None,
         }
     }
 
@@ -186,11 +191,14 @@ impl SimulatedDaemon {
     }
 
     /// The model reports a node's clock relative to the true time, but a real probe compares it with defib's clock.
-    fn apply_wall_clock_offset(&self, event: &mut EngineEvent) {
+    fn adjust_observation(&self, event: &mut EngineEvent) {
         if let EngineEvent::ProbeCompleted(observation) = event
             && let ProbeOutcome::Succeeded(ProbeData::MachineMetrics(machine)) = &mut observation.outcome
         {
             machine.clock_offset_ms = machine.clock_offset_ms.map(|offset_ms| offset_ms - self.wall_clock_offset_ms);
+        }
+        if let (EngineEvent::ProbeCompleted(observation), Some(edit)) = (event, &self.edit_observation) {
+            edit(observation, self.now().wall);
         }
     }
 
@@ -272,7 +280,7 @@ impl SimulatedDaemon {
         }
         self.now = at;
         let mut events = self.world.advance_to(at, self.is_running());
-        events.iter_mut().for_each(|event| self.apply_wall_clock_offset(event));
+        events.iter_mut().for_each(|event| self.adjust_observation(event));
         let now = self.now();
         let Some(driver) = &mut self.driver else {
             // defib is not running.

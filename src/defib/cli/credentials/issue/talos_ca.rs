@@ -23,6 +23,8 @@ type CaLocation = (Option<&'static str>, &'static [&'static str]);
 const KUBERNETES_CA_LOCATIONS: [CaLocation; 3] =
     [(None, &["certs", "k8s"]), (None, &["cluster", "ca"]), (Some("KubeAPIServerCAConfig"), &["issuingCA"])];
 const ETCD_CA_LOCATIONS: [CaLocation; 2] = [(None, &["certs", "etcd"]), (None, &["cluster", "etcd", "ca"])];
+/// Where a node's root secrets have the CA of Kubernetes, and that of etcd.
+const ROOT_SECRET_LOCATIONS: [CaLocation; 2] = [(None, &["issuingCA"]), (None, &["etcdCA"])];
 
 /// The paths at which a document may contain the configuration or the secrets: at its root, in a resource from
 /// `talosctl get`, and in Terraform's `talos_machine_secrets`.
@@ -58,6 +60,12 @@ pub(super) fn read_ca_key_pairs(file: &Path) -> Result<ClusterCaKeyPairs, YamlEr
         return Err(YamlErrors(vec![YamlError::without_position(file, message.to_owned())]));
     }
     Ok(ClusterCaKeyPairs { kubernetes, etcd })
+}
+
+/// Reads the CAs from the root secrets that a node returned. Errors are dropped, because they would quote secrets.
+pub(super) fn parse_root_secrets(origin: &Path, text: &str) -> [Option<(PemSource, PemSource)>; 2] {
+    let documents = parse_documents(origin, text);
+    ROOT_SECRET_LOCATIONS.map(|location| find_ca(&documents, &[location]).ok().flatten())
 }
 
 fn parse_documents(origin: &Path, source: &str) -> Vec<SourceDocument> {
