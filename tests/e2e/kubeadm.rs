@@ -9,11 +9,13 @@ mod certificate_reissue;
 mod cluster;
 mod config_revert;
 mod custom_layout;
+mod defragmentation;
 mod etcd_credential;
 mod etcd_recovery;
 mod etcd_service;
 mod faults;
 mod host_state;
+mod maintenance_gate;
 mod recover_on_terminal;
 mod setup;
 mod slow_faults;
@@ -29,9 +31,10 @@ mod ssh_repairs;
 mod ssh_restarts;
 mod ssh_setup;
 mod ssh_watch;
+mod write_load;
 
-use crate::fault_library;
 use crate::support::{DaemonProcess, repair_test_rounds};
+use crate::{fault_library, two_commands};
 use cluster::KubeadmCluster;
 pub(crate) use cluster::home_dir;
 pub(crate) use host_state::HostState;
@@ -184,11 +187,46 @@ pub(crate) fn repairs_etcd_members() {
     });
 }
 
-/// A daemon with every playbook allowed runs beside the first restore, and must not interfere.
+pub(crate) fn gates_maintenance() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        cluster.with_new_daemon(|_| maintenance_gate::one_member_is_down(cluster));
+        maintenance_gate::restarts_every_node(cluster);
+    });
+}
+
+pub(crate) fn predicts_failed_restarts() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, maintenance_gate::predicts_failed_restarts);
+}
+
+pub(crate) fn defragments_and_reclaims_space() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        defragmentation::set_up(cluster);
+        for _ in repair_test_rounds() {
+            cluster.with_new_daemon(|daemon| defragmentation::defragments_under_load(cluster, daemon));
+        }
+        for _ in repair_test_rounds() {
+            cluster.with_new_daemon(|daemon| defragmentation::reclaims_space(cluster, daemon));
+        }
+    });
+}
+
+pub(crate) fn repairs_after_two_commands() {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_setup::create_administrator(cluster);
+        backdate_manifests(&cluster.lab);
+        let kubeconfig = cluster.lab.layout().kubeconfig_file();
+        let flags = format!("--kubeconfig {} --user admin --ssh-config admin-config", kubeconfig.display());
+        two_commands::set_up_and_repair(&cluster.lab, &cluster.home, &flags, || {
+            cluster.run_on_all_nodes(ssh_repairs::KILL_HAPROXY);
+        });
+    });
+}
+
 pub(crate) fn restores_backup_from_bucket() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, backups::restores_from_bucket);
 }
 
+/// A daemon with every playbook allowed runs beside the first restore, and must not interfere.
 pub(crate) fn restores_etcd() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
         etcd_recovery::install_etcdctl(cluster);

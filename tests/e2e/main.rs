@@ -50,6 +50,7 @@ mod talos_restore;
 mod talos_upstream_code_node;
 mod teardown;
 mod terminal;
+mod two_commands;
 mod workers;
 
 use defib_lab::Lab;
@@ -162,6 +163,11 @@ const NIGHTLY: &[&str] = &[
     "etcd_versions::etcd_3_5",
     "etcd_versions::etcd_3_7",
     "kubeadm::restores_backup_from_bucket",
+    "kubeadm::gates_maintenance",
+    "kubeadm::predicts_failed_restarts",
+    "kubeadm::defragments_and_reclaims_space",
+    "kubeadm::repairs_after_two_commands",
+    "talos::repairs_after_two_commands",
     "repair_series::restarts_stuck_kubelet",
     "repair_series::reboots_node_with_stuck_kubelet",
     "repair_series::reboots_node_while_api_is_down",
@@ -216,6 +222,7 @@ const ON_TALOS: &[TestCase] = &[
     ("talos::repairs_real_nodes", talos::repairs_real_nodes),
     ("talos::releases_vip_and_quotes_logs", talos::releases_vip_and_quotes_logs),
     ("talos::run_long_outage_tests", talos::run_long_outage_tests),
+    ("talos::repairs_after_two_commands", talos::repairs_after_two_commands),
     ("talos_restore::from_survivor", talos_restore::from_survivor),
     ("talos_restore::from_backup", talos_restore::from_backup),
     ("talos_restore::rolls_back_healthy_cluster", talos_restore::rolls_back_healthy_cluster),
@@ -244,6 +251,10 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ("etcd_versions::etcd_3_5", etcd_versions::etcd_3_5),
     ("etcd_versions::etcd_3_7", etcd_versions::etcd_3_7),
     ("kubeadm::restores_backup_from_bucket", kubeadm::restores_backup_from_bucket),
+    ("kubeadm::gates_maintenance", kubeadm::gates_maintenance),
+    ("kubeadm::predicts_failed_restarts", kubeadm::predicts_failed_restarts),
+    ("kubeadm::defragments_and_reclaims_space", kubeadm::defragments_and_reclaims_space),
+    ("kubeadm::repairs_after_two_commands", kubeadm::repairs_after_two_commands),
     ("kubeadm::restores_etcd", kubeadm::restores_etcd),
     ("kubeadm::restores_diverged_etcd_and_custom_layout", kubeadm::restores_diverged_etcd_and_custom_layout),
     ("kubeadm::notices_lost_etcd_data", kubeadm::notices_lost_etcd_data),

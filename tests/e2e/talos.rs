@@ -14,7 +14,7 @@ use crate::healthy_cluster::assert_stays_healthy;
 use crate::support::{
     DaemonProcess, E2eContext, TestConfig, count_nodes_with_logs_read, wait_until, wait_until_polling_fast,
 };
-use crate::{playbooks, printed_commands, talos_client};
+use crate::{playbooks, printed_commands, talos_client, two_commands};
 
 /// The time for the VIP to move, or for the API server to come back by itself, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -35,6 +35,18 @@ pub(crate) fn releases_vip_and_quotes_logs(e2e: &E2eContext) {
     monitor_healthy_nodes(e2e);
     check_vip_leaves_dead_apiserver(e2e);
     check_log_quote_and_new_flag(e2e);
+}
+
+/// The API server on the VIP's node keeps crashing, so nobody reaches the API.
+pub(crate) fn repairs_after_two_commands(e2e: &E2eContext) {
+    let home = e2e.lab.layout().run_dir().join("two-commands");
+    std::fs::create_dir(&home).unwrap();
+    let flags = format!("--talosconfig {} --context admin", e2e.lab.layout().talosconfig_file().display());
+    two_commands::set_up_and_repair(&e2e.lab, &home, &flags, || crash_apiserver_until_vip_moves(e2e));
+    let talosconfig = home.join("pki/talosconfig");
+    let talos = defib_config::TalosCredential { talosconfig_file: talosconfig, context: None };
+    let access = defib_clusters::client::talos::read_talos_access_level(&talos);
+    assert_eq!(access, Some(defib_engine::observation::NodeAccessLevel::RestartAndReboot));
 }
 
 /// Leaves the nodes sending their logs to the defib host.
@@ -163,14 +175,7 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon has started", TIMEOUT, || daemon.has_started());
     let initial_holder = vip_holder(e2e).expect("a node holds the VIP");
-    // Talos occasionally misses a restart (see the playbook). defib then repeats it after a cooldown of five minutes.
-    wait_until_polling_fast("the VIP has left the node whose API server is crash-looping", TIMEOUT * 2, || {
-        // Kill the API server as soon as it runs. Between two starts there is none to kill.
-        if vip_holder(e2e) == Some(initial_holder) {
-            let _ = e2e.lab.inject_fault(LabFault::Kill(initial_holder, LabComponent::KubeApiserver));
-        }
-        vip_holder(e2e).is_some_and(|current| current != initial_holder)
-    });
+    crash_apiserver_until_vip_moves(e2e);
     wait_until("the repair is verified", TIMEOUT, || daemon.has_successful_repair());
     assert_eq!(status::collect_lab_status(&e2e.lab).unwrap().vip_readyz_result, "200");
     let decisions = daemon.journal_records("decision");
@@ -194,6 +199,18 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
         evidence.split_once(&format!("== logs received from {}", initial_holder.name())).map_or("", |(_, rest)| rest);
     assert!(sent.contains("restarting failed container=kube-apiserver"), "{evidence}");
     await_all_ready(e2e);
+}
+
+fn crash_apiserver_until_vip_moves(e2e: &E2eContext) {
+    let initial_holder = vip_holder(e2e).expect("a node holds the VIP");
+    // Talos occasionally misses a restart (see the playbook). defib then repeats it after a cooldown of five minutes.
+    wait_until_polling_fast("the VIP has left the node whose API server is crash-looping", TIMEOUT * 2, || {
+        // Kill the API server as soon as it runs. Between two starts there is none to kill.
+        if vip_holder(e2e) == Some(initial_holder) {
+            let _ = e2e.lab.inject_fault(LabFault::Kill(initial_holder, LabComponent::KubeApiserver));
+        }
+        vip_holder(e2e).is_some_and(|current| current != initial_holder)
+    });
 }
 
 fn await_all_ready(e2e: &E2eContext) {

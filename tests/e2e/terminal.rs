@@ -18,6 +18,8 @@ pub(crate) enum OperatorBehavior<'a> {
     MistypesConfirmation,
     ConfirmsAfter(&'a dyn Fn()),
     KillsDefibDuringStep(usize),
+    /// Types the second text whenever the screen ends with the first.
+    Answers(&'a [(&'a str, &'a str)]),
 }
 
 /// Returns the exit code and the screen, without line breaks.
@@ -38,6 +40,11 @@ pub(crate) fn run_on_terminal(lab: &Lab, home: &Path, line: &str, mut operator: 
             }
             let is_mistyped = matches!(operator, OperatorBehavior::MistypesConfirmation);
             writeln!(keys, "{}", if is_mistyped { "yes" } else { prompt.rsplit('(').next().unwrap() }).unwrap();
+        }
+        if let OperatorBehavior::Answers(answers) = operator
+            && let Some((_, answer)) = answers.iter().find(|(question, _)| screen.ends_with(question))
+        {
+            writeln!(keys, "{answer}").unwrap();
         }
         if let OperatorBehavior::KillsDefibDuringStep(step) = operator
             && screen.ends_with(&format!("\n[{step}/"))

@@ -1,9 +1,5 @@
 //! `defib recover --restore-etcd` and `--replace-etcd-member`, on a terminal and under write load.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
-use std::time::Duration;
-
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::Value;
 
@@ -13,6 +9,7 @@ use super::recover_on_terminal::{
 };
 use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, shell_on_defib_host};
+use super::write_load::{AcknowledgedWrites, with_write_load};
 use crate::support::wait_until;
 use crate::terminal::{kill_during_each_step, restored_revision};
 
@@ -33,32 +30,8 @@ fn damage_member(cluster: &KubeadmCluster, node: LabNode, damage: &str) {
     cluster.run_on_node(node, &line);
 }
 
-/// The keys that etcd has acknowledged, with their revisions.
-type AcknowledgedWrites = BTreeMap<String, u64>;
-
-/// Writes to any available member before and during the test.
-fn with_write_load<T: Send>(cluster: &KubeadmCluster, test: impl FnOnce() -> T + Send) -> (T, AcknowledgedWrites) {
-    let endpoints = LabNode::CONTROL_PLANES.map(|node| format!("{}:2379", node.address())).join(",");
-    let writes = Mutex::new(AcknowledgedWrites::new());
-    let result = std::thread::scope(|scope| {
-        let test = scope.spawn(|| {
-            wait_until("etcd accepts writes", TIMEOUT, || writes.lock().unwrap().len() >= 20);
-            test()
-        });
-        while !test.is_finished() {
-            let key = format!("/load/{}", std::time::UNIX_EPOCH.elapsed().unwrap().as_micros());
-            let put = format!("{ETCDCTL} --endpoints {endpoints} --command-timeout 2s -w json put {key} load-value");
-            let response =
-                serde_json::from_slice::<serde_json::Value>(&cluster.run_on_node_unchecked(Cp1, &put).stdout);
-            if let Some(revision) = response.unwrap_or_default()["header"]["revision"].as_u64() {
-                writes.lock().unwrap().insert(key, revision);
-            }
-            // Limits the rate, to leave CPU time for the cluster.
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        test.join().unwrap()
-    });
-    (result, writes.into_inner().unwrap())
+fn etcdctl_on_cp1(cluster: &KubeadmCluster, arguments: &str) -> std::process::Output {
+    cluster.run_on_node_unchecked(Cp1, &format!("{ETCDCTL} {arguments}"))
 }
 
 /// Checks that each of three voters has every write, except those that the screen announced as lost.
@@ -84,7 +57,7 @@ fn assert_writes_kept(cluster: &KubeadmCluster, screen: &str, writes: &Acknowled
 
 /// `test` returns the screen of the recovery.
 fn run_under_load_and_check_writes(cluster: &KubeadmCluster, test: impl FnOnce() -> String + Send) {
-    let (screen, writes) = with_write_load(cluster, test);
+    let (screen, writes) = with_write_load(|line| etcdctl_on_cp1(cluster, line), test);
     assert_writes_kept(cluster, &screen, &writes);
 }
 
@@ -165,7 +138,7 @@ pub(super) fn old_member_returns(cluster: &KubeadmCluster) {
 
 /// cp1 is split off with `--force-new-cluster`, and its revision overtakes that of the stopped members.
 pub(super) fn keeps_the_chosen_history(cluster: &KubeadmCluster) {
-    let ((), writes) = with_write_load(cluster, || ());
+    let ((), writes) = with_write_load(|line| etcdctl_on_cp1(cluster, line), || ());
     let manifest = "/etc/kubernetes/manifests/etcd.yaml";
     for node in [Cp2, Cp3] {
         cluster.run_on_node(node, "systemctl stop kubelet; pkill -KILL -x etcd");
@@ -244,7 +217,7 @@ pub(super) fn replaces_damaged_members(cluster: &KubeadmCluster) {
         assert_recovers(cluster, "--replace-etcd-member cp3", "data hash of etcd on cp3 differs")
     });
     // The first node starts a cluster of its own, whose writes are lost. Only the earlier writes count.
-    let ((), writes) = with_write_load(cluster, || ());
+    let ((), writes) = with_write_load(|line| etcdctl_on_cp1(cluster, line), || ());
     // Without the removal, a new leader would send cp1 the missing data.
     let member_id = format!("$({ETCDCTL} member list | grep ', cp1, ' | cut -d , -f 1)");
     cluster.run_on_node(Cp1, "systemctl stop kubelet");

@@ -21,6 +21,9 @@ pub(super) const BACKDATE_MANIFESTS: &str = r#"printf '%s\n' '#!/bin/sh' 'dir=$1
     | install /dev/stdin /usr/local/bin/find"#;
 pub(super) const KILL_KEEPALIVED: &str =
     "systemctl kill --signal=STOP keepalived; systemctl kill --signal=KILL keepalived";
+/// systemd restarts HAProxy until it reaches the start limit.
+pub(super) const KILL_HAPROXY: &str =
+    "timeout 60 sh -c 'until systemctl -q is-failed haproxy; do systemctl kill --signal=KILL haproxy; sleep 0.2; done'";
 
 pub(super) fn allow_repairs(cluster: &KubeadmCluster) {
     edit_config(cluster, |config| config.replace("\nmode: observe", "\nmode: act") + ALLOWED_PLAYBOOKS);
@@ -85,9 +88,7 @@ pub(super) fn three_services_fail(cluster: &KubeadmCluster) {
     let etcd_pid = || cluster.run_on_node(Cp2, "pgrep -x etcd");
     let etcd_pid_before = etcd_pid();
     cluster.run_on_node(Cp2, "systemctl kill --kill-who=main --signal=STOP containerd");
-    // systemd restarts HAProxy until it reaches the start limit.
-    let kill_haproxy = "until systemctl -q is-failed haproxy; do systemctl kill --signal=KILL haproxy; sleep 0.2; done";
-    cluster.run_on_node(Cp1, &format!("timeout 60 sh -c '{kill_haproxy}'"));
+    cluster.run_on_node(Cp1, KILL_HAPROXY);
     keepalived_crashes(cluster);
     await_repair(cluster, "HAProxy on cp1 is running again");
     await_repair(cluster, "the container runtime on cp2 is healthy again");

@@ -50,8 +50,8 @@ pub(super) fn install(cluster: &KubeadmCluster) {
     install_operator_key(cluster);
 }
 
-/// Creates an administrator with sudo, who runs the command from the manual.
-pub(super) fn install_reader_key(cluster: &KubeadmCluster) {
+/// Creates an administrator with sudo, whose SSH configuration is `admin-config`.
+pub(super) fn create_administrator(cluster: &KubeadmCluster) {
     let create_admin_key = "ssh-keygen -q -t ed25519 -N '' -f admin; cat admin.pub; printf '%s\n' 'IdentityFile admin' \
                             'UserKnownHostsFile admin-hosts' 'StrictHostKeyChecking accept-new' > admin-config";
     let key = run_successfully(shell_on_defib_host(cluster, create_admin_key));
@@ -59,6 +59,11 @@ pub(super) fn install_reader_key(cluster: &KubeadmCluster) {
         "useradd -m admin; mkdir ~admin/.ssh; echo '{key}' > ~admin/.ssh/authorized_keys; \
          echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin"
     ));
+}
+
+/// The administrator runs the command from the manual.
+pub(super) fn install_reader_key(cluster: &KubeadmCluster) {
+    create_administrator(cluster);
     edit_config(cluster, |config| format!("{IGNORE_HOST_STEAL}{config}"));
     run_defib_node_subcommand(cluster, &["install", "--etcd"]);
     let grants = cluster.run_on_node(Cp2, PRINT_GRANTS);
