@@ -163,7 +163,7 @@ clusters:
     distribution: talos
 
     # Where the API servers store their data: etcd, sql (SQLite, kine or dqlite) or unmonitored (an etcd that defib
-    # cannot reach). With the last two, defib does not probe etcd and runs no playbooks.
+    # cannot reach). With the last two, defib does not probe etcd.
     datastore: etcd
 
     # How etcd runs on kubeadm: static-pod, or service (etcd.service, as with kubespray). Default: static-pod, unless
@@ -338,4 +338,13 @@ clusters:
     nodes:
       # Example: external etcd. `roles` lists the servers that a node runs. Default: both.
       - { name: api1, address: 192.0.2.21, roles: [apiserver] }
-      - { name: etcd1, address: 192.0.2.31, roles: [etcd] }
+      - name: etcd1
+        address: 192.0.2.31
+        roles: [etcd]
+        # Example: the fence agent that reads and switches the node's power. See docs/repairs.md. Default: none.
+        fence:
+          # The program, and the `options` that it reads from standard input.
+          agent: fence_ipmilan
+          options: { ip: 192.0.2.51, lanplus: 1, username: defib }
+          # Secret parameters, each with a file that has the value on its first line.
+          secret-files: { password: secrets/etcd1-bmc }

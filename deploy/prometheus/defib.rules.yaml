@@ -268,6 +268,18 @@ groups:
             Check the kernel log for hardware errors: `talosctl -n ADDRESS dmesg`.
           runbook_url: http://127.0.0.1:9870/findings#machine-flapping
 
+      - alert: ControlPlaneMachinePoweredOff
+        expr: defib:incident{root="machine-powered-off"}
+        annotations:
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is powered off'
+          description: |-
+            On Talos:
+            If nobody is working on NODE, power it on: `defib recover --playbook power-on --node NODE`.
+            If nobody is working on NODE and it stays off, check its power supply and switch it on by hand.
+            On kubeadm:
+            If nobody is working on NODE and it stays off, check its power supply and switch it on by hand.
+          runbook_url: http://127.0.0.1:9870/findings#machine-powered-off
+
       - alert: ControlPlaneMachineUnreachable
         expr: defib:incident{root="machine-unreachable"}
         annotations:
@@ -780,6 +792,15 @@ groups:
             Defragment etcd on NODE: `etcdctl defrag --command-timeout 120s`.
             If defragmentation does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-near-quota
+
+      - alert: ControlPlaneDatastoreSlow
+        expr: defib:incident{root="datastore-slow"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the datastore responds slowly to {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          description: |-
+            Check the SQL datastore. For SQLite or dqlite, check free space and disk latency on the control plane nodes. For an external database, check that it is running and that the nodes can reach it.
+            Look for "Compact failed" in the log of the process that runs kine, and check that either kine or the API server has a compaction interval. Back up the database before you change it, and do not delete rows yourself.
+          runbook_url: http://127.0.0.1:9870/findings#datastore-slow
 
       - alert: ControlPlaneEtcdCertificateExpired
         expr: defib:incident{root="etcd-certificate-expired"}

@@ -1,7 +1,7 @@
 //! The words under `when` and `unless`. Each stands for a value of one of the engine's enums.
 
 use defib_engine::diagnosis::placeholders::{self, Placeholder};
-use defib_engine::diagnosis::{DatastoreLocation, ObservedNodeCondition as Observed};
+use defib_engine::diagnosis::{DatastoreLocation, ETCD_VOTER_GONE_FINDING, ObservedNodeCondition as Observed};
 use defib_engine::interface::settings::VipProvider;
 use defib_engine::observation::{NodeProgram, PodStartFailureKind, ServiceState};
 use defib_engine::platform::Platform;
@@ -15,9 +15,12 @@ pub(crate) enum Condition {
     Datastore(DatastoreLocation),
     Proxmox,
     TalosCredential,
+    /// A Talos credential or SSH access.
+    NodeAccess,
     KubectlCredential,
     OnlyNode,
     DefibIsolated,
+    FindingOpen(&'static str),
     /// Observed on the finding's node.
     OnNode(&'static [Observed]),
     InCluster(&'static [Observed]),
@@ -48,9 +51,11 @@ pub(crate) const KEYWORDS: &[(&str, Condition)] = &[
     ("sql-datastore", Condition::Datastore(DatastoreLocation::Sql)),
     ("proxmox", Condition::Proxmox),
     ("talos-credential", Condition::TalosCredential),
+    ("node-access", Condition::NodeAccess),
     ("kubectl-credential", Condition::KubectlCredential),
     ("only-node", Condition::OnlyNode),
     ("defib-isolated", Condition::DefibIsolated),
+    ("member-absent", Condition::FindingOpen(ETCD_VOTER_GONE_FINDING)),
     ("has-cpu-priority", Condition::HasCpuPriority),
     ("repair-failed", Condition::RepairFailed),
     ("node-access-down", Condition::OnNode(&[Observed::NodeAccessDown])),
@@ -58,6 +63,7 @@ pub(crate) const KEYWORDS: &[(&str, Condition)] = &[
     ("resetting", Condition::OnNode(&[Observed::Resetting])),
     ("going-down", Condition::OnNode(&[Observed::GoingDown])),
     ("vm-running", Condition::OnNode(&[Observed::VmRunning])),
+    ("power-on", Condition::OnNode(&[Observed::PowerOn])),
     ("qemu-unresponsive", Condition::OnNode(&[Observed::QemuUnresponsive])),
     ("filesystem-error-only", Condition::OnNode(&[Observed::FilesystemErrorOnly])),
     ("apiserver-used-most-memory", Condition::OnNode(&[Observed::ApiserverUsedMostMemory])),
@@ -148,9 +154,11 @@ impl Condition {
             Condition::Datastore(location) => environment.datastore_location == location,
             Condition::Proxmox => environment.has_proxmox,
             Condition::TalosCredential => environment.has_talos_credential,
+            Condition::NodeAccess => environment.has_talos_credential || environment.uses_ssh,
             Condition::KubectlCredential => environment.uses_kubectl_credential,
             Condition::OnlyNode => context.is_only_node(),
             Condition::DefibIsolated => status.is_own_network_down,
+            Condition::FindingOpen(name) => status.findings.iter().any(|finding| finding.key.rule_name == name),
             Condition::OnNode(any) => vars.node.is_some() && is_observed(any),
             Condition::InCluster(any) => is_observed(any),
             Condition::Log(programs) => subject.program.is_some_and(|program| programs.contains(&program)),

@@ -113,9 +113,10 @@ fn proxmox_is_named_only_if_it_is_configured() {
 }
 
 #[test]
-fn repairs_and_talos_certificates_are_named_only_with_a_talos_credential() {
+fn repairs_and_talos_certificates_are_named_only_with_the_access_for_them() {
     assert_no_step(|environment, _, step| {
-        !environment.has_talos_credential && (step.contains("defib recover") || step.contains("--roles=os:"))
+        !environment.has_talos_credential
+            && (step.contains("defib recover") && !environment.uses_ssh || step.contains("--roles=os:"))
     });
     assert!(steps_of("etcd-no-space", environment_on(Platform::Talos)).contains(" etcd defrag`"));
     assert!(steps_of("etcd-no-space", ClusterEnvironment::TALOS_ON_PROXMOX).contains("`defib recover --playbook"));

@@ -11,6 +11,7 @@ mod pending_calls;
 mod promote_learner;
 mod reclaim_space;
 mod remove_learner;
+mod remove_voter;
 mod replace_member;
 pub(crate) mod step_outcome;
 
@@ -97,6 +98,7 @@ impl StepExecutor {
         let driver = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
         let request =
             |operation| NodeOperationRequest { operation, send_before, timeout: step.action().configured_timeout() };
+        let members = self.clients.etcd_member_clients(step.cluster());
         Ok(match step.action() {
             Action::OperateVm { operation, location, timeout } => {
                 let vm = self.clients.vm_handle(step.cluster(), step.node()).ok_or_else(|| unknown_vm_failure(step))?;
@@ -105,28 +107,29 @@ impl StepExecutor {
                 vm.perform_operation(request).await
             }
             Action::ReclaimEtcdSpace { timeout } => {
-                let members = self.clients.etcd_member_clients(step.cluster());
                 reclaim_space::run(&members, step, &self.evidence_dir, *timeout).await
             }
-            Action::DefragmentEtcd { timeout } => {
-                reclaim_space::defragment(&self.clients.etcd_member_clients(step.cluster()), step.node(), *timeout)
-                    .await
-            }
+            Action::DefragmentEtcd { timeout } => reclaim_space::defragment(&members, step.node(), *timeout).await,
             Action::MoveEtcdLeader { new_leader, timeout } => {
                 let new_leader =
                     new_leader.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;
-                move_leader::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), new_leader, *timeout)
-                    .await
+                move_leader::run(&members, step.node(), new_leader, *timeout).await
             }
-            Action::PromoteEtcdLearner { timeout } => {
-                promote_learner::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), *timeout).await
-            }
+            Action::PromoteEtcdLearner { timeout } => promote_learner::run(&members, step.node(), *timeout).await,
             Action::RemoveEtcdLearner { member_id, timeout } => {
                 let id = member_id.ok_or_else(|| StepOutcome::Failed("no learner was selected".to_owned()))?;
-                remove_learner::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), id, *timeout).await
+                remove_learner::run(&members, step.node(), id, *timeout).await
+            }
+            Action::RemoveEtcdVoter { member_id, timeout } => {
+                let id = member_id.ok_or_else(|| StepOutcome::Failed("no member was selected".to_owned()))?;
+                remove_voter::run(&members, id, *timeout).await
+            }
+            Action::SwitchPower { operation, timeout } => {
+                let no_agent = || StepOutcome::Failed(format!("no fence agent is configured for {}", step.node()));
+                let agent = self.clients.fence_agent(step.cluster(), step.node()).ok_or_else(no_agent)?;
+                agent.switch(*operation, send_before, *timeout).await
             }
             Action::ReplaceEtcdMember { timeout } => {
-                let members = self.clients.etcd_member_clients(step.cluster());
                 let talos = self.clients.talos_client(step.cluster(), step.node()).ok_or_else(no_driver)?;
                 replace_member::run(&members, talos, step, &self.evidence_dir, *timeout).await
             }

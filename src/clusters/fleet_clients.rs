@@ -21,6 +21,7 @@ use crate::client::etcd::EtcdMemberClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::metrics_scrape::EtcdMetricsClient;
 use crate::client::talos::{ConfigFileCredential, TalosClient};
+use crate::fence_agent::FenceAgent;
 use crate::hypervisor::{self, HypervisorDriver, VmHandle};
 use crate::node_driver::NodeDriver;
 use crate::node_driver::ssh::SshDriver;
@@ -75,6 +76,7 @@ pub struct NodeClients {
     pub ssh: Option<Arc<SshDriver>>,
     /// The node's virtual machine on the hypervisor.
     pub vm: Option<Arc<dyn VmHandle>>,
+    pub fence_agent: Option<Arc<FenceAgent>>,
 }
 
 impl FleetClients {
@@ -134,6 +136,10 @@ impl FleetClients {
     /// Returns a node's virtual machine. `None` if no hypervisor is configured.
     pub fn vm_handle(&self, cluster: &str, node: &str) -> Option<&dyn VmHandle> {
         self.clusters.get(cluster)?.nodes.get(node)?.vm.as_deref()
+    }
+
+    pub fn fence_agent(&self, cluster: &str, node: &str) -> Option<&FenceAgent> {
+        self.clusters.get(cluster)?.nodes.get(node)?.fence_agent.as_deref()
     }
 
     /// Takes the receiver of disconnect events. Only the first caller gets it.
@@ -232,6 +238,7 @@ impl ClusterClients {
             talos,
             ssh,
             vm: None,
+            fence_agent: node.fence.clone().map(|config| Arc::new(FenceAgent::new(config))),
         }
     }
 }

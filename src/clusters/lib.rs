@@ -13,6 +13,7 @@ mod counter_deltas;
 pub mod credential_setup;
 pub mod discovery;
 pub mod etcd_snapshot;
+pub mod fence_agent;
 pub mod fleet_clients;
 pub mod guided_recovery;
 pub mod hypervisor;

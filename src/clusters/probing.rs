@@ -59,6 +59,7 @@ use crate::client::etcd::EtcdMemberClient;
 use crate::client::etcd::new_workloads::WorkloadTracker;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::metrics_scrape::EtcdMetricsClient;
+use crate::fence_agent::FenceAgent;
 use crate::fleet_clients::{ClusterClients, FleetClients};
 use crate::hypervisor::{self, VmHandle};
 use crate::node_driver::NodeDriver;
@@ -118,6 +119,7 @@ enum ProbeClient {
     OwnNetworkCheck(SocketAddr),
     Certificates(NodeTlsEndpoints),
     Hypervisor(Arc<dyn VmHandle>),
+    FenceAgent(Arc<FenceAgent>),
     Workers(Arc<WorkersProbe>),
     ControlPlaneObjects(Arc<ControlPlaneObjectsProbe>),
     /// Holds the node's name and address.
@@ -279,7 +281,9 @@ impl ClusterObserver {
                 ProbeTimeouts::from_total(crate::node_driver::talos::QUORUM_READ_TIMEOUT)
             }
             // If a QEMU hangs, its host reports that after 3 s, even if earlier answers were faster.
-            (ProbeClient::Hypervisor(_), kind) => ProbeTimeouts::from_total(kind.timeout()),
+            (ProbeClient::Hypervisor(_) | ProbeClient::FenceAgent(_), kind) => {
+                ProbeTimeouts::from_total(kind.timeout())
+            }
             _ if probe.access_route == ProbeAccessRoute::Ssh => {
                 ProbeTimeouts::from_total(probe.lock_timeout().next_ssh_timeout(kind))
             }
@@ -409,11 +413,11 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
         ProbeConfigPrerequisite::KubernetesCredential if spec.scope == ProbeScope::Vip => {
             Some(ProbeClient::Vip(Arc::clone(cluster.control_plane_endpoint.as_ref()?)))
         }
-        ProbeConfigPrerequisite::KubernetesCredential => {
+        ProbeConfigPrerequisite::KubernetesCredential | ProbeConfigPrerequisite::SqlDatastore => {
             let client = Arc::clone(node?.apiserver.as_ref()?);
             Some(match spec.kind {
-                ProbeKind::ApiserverCounters | ProbeKind::ServiceAccountKeys => {
-                    ProbeClient::ApiserverFunction(Box::new(ApiserverFunctionProbe::new(client)))
+                ProbeKind::ApiserverCounters | ProbeKind::ServiceAccountKeys | ProbeKind::DatastoreCompaction => {
+                    ProbeClient::ApiserverFunction(Box::new(ApiserverFunctionProbe::new(client, config.datastore)))
                 }
                 _ => ProbeClient::Apiserver(client),
             })
@@ -449,6 +453,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
             target.node()?.clone(),
             node_address(config, target)?,
         )),
+        ProbeConfigPrerequisite::FenceAgent => node?.fence_agent.clone().map(ProbeClient::FenceAgent),
         ProbeConfigPrerequisite::LogReceiver => Some(ProbeClient::ReceivedNodeLogs(Arc::new(
             protocol_probes::received_node_logs::ReceivedLogs::for_cluster(config)?,
         ))),
@@ -533,6 +538,7 @@ impl ProbeClient {
             ProbeClient::Hypervisor(vm) => {
                 hypervisor::run_hypervisor_probe(vm.as_ref(), kind, bypass_cache, timeout).await
             }
+            ProbeClient::FenceAgent(agent) => agent.probe(timeout).await,
             ProbeClient::Workers(workers) => workers.probe_workers(timeout).await,
             ProbeClient::ControlPlaneObjects(objects) => objects.probe_objects(timeout).await,
             ProbeClient::ClusterApi(client, node, address) => {

@@ -70,8 +70,10 @@ pub(super) fn parse_cluster(
     let vip_position = map.get("vip").map(|node| node.position);
     let vip_socket = vip.as_ref().and_then(VipConfig::socket_addr).zip(vip_position);
     let named_hypervisor = map.get("hypervisor").and_then(|node| parse_hypervisor_ref(reader, node, hypervisors));
-    let parsed_nodes =
-        reader.required_value(&map, "nodes").map(|node| parse_nodes(reader, node, vip_socket)).unwrap_or_default();
+    let parsed_nodes = reader
+        .required_value(&map, "nodes")
+        .map(|node| parse_nodes(reader, node, vip_socket, base_dir))
+        .unwrap_or_default();
     let vm_references = collect_vms(reader, &map, named_hypervisor.as_ref(), &parsed_nodes);
     let (nodes, node_address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
@@ -196,6 +198,7 @@ fn parse_nodes(
     reader: &YamlReader<'_>,
     node: &yaml::YamlNode,
     vip: Option<(SocketAddr, SourcePosition)>,
+    base_dir: &Path,
 ) -> Vec<ParsedNode> {
     let items = reader.read_list(node, "nodes").unwrap_or_default();
     if items.is_empty() {
@@ -223,11 +226,12 @@ fn parse_nodes(
         let (vm_id, vm_position) =
             map.get("vm").and_then(|value| Some((parse_vm_id(reader, value)?, value.position))).unzip();
         let roles = topology::parse_roles(reader, &map);
+        let fence = super::fence::parse_fence(reader, &map, base_dir);
         node_names.extend(name.clone());
         addresses.extend(address);
         if let (Some((name, _)), Some((address, position))) = (name, address) {
             nodes.push(ParsedNode {
-                node: NodeConfig { name, address, vm_id, roles },
+                node: NodeConfig { name, address, vm_id, roles, fence },
                 address_position: position,
                 vm_position,
             });

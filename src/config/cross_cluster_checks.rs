@@ -32,6 +32,7 @@ pub(super) fn check_across_clusters(
         "VM",
         clusters.iter().flat_map(|parsed| parsed.vm_references.iter().map(|(vm, position)| (vm, *position))),
     );
+    check_unique_fence_devices(reader, clusters);
     check_api_fallbacks(reader, clusters, listeners);
     for (address, position) in network_check_addresses {
         let is_in_cluster =
@@ -96,6 +97,23 @@ fn check_unique_machines(reader: &YamlReader<'_>, clusters: &[ParsedCluster]) {
                 reader
                     .report_error(position, format!("{label} {} is already used by cluster {first_use}", address.ip()));
             }
+        }
+    }
+}
+
+/// A shared device would switch off a healthy node, or both.
+fn check_unique_fence_devices(reader: &YamlReader<'_>, clusters: &[ParsedCluster]) {
+    let nodes = clusters.iter().flat_map(|parsed| parsed.config.nodes.iter().zip(&parsed.node_address_positions));
+    let fenced =
+        Vec::from_iter(nodes.filter_map(|(node, position)| Some((&node.name, node.fence.as_ref()?, position))));
+    for (index, (name, fence, position)) in fenced.iter().enumerate() {
+        if let Some((owner, _, first)) = fenced[..index].iter().find(|(_, other, _)| fence.may_share_device_with(other))
+        {
+            let text = format!(
+                "{name} has the same fence device as {owner} (line {}); give each node its own `ip` or `plug`",
+                first.line
+            );
+            reader.report_error(**position, text);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Which kinds of probe a cluster's configuration allows. The engine's settings and the probing code both use this.
 
+use defib_engine::interface::settings::Datastore;
 use defib_engine::observation::{PROBES, ProbeConfigPrerequisite, ProbeKind, ProbeScope, ProbeSpec};
 use defib_engine::platform::Platform;
 
@@ -71,6 +72,10 @@ impl ClusterConfig {
                 self.journal_dir_if_receiving_logs.is_some() && self.talos_credential.is_some()
             }
             ProbeConfigPrerequisite::ClusterApiManagementCluster => self.cluster_api.is_some(),
+            ProbeConfigPrerequisite::SqlDatastore => {
+                self.kubernetes_credential.is_some() && self.datastore == Some(Datastore::Sql)
+            }
+            ProbeConfigPrerequisite::FenceAgent => self.nodes.iter().any(|node| node.fence.is_some()),
         }
     }
 }

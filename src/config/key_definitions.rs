@@ -38,6 +38,8 @@ pub(super) enum ConfigValueType {
     Map(&'static [ConfigKeySpec]),
     /// Maps with these keys, each under a name that the operator chooses, and their maximum count.
     NamedMaps(&'static [ConfigKeySpec], usize),
+    /// The options of a fence agent, each with a text or a number.
+    FenceOptions,
     /// A list's item type and maximum length.
     List(&'static ConfigValueType, usize),
     /// The findings, each with its thresholds.
@@ -47,7 +49,8 @@ pub(super) enum ConfigValueType {
 }
 
 use ConfigValueType::{
-    Duration, Either, FindingThresholds, Keyword, List, Map, Name, NamedMaps, NumberInRange, RateLimit, Regex, Text,
+    Duration, Either, FenceOptions, FindingThresholds, Keyword, List, Map, Name, NamedMaps, NumberInRange, RateLimit,
+    Regex, Text,
 };
 
 pub(super) fn key_names(keys: &[ConfigKeySpec]) -> Vec<&'static str> {
@@ -424,6 +427,21 @@ pub(super) const NODE_KEYS: &[ConfigKeySpec] = &[
         "vm",
         NumberInRange(cluster::MIN_VM_ID, cluster::MAX_VM_ID),
         "the node's VM ID. Requires `hypervisor`. Default: looked up by the node's UUID",
+    ),
+    optional("fence", Map(FENCE_KEYS), "the fence agent that reads and switches the node's power. Default: none"),
+];
+
+pub(super) const FENCE_KEYS: &[ConfigKeySpec] = &[
+    required("agent", Text, "the program, such as `fence_ipmilan` or `fence_redfish`"),
+    optional(
+        "options",
+        FenceOptions,
+        "the agent's standard input parameters, such as `{ ip: 192.0.2.51, lanplus: 1 }`",
+    ),
+    optional(
+        "secret-files",
+        FenceOptions,
+        "the parameters that are secret, each with the path of a file that has the value on its first line",
     ),
 ];
 

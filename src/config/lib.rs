@@ -9,6 +9,7 @@ mod cluster;
 pub mod config_diff;
 mod cross_cluster_checks;
 mod enabled_probes;
+mod fence;
 mod field_parsers;
 mod hypervisors;
 mod key_definitions;
@@ -42,6 +43,7 @@ use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode};
 use defib_engine::platform::Platform;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
+pub use fence::FenceConfig;
 pub use hypervisors::{
     HypervisorConfig, ProxmoxCertificateTrust, ProxmoxConfig, ProxmoxEndpointConfig, ProxmoxTokenConfig, is_uuid,
 };
@@ -177,6 +179,8 @@ pub struct NodeConfig {
     pub vm_id: Option<u64>,
     /// The servers that the node runs.
     pub roles: NodeRoles,
+    /// If `None`, defib neither reads nor switches the node's power.
+    pub fence: Option<FenceConfig>,
 }
 
 /// The ports of a node's services.

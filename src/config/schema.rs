@@ -51,6 +51,12 @@ fn value_schema(value_type: &ConfigValueType) -> Value {
             "additionalProperties": object_schema(keys),
             "maxProperties": max
         }),
+        ConfigValueType::FenceOptions => json!({
+            "type": "object",
+            "propertyNames": string_schema(super::fence::OPTION_NAME_PATTERN),
+            "additionalProperties": { "type": ["string", "number", "boolean"] },
+            "maxProperties": super::fence::MAX_OPTIONS
+        }),
         ConfigValueType::List(item, max) => json!({ "type": "array", "items": value_schema(item), "maxItems": max }),
         ConfigValueType::FindingThresholds => json!({ "$ref": "#/$defs/thresholds" }),
         ConfigValueType::Either(first, second) => json!({ "anyOf": [value_schema(first), value_schema(second)] }),

@@ -31,6 +31,12 @@ impl ClusterConfig {
             datastore: self.known_datastore(),
             is_etcd_service: self.is_etcd_service,
             node_roles: self.nodes.iter().filter(has_single_role).map(|node| (node.name.clone(), node.roles)).collect(),
+            nodes_with_fence_agent: self
+                .nodes
+                .iter()
+                .filter(|node| node.fence.is_some())
+                .map(|node| node.name.clone())
+                .collect(),
         }
     }
 
@@ -86,7 +92,7 @@ impl ClusterConfig {
 impl NodeConfig {
     /// Creates a node with the default roles and no VM ID.
     pub fn new(name: impl Into<String>, address: IpAddr) -> NodeConfig {
-        NodeConfig { name: name.into(), address, vm_id: None, roles: NodeRoles::Stacked }
+        NodeConfig { name: name.into(), address, vm_id: None, roles: NodeRoles::Stacked, fence: None }
     }
 
     pub fn runs_apiserver(&self) -> bool {
@@ -158,20 +164,8 @@ pub(super) fn check_topology(reader: &YamlReader<'_>, map: &YamlMap<'_>, cluster
     if !cluster.supports_ssh() {
         report("ssh", "`ssh` requires `distribution` to be kubeadm, k3s or rke2".to_owned());
     }
-    let is_stacked = cluster.topology().is_stacked();
-    for (key, playbooks) in
-        [("arm", &cluster.allowed_playbooks), ("arm-unproven", &cluster.allowed_simulation_only_playbooks)]
-    {
-        if !is_stacked && !playbooks.is_empty() {
-            let text = format!(
-                "`{key}` must be empty, because defib runs playbooks only if it monitors etcd and an API server on \
-                 every node (see `datastore` and `roles`)"
-            );
-            report(key, text);
-        }
-    }
     if cluster.has_etcd() {
-        if !is_stacked {
+        if !cluster.topology().is_stacked() {
             let text = "`talos` cannot be used with `roles`, because every Talos control plane node runs etcd and an \
                         API server";
             report("talos", text.to_owned());

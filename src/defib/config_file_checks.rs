@@ -10,10 +10,11 @@ use defib_backups::bucket::{BackupBucket, BucketError};
 use defib_clusters::api_fallback::kubeconfig;
 use defib_clusters::api_fallback::kubeconfig::FallbackKubeconfigError;
 use defib_clusters::client::config_file_credential::{ConfigFileCredential, CredentialError};
+use defib_clusters::fence_agent;
 use defib_clusters::hypervisor::proxmox::api as proxmox;
 use defib_config::{
-    ClusterConfig, Config, HypervisorConfig, KubernetesCredential, NotificationReceiverConfig, ProxmoxCertificateTrust,
-    ProxmoxTokenConfig, SYSTEMD_CREDENTIALS_PATH_PREFIX,
+    ClusterConfig, Config, FenceConfig, HypervisorConfig, KubernetesCredential, NotificationReceiverConfig,
+    ProxmoxCertificateTrust, ProxmoxTokenConfig, SYSTEMD_CREDENTIALS_PATH_PREFIX,
 };
 use defib_formats::sanitize::format_error_chain;
 use defib_presentation::notify;
@@ -79,6 +80,9 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             let purpose = format!("{purpose} credentials");
             let problem = to_problem(cluster, &purpose, &error_file(&error).unwrap_or(path), &error);
             problems.push(ConfigFileProblem { is_warning, cluster_with_repairs_disabled, ..problem });
+        }
+        for (path, error) in cluster.nodes.iter().filter_map(|node| node.fence.as_ref()).flat_map(check_fence_agent) {
+            problems.push(to_problem(cluster, "fence agent", path, &error));
         }
         for (path, error) in check_backup_files(cluster) {
             problems.push(to_problem(cluster, "backups", path, error.as_ref()));
@@ -232,6 +236,15 @@ fn check_receiver_file(
         cluster_with_repairs_disabled: None,
         is_warning: false,
     })
+}
+
+/// The error does not name a secret's path, because an operator may have written the secret there.
+fn check_fence_agent(fence: &FenceConfig) -> impl Iterator<Item = (&PathBuf, std::io::Error)> {
+    let missing_agent = notify::find_program_error(&fence_agent::agent_program(fence));
+    let not_found = || std::io::Error::other(format!("{} was not found or is not executable", fence.agent.display()));
+    let files = fence.secret_files.values().filter(|file| !file.starts_with(SYSTEMD_CREDENTIALS_PATH_PREFIX));
+    let unreadable = files.filter_map(|file| Some((file, input_file::read_first_line(file).err()?)));
+    missing_agent.map(|_| (&fence.agent, not_found())).into_iter().chain(unreadable)
 }
 
 /// Reads a file, and says what is wrong with it.

@@ -64,9 +64,9 @@ fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook,
     let names = playbooks.iter().map(|playbook| playbook.name.as_str());
     let Some(playbook) = reader.look_up_keyword(*position, name, "playbook", find, names) else { return };
     if playbook.is_manual_only() {
+        let effect = if playbook.removes_voter() { "removes an etcd member" } else { "erases a node's data" };
         let text = format!(
-            "{name} erases a node's data, so it cannot be allowed to run automatically; run it manually with `defib \
-             recover`"
+            "{name} {effect}, so it cannot be allowed to run automatically; run it manually with `defib recover`"
         );
         reader.report_error(*position, text);
     }

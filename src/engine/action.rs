@@ -77,6 +77,19 @@ pub enum Action {
         /// Timeout of the whole sequence.
         timeout: Duration,
     },
+    /// Removes a voting member whose machine is gone, or that never started, from etcd's member list.
+    RemoveEtcdVoter {
+        /// The member's ID. `None` until the step starts.
+        member_id: Option<u64>,
+        /// Timeout of the whole sequence.
+        timeout: Duration,
+    },
+    /// Switches the machine's power through its fence agent.
+    SwitchPower {
+        operation: PowerOperation,
+        /// Timeout of the agent. Does not cover the boot.
+        timeout: Duration,
+    },
     /// Sends gratuitous ARP for the VIP from the node that holds it.
     AnnounceVip {
         /// Timeout of the call.
@@ -126,6 +139,14 @@ impl RebootMode {
             RebootMode::Powercycle => "powercycle",
         }
     }
+}
+
+/// An operation that a fence agent performs on a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PowerOperation {
+    On,
+    /// Cuts the power and restores it.
+    Cycle,
 }
 
 /// A VM and the hypervisor host on which it was last seen. The step does not apply if the VM has migrated since.
@@ -309,7 +330,11 @@ impl Action {
             | Action::PromoteEtcdLearner { .. }
             | Action::RemoveEtcdLearner { .. } => ActionRiskLevel::ModifiesEtcdData,
             // Starting or resuming a machine is announced and counted like a reboot.
-            Action::OperateVm { .. } | Action::RebootNode { .. } => ActionRiskLevel::InterruptsMachine,
+            Action::OperateVm { .. } | Action::SwitchPower { .. } | Action::RebootNode { .. } => {
+                ActionRiskLevel::InterruptsMachine
+            }
+            // The machine cannot serve again until it rejoins.
+            Action::RemoveEtcdVoter { .. } => ActionRiskLevel::InterruptsMachine,
             Action::ReplaceEtcdMember { .. } => ActionRiskLevel::ErasesMachine,
         }
     }
@@ -357,7 +382,7 @@ impl Action {
 
     /// Whether the action is a request to etcd, which Talos does not forward.
     pub fn uses_etcd_credential(&self) -> bool {
-        self.risk_level() == ActionRiskLevel::ModifiesEtcdData
+        self.risk_level() == ActionRiskLevel::ModifiesEtcdData || matches!(self, Action::RemoveEtcdVoter { .. })
     }
 
     /// Whether the action is planned work on a healthy cluster, so that nobody needs to hear of its success.
@@ -380,6 +405,8 @@ impl Action {
             Action::DefragmentEtcd { .. } => &["defragmentation-due", "all-voters-serving"],
             Action::PromoteEtcdLearner { .. } => &["learner-caught-up", "all-voters-serving"],
             Action::RemoveEtcdLearner { .. } => &["learner-stalled", "all-voters-serving", "operator-confirmed"],
+            Action::RemoveEtcdVoter { .. } => &["voter-gone"],
+            Action::SwitchPower { .. } => &["power-controllable", "operator-confirmed"],
             Action::RestartK3sOrRke2 { .. } => &["server-restart-needed"],
             Action::RemoveVip { .. } => &["vip-stale"],
             Action::AnnounceVip { .. } => &["vip-unannounced"],
@@ -392,7 +419,7 @@ impl Action {
     /// Whether the action boots the machine. If so, verification also checks the boot time.
     pub fn boots_machine(&self) -> bool {
         match self {
-            Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => true,
+            Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } | Action::SwitchPower { .. } => true,
             Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
             _ => false,
         }
@@ -416,6 +443,8 @@ impl Action {
             | Action::MoveEtcdLeader { .. }
             | Action::PromoteEtcdLearner { .. }
             | Action::RemoveEtcdLearner { .. }
+            | Action::RemoveEtcdVoter { .. }
+            | Action::SwitchPower { .. }
             | Action::OperateVm { .. } => None,
         }
     }
@@ -431,6 +460,8 @@ impl Action {
             | Action::MoveEtcdLeader { timeout, .. }
             | Action::PromoteEtcdLearner { timeout }
             | Action::RemoveEtcdLearner { timeout, .. }
+            | Action::RemoveEtcdVoter { timeout, .. }
+            | Action::SwitchPower { timeout, .. }
             | Action::AnnounceVip { timeout }
             | Action::RemoveVip { timeout }
             | Action::RestartK3sOrRke2 { timeout }
@@ -470,6 +501,8 @@ impl Action {
             Action::PromoteEtcdLearner { .. } => Duration::from_secs(5),
             // The node joins again and copies all data before it votes.
             Action::RemoveEtcdLearner { .. } => Duration::from_secs(3 * 60),
+            // Covers the next probe of the member list.
+            Action::RemoveEtcdVoter { .. } => Duration::from_secs(10),
             // A VIP probe that is already in flight may still time out.
             Action::AnnounceVip { .. } => Duration::from_secs(5),
             // systemd waits up to 90 s for a hung service to stop.
@@ -481,7 +514,7 @@ impl Action {
             // Covers the next two hypervisor probes.
             Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => Duration::from_secs(15),
             Action::OperateVm { operation: VmOperation::Resume, .. } => Duration::from_secs(35),
-            Action::OperateVm { .. } => Duration::from_secs(3 * 60),
+            Action::OperateVm { .. } | Action::SwitchPower { .. } => Duration::from_secs(3 * 60),
             // As for a reboot. Also, the new member copies all data from another member before it votes.
             Action::ReplaceEtcdMember { .. } => Duration::from_secs(5 * 60),
             // Talos stops pods and services first. Then the firmware, the kernel and etcd start.
@@ -504,6 +537,9 @@ impl fmt::Display for Action {
             Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::PromoteEtcdLearner { .. } => f.write_str("promote-learner"),
             Action::RemoveEtcdLearner { .. } => f.write_str("remove-learner"),
+            Action::RemoveEtcdVoter { .. } => f.write_str("remove-member"),
+            Action::SwitchPower { operation: PowerOperation::On, .. } => f.write_str("power-on"),
+            Action::SwitchPower { operation: PowerOperation::Cycle, .. } => f.write_str("power-cycle"),
             Action::RestartK3sOrRke2 { .. } => f.write_str("restart-server"),
             Action::RemoveVip { .. } => f.write_str("remove-vip"),
             Action::AnnounceVip { .. } => f.write_str("announce-vip"),

@@ -396,19 +396,15 @@ impl ClusterEngine {
         let incident_records = self.update_incidents(&mut status, &open_findings, &exhausted, &poll);
         poll.journal_batch.records.splice(incident_records_at..incident_records_at, incident_records);
         self.update_component_evidence(&mut status, &mut poll);
+        self.request_power_probes(&mut poll);
         let PollContext { journal_batch: batch, mut output, .. } = poll;
         self.flush_replies(&mut output);
         if !self.action_policy.is_one_shot_check {
-            output.probes_to_send.extend(self.observation_state.probe_bursts.due_probes(
-                &self.id,
-                &self.observation_state.store,
-                &self.settings,
-                rate_limiter,
-                now.monotonic,
-            ));
-            output.probes_to_send.extend(
-                self.observation_state.probe_bursts.due_expired_certificate_probes(&self.observation_state.store, now),
-            );
+            let bursts = &mut self.observation_state.probe_bursts;
+            let store = &self.observation_state.store;
+            let due = bursts.due_probes(&self.id, store, &self.settings, rate_limiter, now.monotonic);
+            output.probes_to_send.extend(due);
+            output.probes_to_send.extend(bursts.due_expired_certificate_probes(store, now));
             self.request_follow_up_probes(&mut output, now.monotonic);
         }
         // A different timestamp alone is not a status change.

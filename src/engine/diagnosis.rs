@@ -44,6 +44,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &defib_self::credentials_refused::RULE,
     &defib_self::server_certificate_untrusted::RULE,
     &defib_self::hypervisor_unusable::RULE,
+    &defib_self::fence_agent_unusable::RULE,
     &defib_self::capi_access_failing::RULE,
     &defib_self::talos_role_too_weak::RULE,
     &defib_self::credential_overprivileged::RULE,
@@ -77,6 +78,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::resource_shortage::CPU_RULE,
     &machine::being_removed::RULE,
     &machine::reboot_loop::RULE,
+    &machine::powered_off::RULE,
     &machine::unreachable::RULE,
     &machine::frozen::RULE,
     &machine::talos_maintenance_mode::RULE,
@@ -144,7 +146,10 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &etcd::no_space::RULE,
     &etcd::near_quota::RULE,
     &etcd::fragmented::RULE,
+    &etcd::voter_gone::RULE,
     &etcd::even_voter_count::RULE,
+    &apiserver::sql_datastore::SLOW_RULE,
+    &apiserver::sql_datastore::NOT_COMPACTED_RULE,
     &etcd::metrics_unreadable::RULE,
     &etcd::certificate_expired::RULE,
     &etcd::certificate_refused::RULE,
@@ -213,6 +218,7 @@ pub const NODES_FLAPPING_FINDING: &str = workers::flapping::RULE.name;
 pub const NODES_LOST_FINDING: &str = workers::many_not_reporting::RULE.name;
 pub const WORKERS_MEMORY_SHORT_FINDING: &str = workers::memory_short::RULE.name;
 pub const CLOCK_SKEWED_FINDING: &str = machine::clock_skewed::RULE.name;
+pub const ETCD_VOTER_GONE_FINDING: &str = etcd::voter_gone::RULE.name;
 pub const ETCD_QUORUM_THIN_FINDING: &str = etcd::no_failure_tolerance::RULE.name;
 pub const CERTIFICATE_FILE_EXPIRING_FINDING: &str = machine::certificate_file_expiring::CONTROL_PLANE_RULE.name;
 pub const CERTIFICATE_EXPIRING_FINDING: &str = apiserver::certificate_expiring::RULE.name;

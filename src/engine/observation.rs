@@ -12,6 +12,7 @@ use crate::time::{MonotonicTime, UnixMs};
 mod certificate;
 mod cluster_api;
 mod cluster_change;
+mod compaction;
 mod component_report;
 mod consistency;
 mod container_exit;
@@ -26,6 +27,7 @@ mod node;
 mod node_leases;
 mod node_setting;
 mod oom_kills;
+mod power;
 mod probe_data;
 mod probe_kind;
 mod probe_samples;
@@ -36,6 +38,7 @@ mod workers;
 pub use certificate::{CertificateFile, ServerCertificate, TlsServer, certificate_renewal_margin};
 pub use cluster_api::{ClusterApiState, MachineReplacement};
 pub use cluster_change::{ChangeScope, ClusterChange, ClusterChangeKind, NewWorkloads, StartedHostTask, Transition};
+pub use compaction::CompactionProgress;
 pub use component_report::{
     ComponentReport, ConfigApply, ConfigSummary, ConsumedResource, Consumers, ErrorClass, LogLevel, LogMessage,
     LogSummary, NodeProgram, ProcessEnd, ProcessExit,
@@ -56,6 +59,7 @@ pub use node::{LifecycleStage, ManualChange, NodeAccessLevel, NodeService, NodeS
 pub use node_leases::NodeLeases;
 pub use node_setting::{NodeSetting, SettingName};
 pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
+pub use power::PowerState;
 pub use probe_data::{FromProbeData, ProbeData};
 pub use probe_kind::{PROBES, ProbeConfigPrerequisite, ProbeKind, ProbeScope, ProbeSpec};
 pub use probe_samples::{
@@ -133,12 +137,21 @@ pub enum ProbeAccessRoute {
     Ssh,
     /// Through the node's hypervisor, which responds even if the node does not.
     Hypervisor,
+    /// Through the node's fence agent, which asks a BMC, a power switch or a hypervisor.
+    FenceAgent,
     /// On defib's own disk, without any connection.
     LocalDisk,
     /// To an address outside the clusters.
     ExternalAddress,
     /// No request was sent: nothing indicates a change since the response to the request at `sent_at`.
     Cached,
+}
+
+impl ProbeAccessRoute {
+    /// Whether the response does not come from the node, so that it also arrives while the node is down.
+    pub(crate) fn is_out_of_band(self) -> bool {
+        matches!(self, ProbeAccessRoute::Hypervisor | ProbeAccessRoute::FenceAgent)
+    }
 }
 
 /// The result of one probe at one time.

@@ -6,7 +6,7 @@
 pub mod systemd;
 pub mod talos;
 
-use crate::action::{Action, RestartableContainer, RestartableService, VmOperation};
+use crate::action::{Action, PowerOperation, RestartableContainer, RestartableService, VmOperation};
 
 /// How a cluster's control-plane nodes run Kubernetes. It does not say which credentials defib has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,6 +109,8 @@ impl Platform {
             | Action::AnnounceVip { .. }
             | Action::PromoteEtcdLearner { .. }
             | Action::RemoveEtcdLearner { .. }
+            | Action::RemoveEtcdVoter { .. }
+            | Action::SwitchPower { operation: PowerOperation::On, .. }
             | Action::RestartContainer {
                 container: RestartableContainer::KubeControllerManager | RestartableContainer::KubeScheduler,
                 ..
@@ -119,6 +121,7 @@ impl Platform {
             Action::RestartContainer { container: RestartableContainer::Etcd, .. }
             | Action::RestartK3sOrRke2 { .. }
             | Action::RebootNode { .. }
+            | Action::SwitchPower { operation: PowerOperation::Cycle, .. }
             | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
             Action::OperateVm { operation, .. } => match operation {
                 VmOperation::Reset => Disruption::WHOLE_NODE,

@@ -102,6 +102,10 @@ impl Playbook {
         if platform == Platform::K3s && self.steps.iter().any(Action::restarts_controller) {
             return false;
         }
+        // The other distributions manage etcd's members themselves.
+        if self.removes_voter() && !matches!(platform, Platform::Kubeadm | Platform::Talos) {
+            return false;
+        }
         let requires_talos = self.steps.iter().any(|step| matches!(step, Action::ReplaceEtcdMember { .. }));
         if uses_ssh { !requires_talos } else { !self.requires_ssh() }
     }
@@ -127,10 +131,26 @@ impl Playbook {
         matches!(self.mutating_step(), Some(Action::StartService { .. }))
     }
 
-    /// Whether the playbook erases a machine's data. Only an operator can start such a playbook, by naming it and the
-    /// node. It is never part of an escalation.
-    pub fn is_manual_only(&self) -> bool {
+    pub fn removes_voter(&self) -> bool {
+        matches!(self.mutating_step(), Some(Action::RemoveEtcdVoter { .. }))
+    }
+
+    pub fn uses_fence_agent(&self) -> bool {
+        matches!(self.mutating_step(), Some(Action::SwitchPower { .. }))
+    }
+
+    /// Whether the playbook is for a machine that does not respond, and so cannot report its identity or its state.
+    pub(crate) fn is_for_unresponsive_machine(&self) -> bool {
+        self.removes_voter() || self.uses_fence_agent()
+    }
+
+    pub fn erases_machine(&self) -> bool {
         self.risk_level() >= ActionRiskLevel::ErasesMachine
+    }
+
+    /// Whether only an operator can start the playbook, by naming it and the node. It is never part of an escalation.
+    pub fn is_manual_only(&self) -> bool {
+        self.erases_machine() || self.removes_voter()
     }
 }
 

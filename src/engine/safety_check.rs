@@ -42,6 +42,7 @@ mod one_run_at_a_time;
 mod operator_confirmed;
 mod operator_override;
 mod playbook_permitted;
+mod power_controllable;
 pub(crate) mod quorum_preserved;
 mod talos_reachable;
 mod two_sources_confirm_fault;
@@ -51,14 +52,18 @@ mod vip_service_stuck;
 mod vip_unannounced;
 mod vm_cpu_starved;
 mod vm_hangs;
+mod voter_gone;
 pub(crate) mod within_rate_limits;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::action::Action;
 use crate::interface::command::ManualRunOptions;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{FromProbeData, NodeName, ProbeKind, RequiredProbes, TargetInCluster, VirtualMachine};
+use crate::observation::{
+    FromProbeData, NodeName, ProbeFailure, ProbeKind, RequiredProbes, TargetInCluster, VirtualMachine,
+};
 use crate::platform::Disruption;
 use crate::playbook::Playbook;
 use crate::reason::{ReasonMessage, reason};
@@ -155,6 +160,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &defragmentation_due::CHECK,
     &learner_caught_up::CHECK,
     &learner_stalled::CHECK,
+    &voter_gone::CHECK,
     &vip_unannounced::CHECK,
     &certificates_renewable::CHECK,
     &k3s_or_rke2_restart_needed::CHECK,
@@ -168,6 +174,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,
     &vm_cpu_starved::CHECK,
+    &power_controllable::CHECK,
 ];
 
 pub fn find_opt_in_safety_check(name: &str) -> Option<&'static SafetyCheck> {
@@ -316,6 +323,24 @@ impl<'a> SafetyCheckContext<'a> {
         self.view.nodes().iter().filter(|node| *node != self.target_node)
     }
 
+    fn etcd_peers(&self) -> impl Iterator<Item = &'a NodeName> {
+        self.view.etcd_nodes().filter(|node| *node != self.target_node)
+    }
+
+    /// Whether an operator asks to restart a cluster's only etcd member, which does not serve. No quorum is left to
+    /// protect, and nothing else will repair it.
+    fn restarts_only_member_on_request(&self) -> bool {
+        let view = &self.view;
+        let last_list = view.observations.etcd_membership.last_member_list(self.target_node);
+        self.operator_request.is_some()
+            && !self.playbook.erases_machine()
+            && !self.playbook.mutating_step().is_some_and(Action::uses_etcd_credential)
+            && view.etcd_nodes().eq([self.target_node])
+            && last_list.is_none_or(|list| list.members.len() == 1)
+            && view.lookup_node_probe(self.target_node, ProbeKind::EtcdStatus).failure().is_some_and(is_silent)
+            && !view.etcd_serves_linearizable_reads(self.target_node)
+    }
+
     pub(crate) fn probes_on_target(&self, kinds: &[ProbeKind]) -> RequiredProbes<'a> {
         probes_on(self.target_node, kinds)
     }
@@ -354,7 +379,8 @@ impl<'a> SafetyCheckContext<'a> {
     pub fn collect_required_probes(&self) -> RequiredProbes<'a> {
         let finding_probes = self.playbook.trigger.rule.required_probes(&self.view, self.target_node).into_iter();
         let check_probes = self.checks().flat_map(|(check, _)| (check.required_probes)(self));
-        let mut probes: Vec<_> = finding_probes.chain(check_probes).collect();
+        let exists = |(target, kind): &(TargetInCluster<'_>, ProbeKind)| self.view.has_probe_target(*target, *kind);
+        let mut probes: Vec<_> = finding_probes.chain(check_probes).filter(exists).collect();
         probes.sort_unstable();
         probes.dedup();
         probes
@@ -363,11 +389,6 @@ impl<'a> SafetyCheckContext<'a> {
     /// Evaluates every check and collects the passes and blockers.
     pub fn evaluate_all_checks(&self) -> SafetyCheckResults {
         let mut results = SafetyCheckResults::default();
-        // The checks count each node as one etcd member and one API server, so they are valid only for stacked etcd.
-        if let Err(blocker) = quorum_preserved::check_stacked_etcd(self) {
-            results.blockers.push(blocker);
-            return results;
-        }
         for (check, duration) in self.checks() {
             let ctx = SafetyCheckContext { check_duration_argument: duration, ..*self };
             match (check.evaluate)(&ctx) {
@@ -389,6 +410,11 @@ impl<'a> SafetyCheckContext<'a> {
         }
         results
     }
+}
+
+/// A server that rejects defib, or that defib does not trust, may still serve other clients.
+fn is_silent(failure: &ProbeFailure) -> bool {
+    !failure.is_unusable_response() && !failure.is_port_closed()
 }
 
 fn probes_on<'a>(node: &'a NodeName, kinds: &[ProbeKind]) -> RequiredProbes<'a> {

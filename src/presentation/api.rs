@@ -7,6 +7,7 @@
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::PlaybookDecision;
 use defib_engine::safety::blocker::{Blocker, PassedCheck, UnblockCondition};
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::MonotonicTime;
 use defib_journal::record_body;
 use schemars::JsonSchema;
@@ -37,7 +38,8 @@ mod workers;
 
 pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
 pub use blockers::{
-    count_blockers_by_category, distinct_blockers, is_disallowed_or_inapplicable, main_blocker_per_playbook,
+    count_blockers_by_category, distinct_blockers, find_disallowed_repair, is_disallowed_or_inapplicable,
+    main_blocker_per_playbook,
 };
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
 pub(crate) use cluster_info::ClusterWithOperatingMode;
@@ -150,6 +152,10 @@ pub struct PlaybookDecisionJson {
     #[serde(default)]
     #[serde(rename = "aside")]
     pub is_inapplicable_or_read_only: bool,
+    /// The playbook only saves logs.
+    #[serde(default)]
+    #[serde(rename = "read_only")]
+    pub is_read_only: bool,
     /// The playbook has never been tested on real components.
     #[serde(default)]
     #[serde(rename = "unproven")]
@@ -269,6 +275,7 @@ fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> Playbook
         node: decision.node.clone(),
         lacks_only_operator_permission: decision.would_run_if_permitted(),
         is_inapplicable_or_read_only: false,
+        is_read_only: decision.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly,
         is_only_tested_in_simulation: !decision.test_evidence.is_lab_tested_or_read_only(),
         passed_checks: passed.map(passed_check_to_json).collect(),
         blockers: decision.check_results.blockers.iter().map(|blocker| blocker_to_json(blocker, now)).collect(),

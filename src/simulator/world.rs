@@ -36,6 +36,7 @@ const NETWORK_CHECK_ADDRESS: &str = "192.0.2.254:53";
 
 /// The time from a restart request to its response.
 const RESTART_LATENCY: Duration = Duration::from_millis(700);
+const DENIED: &str = "PermissionDenied: not authorized";
 
 /// How often to check whether a stalled response can be delivered.
 const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -327,9 +328,6 @@ impl SimulatedWorld {
                 return (Duration::from_secs(1), StepOutcome::Failed(reason));
             }
         };
-        let rejects_credentials = node.faults.rejects_credentials;
-        let refused =
-            || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
         let failed = |reason: String| (Duration::from_millis(5), StepOutcome::Failed(reason));
         match &step.action {
             Action::CollectDiagnostics => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
@@ -343,11 +341,13 @@ impl SimulatedWorld {
             Action::ReplaceEtcdMember { .. }
             | Action::PromoteEtcdLearner { .. }
             | Action::RemoveEtcdLearner { .. }
+            | Action::RemoveEtcdVoter { .. }
+            | Action::SwitchPower { .. }
             | Action::AnnounceVip { .. }
             | Action::RemoveVip { .. }
             | Action::RestartK3sOrRke2 { .. }
             | Action::RenewCertificates { .. } => failed(format!("{} is not simulated", step.action)),
-            _ if rejects_credentials => refused(),
+            _ if node.faults.rejects_credentials => (Duration::from_millis(5), StepOutcome::Refused(DENIED.to_owned())),
             // The kubelet runs in a container, too.
             Action::RestartService { .. } | Action::StartService { .. } | Action::RestartContainer { .. }
                 if node.faults.runtime_hangs =>

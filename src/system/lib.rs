@@ -1,5 +1,6 @@
-//! Access to the machine that defib runs on: clocks, files, secrets, users and listening sockets.
+//! Access to the machine that defib runs on: clocks, files, secrets, users, child processes and listening sockets.
 
+pub mod child_process;
 pub mod clock;
 pub mod descriptor_limit;
 pub mod input_file;

@@ -476,8 +476,12 @@ fn unparsable_rows_are_reported_by_sequence_number() {
     }
 }
 
-/// A Talos cluster does not have these playbooks.
-const SSH_ONLY_PLAYBOOKS: &[&str] = &[
+/// A Talos cluster without fence agents and gone members has no plan for these playbooks.
+const INAPPLICABLE_PLAYBOOKS: &[&str] = &[
+    "power-on",
+    "power-cycle-frozen",
+    "power-cycle-unreachable",
+    "remove-gone-member",
     "restart-etcd",
     "announce-vip",
     "renew-certificates",
@@ -512,7 +516,7 @@ fn all_flag_lists_every_playbook() {
         let (_, document) = env.run_defib_json(&with_args(&["--all", "--output", "json"]));
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &builtin_playbooks {
-            if SSH_ONLY_PLAYBOOKS.contains(&name.as_str()) {
+            if INAPPLICABLE_PLAYBOOKS.contains(&name.as_str()) {
                 assert!(!stdout.contains(name) && plans.iter().all(|plan| plan["playbook"] != name.as_str()), "{name}");
                 continue;
             }

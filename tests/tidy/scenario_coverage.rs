@@ -39,7 +39,7 @@ const REPLY_CHECK_INDENT: &str = "                   ";
 /// The label of the lines that report a blocked playbook.
 const BLOCKED_LABEL: &str = " hold     ";
 /// Checks that only manual-only playbooks require.
-const MANUAL_ONLY_CHECKS: [&str; 1] = ["member-lost"];
+const MANUAL_ONLY_CHECKS: [&str; 2] = ["member-lost", "voter-gone"];
 
 /// The outcomes of a playbook run, as scenarios print them.
 const RUN_RESULTS: [&str; 7] =

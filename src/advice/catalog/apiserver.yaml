@@ -15,6 +15,8 @@ findings:
       steps: [raise-memory-limit]
     - steps: [resize-node, check-apiserver-memory-limit]
   apiserver-slow: [find-busiest-client, check-slow-dependencies]
+  datastore-slow: [check-sql-datastore, check-sql-compaction]
+  datastore-not-compacted: [check-sql-compaction, check-sql-datastore]
   apiserver-port-taken:
     - when: [talos]
       steps: [talos-find-port-owner, talos-stop-old-apiserver]
@@ -160,6 +162,11 @@ steps:
     text: >-
       Check the SQL datastore. For SQLite or dqlite, check free space and disk latency on the control plane nodes. For
       an external database, check that it is running and that the nodes can reach it.
+  check-sql-compaction:
+    kind: inspect
+    text: >-
+      Look for "Compact failed" in the log of the process that runs kine, and check that either kine or the API server
+      has a compaction interval. Back up the database before you change it, and do not delete rows yourself.
   check-controller-manager-logs:
     kind: inspect
     text: Check the kube-controller-manager logs on {node}, as root

@@ -13,6 +13,7 @@ findings:
     - steps: [renew-kubernetes-credential, issue-credentials-on-node, restart-defib-and-check-clock]
   trust-mismatch: [update-trusted-ca, check-defib-clock]
   hypervisor-unusable: [check-proxmox-token, check-proxmox-connection, set-vm-id]
+  fence-agent-unusable: [check-fence-agent]
   cluster-api-unusable: [check-cluster-api-access, match-machine-name]
   role-too-weak: [talos-issue-stronger-certificate]
   role-too-strong:
@@ -154,6 +155,11 @@ steps:
       If a VM is not found, set the node's VM ID in defib.yaml, for example `vm: 101`. To find the ID, run {command} on
       the host.
     command: qm list
+  check-fence-agent:
+    kind: fix
+    text: >-
+      Check the node's `fence` options in defib.yaml, and that they select the device of that machine. Do not switch the
+      power through this device until it reports the right state.
   check-cluster-api-access:
     kind: inspect
     text: >-

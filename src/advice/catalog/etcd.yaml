@@ -80,6 +80,14 @@ findings:
     - when: [talos]
       steps: [talos-defragment-off-peak]
     - steps: [set-up-etcdctl, defragment-off-peak]
+  etcd-voter-gone:
+    - when: [talos]
+      steps: [recover-remove-member, talos-list-members, talos-remove-stale-member]
+    - when: [kubeadm, node-access]
+      steps: [recover-remove-member]
+    - when: [k3s-or-rke2]
+      steps: [delete-node-of-gone-member]
+    - steps: [set-up-etcdctl, remove-stale-member]
   etcd-even-voters:
     - when: [talos]
       steps: [talos-list-members, talos-remove-stale-member, add-control-plane-node]
@@ -784,8 +792,22 @@ steps:
     text: List the etcd members
     command: talosctl -n {any} etcd members
     needs: [any-talos-api, any-etcd]
+  recover-remove-member:
+    kind: fix
+    actions: [remove-member]
+    playbook: remove-gone-member
+    text: If the member will never return, remove it. For NODE, use the name that the finding gives
+    command: defib recover --playbook remove-gone-member --node NODE --declare-failed NODE
+    variants:
+      - { unless: [node-access], omit: true }
+  delete-node-of-gone-member:
+    kind: fix
+    text: If the member's machine will never return, delete its Node, which removes the member
+    command: kubectl delete node NODE
+    needs: [any-apiserver]
   talos-remove-stale-member:
     kind: fix
+    actions: [remove-member]
     text: If a member's node no longer exists, remove that member
     command: talosctl -n {any} etcd remove-member ID
     needs: [any-talos-api]

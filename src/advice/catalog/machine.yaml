@@ -7,6 +7,7 @@ findings:
     - when: [talos]
       steps: [watch-for-panic, talos-check-hardware-errors]
     - steps: [check-previous-boot, watch-for-panic]
+  machine-powered-off: [recover-power-on, power-on-node, remove-member-of-lost-node]
   machine-unreachable:
     - when: [upgrading]
       steps: [wait-for-upgrade, boot-previous-version]
@@ -16,10 +17,14 @@ findings:
       steps: [wait-for-reboot, start-or-power-cycle]
     - when: [vm-running]
       steps: [check-vm-console, check-running-vm-network]
-    - steps: [check-power-state, check-node-network]
+    - when: [power-on]
+      steps: [check-node-network, recover-power-cycle, remove-member-of-lost-node]
+    - steps: [check-power-state, check-node-network, remove-member-of-lost-node]
   machine-frozen:
     - when: [qemu-unresponsive]
       steps: [power-cycle-hung-vm]
+    - when: [power-on]
+      steps: [recover-power-cycle, check-storage-after-freeze]
     - when: [talos]
       steps: [throttle-vm-and-wait, talos-reset-frozen-node, check-storage-after-freeze]
     - steps: [power-cycle-frozen-node, check-storage-after-freeze]
@@ -224,6 +229,12 @@ steps:
     command: systemctl restart --no-block k3s
     needs: [shell]
     stops: node
+    variants:
+      - when: [sql-datastore]
+        text: Restart k3s on {node}, as root
+        command: systemctl restart --no-block k3s
+        needs: [shell]
+        stops: node
   throttle-busy-vms:
     kind: fix
     text: "On {own-host}, throttle the VM that uses the most CPU: {command}. Repeat for other busy VMs."
@@ -317,7 +328,7 @@ steps:
     command: ping {address}
   check-power-state:
     kind: fix
-    actions: [reboot-node powercycle]
+    actions: [reboot-node powercycle, power-cycle]
     intro: Check the power state and console of {node} (for a VM, run `qm status {vm}` on {own-host}).
     text: If the node is frozen, power-cycle it.
     stops: node
@@ -326,6 +337,49 @@ steps:
         intro: Check the power state and console of {node}.
         text: If the node is frozen, power-cycle it.
         stops: node
+  recover-power-on:
+    kind: fix
+    actions: [power-on]
+    playbook: power-on
+    text: If nobody is working on {node}, power it on
+    command: defib recover --playbook power-on --node {node}
+    variants:
+      - { unless: [node-access], omit: true }
+  power-on-node:
+    kind: fix
+    actions: [power-on]
+    text: If nobody is working on {node} and it stays off, check its power supply and switch it on by hand.
+  recover-power-cycle:
+    kind: fix
+    actions: [power-cycle]
+    playbook: power-cycle-frozen
+    text: "If {node} is frozen, power-cycle it: {command}. The command asks for confirmation."
+    command: defib recover --node {node}
+    variants:
+      - { unless: [node-access], use: check-power-state }
+  remove-member-of-lost-node:
+    kind: fix
+    playbook: remove-gone-member
+    text: If {node} will never return, remove its etcd member before you join a replacement
+    command: defib recover --playbook remove-gone-member --node {node} --declare-failed {node}
+    variants:
+      - { unless: [member-absent], omit: true }
+      - { when: [no-quorum], omit: true }
+      - { when: [external-etcd], omit: true }
+      - { when: [k3s-or-rke2], use: delete-node-of-lost-member }
+      - { when: [k0s], use: k0s-remove-lost-member }
+      - { when: [other], omit: true }
+      - { unless: [node-access], omit: true }
+  delete-node-of-lost-member:
+    kind: fix
+    text: If {node} will never return and the other servers are healthy, delete its Node, which removes its etcd member
+    command: kubectl delete node {node}
+    needs: [any-apiserver]
+  k0s-remove-lost-member:
+    kind: fix
+    text: If {node} will never return and the other controllers are healthy, remove its etcd member on one of them
+    command: k0s etcd leave --peer-address {address}
+    stops: etcd
   check-node-network:
     kind: inspect
     text: >-

@@ -29,8 +29,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
-use defib_engine::action::RestartableService;
+use defib_engine::action::{RestartableContainer, RestartableService};
 use defib_engine::interface::record::StepOutcome;
+use defib_engine::interface::settings::Datastore;
 use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, is_same_hostname};
 use defib_engine::platform::Platform;
 use defib_system::timeout_clock::{self, StallExcludingInstant};
@@ -55,6 +56,7 @@ pub struct SshDriver {
     other_nodes: Vec<String>,
     node_addresses: Vec<(IpAddr, String)>,
     platform: Platform,
+    has_sql_datastore: bool,
     vip: Option<IpAddr>,
     fast_query_session: PersistentSshSession,
     /// For the container runtime and for logs, so that neither delays the other requests if it hangs.
@@ -76,6 +78,7 @@ impl SshDriver {
             node: node.clone(),
             other_nodes: names.filter(|name| !is_same_hostname(name, &node.name)).collect(),
             platform: cluster.platform(),
+            has_sql_datastore: cluster.datastore == Some(Datastore::Sql),
             node_addresses: cluster.nodes.iter().map(|node| (node.address, node.name.clone())).collect(),
             verified_certificates: Default::default(),
             counters: Default::default(),
@@ -125,6 +128,12 @@ impl SshDriver {
         Ok(match operation {
             NodeOperation::RestartService(service) => format!("restart {}", unit(service)?),
             NodeOperation::StartService(service) => format!("start {}", unit(service)?),
+            // k3s embeds the API server. With etcd, `restart-server` is the repair that checks for the leader.
+            NodeOperation::RestartContainer(RestartableContainer::KubeApiserver)
+                if self.platform == Platform::K3s && self.has_sql_datastore =>
+            {
+                format!("restart {}", unit(RestartableService::Kubelet)?)
+            }
             NodeOperation::RestartContainer(container) => format!("stop-container {}", container.name()),
             NodeOperation::RestartK3sOrRke2 if self.platform == Platform::Rke2 => "restart-rke2".to_owned(),
             NodeOperation::RestartK3sOrRke2 => format!("restart {}", unit(RestartableService::Kubelet)?),

@@ -1,13 +1,16 @@
-//! The probes that show whether an API server does its job: `apiserver.metrics` and `apiserver.keys`.
+//! The probes that show whether an API server does its job: `apiserver.metrics`, `apiserver.keys` and
+//! `apiserver.compaction`.
 //!
 //! Each uses a connection of its own, so that a large response never delays `/readyz`. A role from an older version
-//! allows neither, and the checks then count as not configured.
+//! allows none, and the checks then count as not configured.
 
+mod compaction;
 mod counters;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use defib_engine::interface::settings::Datastore;
 use defib_engine::observation::{
     ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ServiceAccountKeys, UnknownStateCause,
 };
@@ -18,29 +21,33 @@ use defib_transport::ProbeError;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use self::counters::{CounterTracker, METRIC_NAMES, Scrape};
+use self::compaction::CompactionTracker;
+use self::counters::{CounterTracker, DATASTORE_METRIC_COUNT, METRIC_NAMES, Scrape};
 use super::api_permissions::{JWKS_PATH, METRICS_PATH, RBAC_DENIAL_RETRY_DELAY};
 use crate::client::kubernetes::ApiServerClient;
 
 const MAX_KEYS: usize = 32;
 
-/// One of the two probes of one API server.
+/// One of the probes of one API server.
 #[derive(Debug)]
 pub(super) struct ApiserverFunctionProbe {
     client: Arc<ApiServerClient>,
+    /// With etcd, its own probes report its latency.
+    has_sql_datastore: bool,
     state: Mutex<ProbeState>,
 }
 
 #[derive(Debug, Default)]
 struct ProbeState {
     counters: CounterTracker,
+    compaction: CompactionTracker,
     /// How often in a row the request was denied, and the last denial.
     denials: Option<(u32, Instant, ProbeError)>,
 }
 
 impl ApiserverFunctionProbe {
-    pub(super) fn new(client: Arc<ApiServerClient>) -> ApiserverFunctionProbe {
-        ApiserverFunctionProbe { client, state: Mutex::default() }
+    pub(super) fn new(client: Arc<ApiServerClient>, datastore: Option<Datastore>) -> ApiserverFunctionProbe {
+        ApiserverFunctionProbe { client, has_sql_datastore: datastore == Some(Datastore::Sql), state: Mutex::default() }
     }
 
     pub(super) async fn probe(&self, kind: ProbeKind, timeout: Duration) -> ProbeOutcome {
@@ -54,6 +61,7 @@ impl ApiserverFunctionProbe {
         let deadline = StallExcludingInstant::now() + timeout;
         let result = match kind {
             ProbeKind::ServiceAccountKeys => self.read_keys(deadline).await,
+            ProbeKind::DatastoreCompaction => state.compaction.probe(&self.client, deadline).await,
             _ => self.read_counters(&mut state.counters, deadline).await,
         };
         let earlier_denials = state.denials.take().map_or(0, |(count, ..)| count);
@@ -75,7 +83,8 @@ impl ApiserverFunctionProbe {
         deadline: StallExcludingInstant,
     ) -> Result<ProbeData, ProbeError> {
         let connection = self.client.connect_uncached(deadline).await?;
-        let mut scanner = MetricsScanner::new(&METRIC_NAMES);
+        let names = if self.has_sql_datastore { &METRIC_NAMES[..] } else { &METRIC_NAMES[DATASTORE_METRIC_COUNT..] };
+        let mut scanner = MetricsScanner::new(names);
         let mut scrape = Scrape::new();
         let on_chunk = |chunk: &[u8]| scanner.feed(chunk, |sample| scrape.add(&sample));
         require_success(connection.stream(METRICS_PATH, deadline, on_chunk).await?, METRICS_PATH)?;

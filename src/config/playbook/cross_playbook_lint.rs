@@ -90,8 +90,9 @@ pub fn find_overriding_custom_playbook<'a>(playbooks: &'a [Playbook], playbook: 
 /// Returns whether both playbooks handle the same finding and neither escalates to the other.
 fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: &'a Playbook, b: &'a Playbook) -> bool {
     let escalates_to = |from, to: &Playbook| escalation_chain(playbooks.clone(), from).contains(&to.name.as_str());
-    // No escalation can order such a pair, because clusters without SSH have only one of the two.
-    let same_finding = a.trigger.rule.name == b.trigger.rule.name && a.requires_ssh() == b.requires_ssh();
+    // No escalation can order such a pair, because clusters without SSH or fence agents have only one of the two.
+    let same_access = a.requires_ssh() == b.requires_ssh() && a.uses_fence_agent() == b.uses_fence_agent();
+    let same_finding = a.trigger.rule.name == b.trigger.rule.name && same_access;
     let excludes = |left: &Playbook, right: &Playbook| {
         MUTUALLY_EXCLUSIVE_CHECKS
             .iter()
@@ -107,8 +108,9 @@ fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: 
 /// Returns an error if the next escalation level cannot or must not be reached.
 fn escalation_error(playbook: &Playbook, next: &Playbook) -> Option<String> {
     if next.is_manual_only() {
+        let effect = if next.removes_voter() { "removes an etcd member" } else { "erases data" };
         return Some(format!(
-            "cannot escalate to {} because it erases data and must be started by an operator",
+            "cannot escalate to {} because it {effect} and must be started by an operator",
             next.name
         ));
     }

@@ -113,6 +113,10 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("restart-controller-manager", tested_over_ssh("kubeadm::restarts_controllers")),
     ("restart-scheduler", tested_over_ssh("kubeadm::restarts_controllers")),
     ("defragment", tested_over_ssh("kubeadm::defragments_and_reclaims_space")),
+    ("remove-gone-member", tested_over_ssh("kubeadm::removes_gone_members")),
+    ("power-on", tested_with_simulated_bmc()),
+    ("power-cycle-frozen", tested_with_simulated_bmc()),
+    ("power-cycle-unreachable", tested_with_simulated_bmc()),
     ("unwedge-kubelet", tested_with_mock_talos("repair_series::restarts_stuck_kubelet")),
     ("move-leader", tested_with_mock_talos("repair_series::moves_stalling_leader")),
     ("move-leader-for-reboot", tested_with_mock_talos("repair_series::reboots_leader_with_hung_runtime")),
@@ -124,6 +128,14 @@ const fn tested_with_mock_talos(test_name: &'static str) -> PlaybookTestEvidence
         test_name,
         test_run_summary: "on real components except for a mock Talos API, in every `make nightly` run",
         is_tested_on_kubeadm: false,
+    }
+}
+
+const fn tested_with_simulated_bmc() -> PlaybookTestEvidence {
+    PlaybookTestEvidence::LabTested {
+        test_name: "kubeadm::switches_power",
+        test_run_summary: "on a real kubeadm cluster with fence_ipmilan and a simulated BMC, in every `make nightly` run",
+        is_tested_on_kubeadm: true,
     }
 }
 

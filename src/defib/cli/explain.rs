@@ -284,6 +284,8 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
             "No allowed playbook matches your selection."
         } else if level == HealthLevel::Unknown {
             "No allowed playbook applies."
+        } else if defib_presentation::api::find_disallowed_repair(&state.playbook_evaluations).is_some() {
+            "A playbook applies, but defib.yaml does not allow it."
         } else {
             "defib has no automatic repair for this problem."
         };

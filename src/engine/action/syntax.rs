@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Action, RebootMode, RestartableContainer, RestartableService, VmOperation};
+use super::{Action, PowerOperation, RebootMode, RestartableContainer, RestartableService, VmOperation};
 
 /// The playbook syntax of an action: a bare name, or a name with arguments.
 #[derive(Debug)]
@@ -140,6 +140,13 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithTimeout(|timeout| Action::RemoveEtcdLearner { member_id: None, timeout }),
     },
     ActionSpec {
+        name: "remove-member",
+        description: "removes the voting member from etcd's member list. Its node must rejoin etcd before it can serve \
+                      again. Fails if the member responds. Only an operator can start this action. Requires an `etcd` \
+                      credential",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::RemoveEtcdVoter { member_id: None, timeout }),
+    },
+    ActionSpec {
         name: "announce-vip",
         description: "sends three gratuitous ARP packets for the VIP, which the node must hold. Requires SSH, an IPv4 \
                       VIP and `arping` on the node",
@@ -173,6 +180,17 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
             values_note: None,
             build_action: |value, timeout| Some(Action::RebootNode { mode: RebootMode::from_name(value)?, timeout }),
         }),
+    },
+    ActionSpec {
+        name: "power-on",
+        description: "powers the node on through its fence agent, and verifies that it has booted",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::SwitchPower { operation: PowerOperation::On, timeout }),
+    },
+    ActionSpec {
+        name: "power-cycle",
+        description: "powers the node off and on through its fence agent, and verifies that it has booted. Data that \
+                      is not yet on disk is lost",
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::SwitchPower { operation: PowerOperation::Cycle, timeout }),
     },
     ActionSpec {
         name: "start-vm",

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{Action, RebootMode, RestartableContainer, RestartableService, VmOperation};
+use super::{Action, PowerOperation, RebootMode, RestartableContainer, RestartableService, VmOperation};
 use crate::observation::NodeName;
 use crate::reason::join_with_and;
 
@@ -54,6 +54,9 @@ impl Action {
             Action::ReplaceEtcdMember { timeout },
             Action::PromoteEtcdLearner { timeout },
             Action::RemoveEtcdLearner { member_id: None, timeout },
+            Action::RemoveEtcdVoter { member_id: None, timeout },
+            Action::SwitchPower { operation: PowerOperation::On, timeout },
+            Action::SwitchPower { operation: PowerOperation::Cycle, timeout },
             Action::AnnounceVip { timeout },
             Action::RestartK3sOrRke2 { timeout },
             Action::RemoveVip { timeout },
@@ -103,6 +106,9 @@ impl Action {
             Action::MoveEtcdLeader { .. } => ("transfer", "transferred", format!("etcd leadership away from {names}")),
             Action::PromoteEtcdLearner { .. } => ("promote", "promoted", format!("the etcd learner on {names}")),
             Action::RemoveEtcdLearner { .. } => ("remove", "removed", format!("the etcd learner on {names}")),
+            Action::RemoveEtcdVoter { .. } => ("remove", "removed", format!("the etcd member {names}")),
+            Action::SwitchPower { operation: PowerOperation::On, .. } => ("power on", "powered on", names),
+            Action::SwitchPower { operation: PowerOperation::Cycle, .. } => ("power-cycle", "power-cycled", names),
             Action::RestartK3sOrRke2 { .. } => ("restart", "restarted", format!("the k3s or RKE2 service on {names}")),
             Action::RemoveVip { .. } => ("remove", "removed", format!("the VIP from {names}")),
             Action::AnnounceVip { .. } => ("announce", "announced", format!("the VIP from {names}")),

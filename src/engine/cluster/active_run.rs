@@ -43,6 +43,8 @@ pub(crate) struct ActiveRun {
     pub(crate) step_index: usize,
     /// The boot time that the machine reported before the step, if any.
     pub(crate) pre_step_boot_time_s: Option<u64>,
+    /// The voter that the step removes. Its node may rejoin at once, under another ID.
+    pub(crate) removed_voter_id: Option<u64>,
     pub(crate) node_state_before_step: NodeStateBeforeStep,
 }
 

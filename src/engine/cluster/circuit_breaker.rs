@@ -234,7 +234,7 @@ impl RegressionWatch {
             .filter(fails_reads)
             .filter(|node| !is_exempt(node) && !self.shut_down_by_others.contains(*node))
             .count();
-        let serving_now = view.nodes().len() - failed;
+        let serving_now = view.etcd_nodes().count() - failed;
         if serving_now >= self.etcd_serving_before_step.len() {
             return None;
         }

@@ -1,18 +1,22 @@
-//! Repeats the infrequent probes ahead of schedule: while their counters are abnormal, and once an API server that did
-//! not answer them has become ready.
+//! Repeats the infrequent probes ahead of schedule: while their counters are abnormal, once an API server that did not
+//! answer them has become ready, and while the power state of a node is in doubt.
 
 use std::time::Duration;
 
-use super::{ClusterEngine, ObservationState};
+use super::{ClusterEngine, ObservationState, PollContext};
 use crate::interface::event::PollOutput;
-use crate::observation::{Observation, ProbeKind, ProbeOutcome};
+use crate::observation::{Observation, ProbeData, ProbeKind, ProbeOutcome};
 use crate::state::store::ObservationStore;
+use crate::state::view::ProbeLookup;
 use crate::time::MonotonicTime;
 
 const KINDS: [ProbeKind; 3] = [ProbeKind::ApiserverCounters, ProbeKind::ServiceAccountKeys, ProbeKind::NodeCounters];
 /// An API server that has just become ready first serves the clients that were waiting for it.
 const DELAY_AFTER_READY: Duration = Duration::from_secs(1);
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// For a node that responds although it was off. An agent that fails keeps its schedule, so that a BMC does not lock
+/// the account.
+const CONTRADICTED_POWER_STATE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 impl ClusterEngine {
     pub(super) fn request_follow_up_probes(&mut self, output: &mut PollOutput, now: MonotonicTime) {
@@ -23,6 +27,30 @@ impl ClusterEngine {
             let probe = (latest.target.clone(), latest.kind);
             if expedited_probes.insert(probe.clone(), latest.finished_at) != Some(latest.finished_at) {
                 output.probes_to_send.push(probe);
+            }
+        }
+    }
+
+    pub(super) fn request_power_probes(&mut self, poll: &mut PollContext) {
+        if self.action_policy.is_one_shot_check {
+            return;
+        }
+        let view = self.cluster_view(poll);
+        let due_probe = |node| {
+            let ProbeLookup::Fresh(latest) = view.lookup_node_probe(node, ProbeKind::Power) else { return None };
+            let interval = match &latest.outcome {
+                _ if view.is_machine_silent(node) => MIN_RETRY_INTERVAL,
+                ProbeOutcome::Succeeded(ProbeData::Power(state)) if !state.is_on => {
+                    CONTRADICTED_POWER_STATE_RETRY_INTERVAL
+                }
+                _ => return None,
+            };
+            (latest.finished_at + interval <= view.now).then(|| (latest.target.clone(), latest.finished_at))
+        };
+        for (target, at) in Vec::from_iter(self.settings.topology.nodes_with_fence_agent.iter().filter_map(due_probe)) {
+            let probe = (target, ProbeKind::Power);
+            if self.observation_state.expedited_probes.insert(probe.clone(), at) != Some(at) {
+                poll.output.probes_to_send.push(probe);
             }
         }
     }

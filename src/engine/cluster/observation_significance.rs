@@ -71,6 +71,7 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         | (ProbeData::ControlPlaneObjects(_), ProbeData::ControlPlaneObjects(_))
         | (ProbeData::ReceivedLogs(_), ProbeData::ReceivedLogs(_))
         | (ProbeData::Counters(_), ProbeData::Counters(_))
+        | (ProbeData::DatastoreCompaction(_), ProbeData::DatastoreCompaction(_))
         | (ProbeData::NodeConsistency(_), ProbeData::NodeConsistency(_))
         | (ProbeData::HypervisorHost(_), ProbeData::HypervisorHost(_)) => false,
         (ProbeData::EtcdStatus(old), ProbeData::EtcdStatus(new)) => {

@@ -13,6 +13,7 @@ use super::escalation::EscalationTracker;
 use super::{ClusterEngine, PollContext, RestoredClusterState};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::etcd::data_lost;
+use crate::diagnosis::etcd::voter_gone::gone_voters;
 use crate::interface::command::{
     ChecksRelaxedForOperator, CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunOptions, OperatorCommand,
     OperatorCommandPayload, RecoveryPlan, RecoveryPreview, RecoveryRequest,
@@ -401,7 +402,7 @@ impl ClusterEngine {
         run_options: ManualRunOptions,
         poll: &mut PollContext,
     ) -> Option<CommandReply> {
-        if let Some(refusal) = self.refuse_unknown_names(request) {
+        if let Some(refusal) = self.refuse_unknown_names(request, poll) {
             return Some(refusal);
         }
         let matches_request = |run: &ActiveRun| {
@@ -478,12 +479,14 @@ impl ClusterEngine {
             .collect()
     }
 
-    /// Returns a refusal if the request names a node or a playbook that this cluster does not have.
-    fn refuse_unknown_names(&self, request: &RecoveryRequest) -> Option<CommandReply> {
+    /// Returns a refusal if the request names a node, member or playbook that this cluster does not have.
+    fn refuse_unknown_names(&self, request: &RecoveryRequest, poll: &PollContext) -> Option<CommandReply> {
         let refused =
             |noun: &str, name: &str| Some(CommandReply::Refused(format!("this cluster has no {noun} named {name}")));
         let mut named_nodes = request.node.iter().chain(&request.declared_failed_nodes);
-        if let Some(name) = named_nodes.find(|name| !self.settings.nodes.contains(name)) {
+        let is_gone_voter =
+            |name: &NodeName| gone_voters(&self.cluster_view(poll)).iter().any(|voter| voter.name == *name);
+        if let Some(name) = named_nodes.find(|name| !self.settings.nodes.contains(name) && !is_gone_voter(name)) {
             return refused("node", name);
         }
         if let Some(name) = &request.playbook

@@ -12,6 +12,7 @@ use super::active_run::{ActiveRun, RunPhase};
 use super::diagnose::MAJORITY_FAULT_ONSET_WINDOW;
 use super::escalation::EscalationPosition;
 use super::renewal_verification::NodeStateBeforeStep;
+use super::rule_applicability::playbook_targets;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
 use crate::diagnosis::vip::holder_apiserver_not_ready;
@@ -19,7 +20,7 @@ use crate::finding::{FindingKey, FindingSubject};
 use crate::interface::command::{ManualRunOptions, RecoveryPlan, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{NodeName, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget};
+use crate::observation::{NodeName, ProbeKind, ProbeOutcome, ProbeTarget};
 use crate::playbook::{Playbook, finish_interrupted_restart};
 use crate::reason::reason;
 use crate::safety::blocker::{
@@ -106,11 +107,11 @@ impl ClusterEngine {
     ) -> Option<PlaybookEvaluation> {
         let since = tracked.debouncer().open_since_excluding_unknown()?;
         let nodes = match &key.subject {
-            FindingSubject::Node(node) => std::slice::from_ref(node),
-            FindingSubject::Cluster => self.settings.nodes.as_slice(),
+            FindingSubject::Node(node) => vec![node.clone()],
+            FindingSubject::Cluster => playbook_targets(&view, playbook),
         };
         let mut candidates: Vec<PlaybookEvaluation> = Vec::new();
-        for node in nodes {
+        for node in &nodes {
             let current_run = self.current_run_of(playbook, node);
             let operator_request = current_run.and_then(|run| run.operator_request.as_ref());
             let escalation_blocker = match self.escalation_position(playbook, node) {
@@ -405,9 +406,8 @@ impl ClusterEngine {
                 observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Succeeded(_))
             })
         };
-        let probes_node = |kind: &&ProbeKind| {
-            kind.spec().access_route != ProbeAccessRoute::Hypervisor && **kind != ProbeKind::ClusterApi
-        };
+        let probes_node =
+            |kind: &&ProbeKind| !kind.spec().access_route.is_out_of_band() && **kind != ProbeKind::ClusterApi;
         let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
         // Once per result, so that a probe in flight is not sent again at every poll.
         let due = now.duration_since(latest.sent_at) >= EXPEDITE_INTERVAL
@@ -444,6 +444,7 @@ impl ClusterEngine {
             },
             step_index: 0,
             pre_step_boot_time_s: None,
+            removed_voter_id: None,
             node_state_before_step: NodeStateBeforeStep::default(),
         };
         if run.operator_request.is_some() || chosen.playbook.announcement_lead_time.is_zero() {
@@ -487,7 +488,7 @@ impl ClusterEngine {
         for playbook in
             self.action_policy.playbooks.iter().filter(|playbook| is_requested(&request.playbook, &playbook.name))
         {
-            for node in self.settings.nodes.iter().filter(|node| is_requested(&request.node, node)) {
+            for node in playbook_targets(&view, playbook).iter().filter(|node| is_requested(&request.node, node)) {
                 let mut evaluation = self.evaluate_playbook(view, playbook, node, Some(operator_request), now);
                 let key = evaluation.trigger_finding_key();
                 let open = self

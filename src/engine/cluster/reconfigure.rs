@@ -68,6 +68,7 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
                 | ProbeConfigPrerequisite::LogReceiver
                 | ProbeConfigPrerequisite::DefibDaemonRunning
                 | ProbeConfigPrerequisite::ClusterApiManagementCluster
+                | ProbeConfigPrerequisite::FenceAgent
         ) || matches!(kind, ProbeKind::EtcdNodeLeases | ProbeKind::Workers)
     };
     // The API is a second source of node leases.
@@ -85,6 +86,7 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
         .iter()
         .filter(applies)
         .filter(|rule| !rule.has_tag(inapplicable_tag))
+        .filter(|rule| !rule.has_tag(RuleTag::RequiresSqlDatastore) || is_configured(&ProbeKind::DatastoreCompaction))
         .flat_map(|rule| keys(rule))
         .collect()
 }
@@ -99,7 +101,11 @@ pub(super) fn available_playbooks(settings: &ClusterSettings, all: &[Arc<Playboo
         let test_evidence = playbook.test_evidence.for_ssh_platform(settings.platform);
         Arc::new(Playbook { test_evidence, ..Playbook::clone(playbook) })
     };
-    all.iter().filter(|playbook| playbook.is_supported_on(settings.platform, uses_ssh)).map(for_platform).collect()
+    let is_available = |playbook: &&Arc<Playbook>| {
+        playbook.is_supported_on(settings.platform, uses_ssh)
+            && (!playbook.uses_fence_agent() || settings.enabled_probes.contains(&ProbeKind::Power))
+    };
+    all.iter().filter(is_available).map(for_platform).collect()
 }
 
 impl ClusterEngine {

@@ -1,10 +1,12 @@
 //! Turns off the diagnosis rules about servers that a cluster or a node does not run. Their findings are absent, not
 //! unknown. A *stacked* node runs both an API server and etcd.
 
+use crate::diagnosis::etcd::voter_gone::gone_voters;
 use crate::diagnosis::{Component, DiagnosisRule, RuleTag};
 use crate::finding::{FindingSubject, StackLayer};
 use crate::interface::settings::{Datastore, NodeRoles, queries_etcd};
-use crate::observation::{ProbeConfigPrerequisite, ProbeKind};
+use crate::observation::{NodeName, ProbeConfigPrerequisite, ProbeKind};
+use crate::playbook::Playbook;
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 
@@ -30,6 +32,16 @@ pub(super) fn applies_to_roles(rule: &DiagnosisRule, roles: NodeRoles) -> bool {
     }
     // An etcd machine need not be a Kubernetes node.
     rule.layer() <= StackLayer::Etcd && !matches!(rule.component, Component::Kubelet | Component::ContainerRuntime)
+}
+
+/// Returns what a playbook can be run on: the nodes that can have its finding or, for a removal, the voters that are
+/// gone.
+pub(super) fn playbook_targets(view: &ClusterView<'_>, playbook: &Playbook) -> Vec<NodeName> {
+    if playbook.removes_voter() {
+        return gone_voters(view).into_iter().map(|voter| voter.name).collect();
+    }
+    let applies = |node: &&NodeName| applies_to_roles(playbook.trigger.rule, view.settings.topology.roles(node));
+    view.nodes().iter().filter(applies).cloned().collect()
 }
 
 /// Whether a verdict is unknown only for lack of a result from a server that does not exist.

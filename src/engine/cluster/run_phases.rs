@@ -12,6 +12,7 @@ use super::renewal_verification::NodeStateBeforeStep;
 use super::{ClusterEngine, PollContext};
 use crate::action::ActionOnNode;
 use crate::action::{Action, ActionRiskLevel, VmLocation};
+use crate::diagnosis::etcd::voter_gone::gone_voters;
 use crate::interface::event::StepExecutionPermit;
 use crate::interface::record::{JournalRecord, PlaybookStepId, RunOutcome, StepIntent, StepOutcome};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind, VirtualMachine};
@@ -165,6 +166,9 @@ impl ClusterEngine {
         run.pre_step_boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
         run.node_state_before_step = NodeStateBeforeStep::of_node(&self.cluster_view(poll), &run.target_node);
         let action = self.resolve_action(action, &run.target_node, poll);
+        if let Action::RemoveEtcdVoter { member_id, .. } = action {
+            run.removed_voter_id = member_id;
+        }
         self.watch_for_regression(&run, &action, poll);
         self.dispatch_step(&run, run.step_index, action, poll);
         run.phase = RunPhase::StepRunning { started_at: now.monotonic };
@@ -302,7 +306,7 @@ impl ClusterEngine {
         ));
     }
 
-    /// Fills in the parameters that are only known at dispatch: the next leader, the learner, or the VM's host and ID.
+    /// Fills in the parameters that are only known at dispatch: the next leader, the member, or the VM's host and ID.
     fn resolve_action(&self, action: Action, target_node: &NodeName, poll: &PollContext) -> Action {
         match action {
             Action::MoveEtcdLeader { new_leader: None, timeout } => {
@@ -311,6 +315,10 @@ impl ClusterEngine {
             }
             Action::RemoveEtcdLearner { member_id: None, timeout } => {
                 Action::RemoveEtcdLearner { member_id: find_learner_id(&self.cluster_view(poll), target_node), timeout }
+            }
+            Action::RemoveEtcdVoter { member_id: None, timeout } => {
+                let voter = gone_voters(&self.cluster_view(poll)).into_iter().find(|voter| voter.name == *target_node);
+                Action::RemoveEtcdVoter { member_id: voter.map(|voter| voter.id), timeout }
             }
             Action::OperateVm { operation, location: None, timeout } => {
                 let view = self.cluster_view(poll);

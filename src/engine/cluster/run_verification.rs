@@ -11,7 +11,7 @@ use super::{ClusterEngine, PollContext};
 use crate::action::Action;
 use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::apiserver::{down, hung};
-use crate::diagnosis::etcd::voter_state;
+use crate::diagnosis::etcd::{voter_gone, voter_state};
 use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::diagnosis::vip::holder_apiserver_not_ready;
 use crate::finding::{FindingKey, StackLayer};
@@ -60,7 +60,9 @@ impl ClusterEngine {
         let is_paused =
             |kind| kind == ProbeKind::KubeletLog && view.is_kubelet_log_probe_paused(&run.target_node) == Some(true);
         let is_scheduled = |kind| self.settings.enabled_probes.contains(&kind) && !is_paused(kind);
-        let scheduled = probes.chain(renewal_probes).filter(|(_, kind)| is_scheduled(*kind));
+        let scheduled = probes
+            .chain(renewal_probes)
+            .filter(|(target, kind)| is_scheduled(*kind) && view.has_probe_target(*target, *kind));
         scheduled.map(|(target, kind)| (target.to_probe_target(&self.id), kind)).collect()
     }
 
@@ -95,13 +97,18 @@ impl ClusterEngine {
         if run.playbook.is_preparatory_leader_move() {
             return remaining_leader_move_problem(view, &run.target_node);
         }
+        if let Some(id) = run.removed_voter_id {
+            let list = voter_gone::current_member_list(view);
+            let is_removed = list.is_some_and(|list| list.members.iter().all(|member| member.id != id));
+            return (!is_removed).then_some("may still be an etcd member");
+        }
         // `vip-split` also clears if all of defib's connections happen to reach the same holder.
         if matches!(run.playbook.mutating_step(), Some(Action::RemoveVip { .. }))
             && view.reports_holding_vip(&run.target_node) != Some(false)
         {
             return Some("may still hold the VIP");
         }
-        let has_quorum = view.is_any_etcd_member_serving();
+        let has_quorum = view.is_any_etcd_member_serving() || !view.settings.topology.has_etcd();
         // A transfer takes the slow node out of the write path, but does not make that node faster.
         let moves_leader = matches!(run.playbook.mutating_step(), Some(Action::MoveEtcdLeader { .. }));
         if moves_leader
@@ -251,6 +258,9 @@ impl ClusterEngine {
         if run.playbook.is_preparatory_leader_move() {
             return format!("{} is now an etcd follower, and can be repaired after its cooldown", run.target_node);
         }
+        if run.playbook.removes_voter() {
+            return format!("{} is no longer an etcd member, and {text}", run.target_node);
+        }
         if elapsed >= MIN_REPORTED_RECOVERY_TIME {
             let elapsed = HumanDuration(elapsed);
             let steady_for = HumanDuration(verification.stay_clear_duration);
@@ -275,12 +285,17 @@ impl ClusterEngine {
 }
 
 /// Whether a requested reboot has happened: a boot time read after the step must be later by more than clock
-/// corrections explain. Always `true` for other steps and for machines that do not report their boot time.
+/// corrections explain. Always `true` for other steps. If the earlier boot time is unknown, only a fence agent's step
+/// is verified, by the uptime, because an agent reports success even if nothing has happened.
 fn has_booted(view: ClusterView<'_>, run: &ActiveRun, step_ended_at: MonotonicTime) -> bool {
     if !run.current_action().is_some_and(Action::boots_machine) {
         return true;
     }
-    let Some(previous_boot) = run.pre_step_boot_time_s else { return true };
+    let Some(previous_boot) = run.pre_step_boot_time_s else {
+        let run_age = view.now.duration_since(run.preflight_requested_at);
+        let is_new_boot = |uptime| uptime <= run_age + Duration::from_secs(BOOT_TIME_TOLERANCE_S);
+        return !run.playbook.uses_fence_agent() || view.uptime(&run.target_node).is_some_and(is_new_boot);
+    };
     let ProbeLookup::Fresh(observation) = view.lookup_node_probe(&run.target_node, ProbeKind::MachineMetrics) else {
         return false;
     };

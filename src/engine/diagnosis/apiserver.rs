@@ -23,6 +23,7 @@ pub(crate) mod scheduler_down;
 pub(crate) mod service_account_keys;
 pub(super) mod single_node_certificate_expired;
 pub(crate) mod slow;
+pub(crate) mod sql_datastore;
 pub(crate) mod stale_after_etcd_restore;
 pub(super) mod static_pod_failing;
 

@@ -37,6 +37,7 @@ pub(super) fn describe_streak(streak: &CounterStreak) -> String {
     let CounterIncrease { kind, subject, amount, total } = &streak.latest;
     let period = HumanDuration(Duration::from_secs(streak.period.as_secs().max(1)));
     let percent = amount.saturating_mul(100) / total.max(&1);
+    let mean = HumanDuration(Duration::from_millis(amount / total.max(&1)));
     match kind {
         CounterKind::Decryption => format!("{amount} of {total} attempts to decrypt {subject} failed in {period}"),
         CounterKind::Admission => format!("calls to the webhook {subject} failed {amount} times in {period}"),
@@ -46,10 +47,8 @@ pub(super) fn describe_streak(streak: &CounterStreak) -> String {
         CounterKind::KubeletCalls => format!("{amount} of {total} requests for {subject} failed in {period}"),
         CounterKind::OutboundCalls => format!("{amount} of {total} calls to {subject} failed in {period}"),
         CounterKind::Throttling => format!("{amount} requests of the flow schema {subject} were throttled in {period}"),
-        CounterKind::RequestTime => {
-            let mean = HumanDuration(Duration::from_millis(amount / total.max(&1)));
-            format!("{total} requests to {subject} in {period} took {mean} on average")
-        }
+        CounterKind::RequestTime => format!("{total} requests to {subject} in {period} took {mean} on average"),
+        CounterKind::DatastoreTime => format!("{total} calls to the datastore in {period} took {mean} on average"),
         CounterKind::Retransmissions => {
             let peer = if subject.is_empty() { "its clients" } else { subject };
             format!("{percent}% of the TCP segments to {peer}")

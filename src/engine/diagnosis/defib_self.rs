@@ -10,6 +10,7 @@ pub(super) mod etcd_snapshot_failed;
 pub(super) mod etcd_snapshot_stale;
 pub(super) mod etcd_snapshot_suspect;
 pub(super) mod etcd_snapshot_upload_failed;
+pub(crate) mod fence_agent_unusable;
 pub(super) mod hypervisor_unusable;
 pub(crate) mod network_isolated;
 pub(super) mod overloaded;

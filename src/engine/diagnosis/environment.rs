@@ -116,8 +116,11 @@ pub fn name_kubelet_service(text: String, platform: Option<Platform>) -> String 
 }
 
 impl DiagnosisRule {
-    /// Whether the finding can open with the node access that defib has in this environment.
+    /// Whether the finding can open with the datastore and the node access of this environment.
     pub fn can_open_in(&self, environment: ClusterEnvironment) -> bool {
+        if self.has_tag(RuleTag::RequiresSqlDatastore) {
+            return environment.datastore_location == DatastoreLocation::Sql;
+        }
         if self.has_tag(RuleTag::RequiresTalos) {
             return environment.has_talos_credential;
         }

@@ -29,6 +29,7 @@ pub(crate) mod quorum_lost;
 pub(super) mod single_voter_left;
 pub(crate) mod slow_disk;
 pub(super) mod split_brain;
+pub(crate) mod voter_gone;
 pub(super) mod voter_never_started;
 pub(crate) mod voter_state;
 

@@ -26,6 +26,7 @@ pub(super) mod memory_short;
 pub(super) mod network_card_hangs;
 pub(super) mod node_not_ready;
 pub(crate) mod packet_loss;
+pub(crate) mod powered_off;
 pub(super) mod reboot_loop;
 pub(crate) mod rebooted;
 pub(crate) mod resource_shortage;

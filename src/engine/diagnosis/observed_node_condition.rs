@@ -39,6 +39,8 @@ pub enum ObservedNodeCondition {
     /// The node's last known stage is a reboot, shutdown, upgrade or reset.
     GoingDown,
     VmRunning,
+    /// The fence agent reports that the power is on.
+    PowerOn,
     /// The VM's QEMU process does not respond, so the VM cannot be reset.
     QemuUnresponsive,
     /// The kernel reports a filesystem error, but no I/O error.
@@ -106,6 +108,7 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
         (ObservedNodeCondition::Resetting, stage == Some(&LifecycleStage::Resetting)),
         (ObservedNodeCondition::GoingDown, stage.is_some_and(LifecycleStage::is_going_down)),
         (ObservedNodeCondition::VmRunning, vm.is_some_and(|vm| vm.state == VmState::Running)),
+        (ObservedNodeCondition::PowerOn, view.power_state(node).is_ok_and(|state| state.is_on)),
         (ObservedNodeCondition::QemuUnresponsive, vm.is_some_and(|vm| vm.is_qemu_responding == Some(false))),
         (ObservedNodeCondition::FilesystemErrorOnly, disk_failing::has_only_filesystem_errors(view, node)),
         (ObservedNodeCondition::ApiserverUsedMostMemory, apiserver_used_most_memory(view, node)),

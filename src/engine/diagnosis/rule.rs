@@ -63,6 +63,8 @@ pub enum RuleTag {
     RequiresTalos,
     /// The finding cannot open without SSH access.
     RequiresSsh,
+    /// The rule applies only with `datastore: sql`.
+    RequiresSqlDatastore,
     /// The finding cannot open without a Talos credential or SSH access, although it also uses other probes.
     RequiresNodeAccess,
     /// Without a source of leader leases, the rule detects an exit but not a hang, so it is listed as not evaluated.

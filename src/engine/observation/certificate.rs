@@ -78,6 +78,11 @@ impl CertificateFile {
         self.path.starts_with("/var/lib/kubelet/") || self.path == "/etc/kubernetes/kubelet.conf"
     }
 
+    /// Whether the kubelet authenticates to the API server with this certificate.
+    pub fn is_kubelet_client(&self) -> bool {
+        self.path == "/var/lib/kubelet/pki/kubelet-client-current.pem" || self.path == "/etc/kubernetes/kubelet.conf"
+    }
+
     /// Whether this is the serving certificate that the kubelet generates at its first start and never rotates.
     pub fn is_self_signed_by_kubelet(&self) -> bool {
         self.path == "/var/lib/kubelet/pki/kubelet.crt"

@@ -23,6 +23,8 @@ listed_enum! {
         Retransmissions,
         /// By program: the milliseconds that it waited for a CPU, of those in which it waited or ran.
         CpuWait,
+        /// Without a subject: the milliseconds that calls to a SQL datastore took, and their number.
+        DatastoreTime,
     }
 }
 
@@ -58,6 +60,8 @@ impl CounterIncrease {
             CounterKind::Throttling => per_second >= 1.0,
             // Five requests at a time, which each miss the Kubernetes SLO of one second.
             CounterKind::RequestTime => per_second >= 5_000.0 && self.amount >= self.total.saturating_mul(1_000),
+            // A request makes at least one call, so half of its SLO is gone.
+            CounterKind::DatastoreTime => self.total > 0 && self.amount >= self.total.saturating_mul(500),
             CounterKind::Retransmissions => self.amount >= 2 && has_share(5),
             CounterKind::CpuWait => per_second >= 500.0 && has_share(80),
         }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{
-    ApiserverStatus, CertificateFile, ClusterApiState, ComponentReport, ControlPlaneObjects, CounterSample,
-    CredentialInfo, DefibSubsystemHealth, EtcdDataVersion, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost,
-    KernelLog, KubeletLog, LeaderElectionLeases, LifecycleStage, MachineIdentity, MachineMetrics, NewWorkloads,
-    NodeConsistency, NodeLeases, NodeServices, PodContainer, ProbeKind, ReceivedLogsSummary, ServerCertificate,
-    ServiceAccountKeys, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
+    ApiserverStatus, CertificateFile, ClusterApiState, CompactionProgress, ComponentReport, ControlPlaneObjects,
+    CounterSample, CredentialInfo, DefibSubsystemHealth, EtcdDataVersion, EtcdMembers, EtcdMetrics, EtcdStatus,
+    HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, LifecycleStage, MachineIdentity, MachineMetrics,
+    NewWorkloads, NodeConsistency, NodeLeases, NodeServices, PodContainer, PowerState, ProbeKind, ReceivedLogsSummary,
+    ServerCertificate, ServiceAccountKeys, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
 };
 
 /// The content of a successful probe response.
@@ -72,6 +72,8 @@ pub enum ProbeData {
     Counters(CounterSample),
     ServiceAccountKeys(ServiceAccountKeys),
     NodeConsistency(Box<NodeConsistency>),
+    DatastoreCompaction(CompactionProgress),
+    Power(PowerState),
 }
 
 /// Selects probe data by type, so that a rule cannot mix up the data of two probe kinds.
@@ -117,4 +119,5 @@ impl_from_probe_data! {
     LeaderLeasesFromEtcd: LeaderElectionLeases,
     ServiceAccountKeys: ServiceAccountKeys,
     NodeConsistency: NodeConsistency,
+    DatastoreCompaction: CompactionProgress,
 }

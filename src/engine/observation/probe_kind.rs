@@ -84,6 +84,10 @@ pub enum ProbeConfigPrerequisite {
     Hypervisor,
     /// The cluster in which Cluster API runs.
     ClusterApiManagementCluster,
+    /// The credential for the API servers, and `datastore: sql`.
+    SqlDatastore,
+    /// A fence agent for the node.
+    FenceAgent,
 }
 
 macro_rules! probes {
@@ -373,6 +377,21 @@ probes! {
         config_prerequisite: ProbeConfigPrerequisite::SshAccess,
         interval: ms(20_000), timeout: ms(5_000), empty_probe_data: || ProbeData::Counters(Default::default()),
     }
+    /// Whether an earlier revision of a SQL datastore can still be read (two lists of leases that match nothing).
+    DatastoreCompaction {
+        subject_text: "the datastore's compaction",
+        name: "apiserver.compaction", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::SqlDatastore,
+        interval: ms(60_000), timeout: ms(8_000),
+        empty_probe_data: || ProbeData::DatastoreCompaction(Default::default()),
+    }
+    /// The node's power state (the fence agent's `status`). Runs more often while the node does not respond.
+    Power {
+        subject_text: "the power state",
+        name: "power", scope: ProbeScope::Node, access_route: ProbeAccessRoute::FenceAgent,
+        config_prerequisite: ProbeConfigPrerequisite::FenceAgent,
+        interval: ms(600_000), timeout: ms(9_000), empty_probe_data: || ProbeData::Power(Default::default()),
+    }
 }
 
 impl ProbeKind {
@@ -398,6 +417,8 @@ impl ProbeKind {
                     | ProbeConfigPrerequisite::Hypervisor
                     | ProbeConfigPrerequisite::DefibDaemonRunning
                     | ProbeConfigPrerequisite::LogReceiver
+                    | ProbeConfigPrerequisite::SqlDatastore
+                    | ProbeConfigPrerequisite::FenceAgent
                     | ProbeConfigPrerequisite::ClusterApiManagementCluster
             )
         };
@@ -456,6 +477,8 @@ impl ProbeKind {
             ProbeConfigPrerequisite::Hypervisor => Some("`hypervisor`"),
             ProbeConfigPrerequisite::LogReceiver => Some("`logs` and `talos`"),
             ProbeConfigPrerequisite::ClusterApiManagementCluster => Some("`cluster-api`"),
+            ProbeConfigPrerequisite::SqlDatastore => Some("`kubernetes` and `datastore: sql`"),
+            ProbeConfigPrerequisite::FenceAgent => Some("`fence`"),
             ProbeConfigPrerequisite::NoCredentialNeeded | ProbeConfigPrerequisite::DefibDaemonRunning => None,
         }
     }

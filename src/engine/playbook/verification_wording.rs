@@ -37,6 +37,7 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
     ("scheduler-down", "kube-scheduler is working again", "kube-scheduler is still down"),
     ("controller-manager-down", "kube-controller-manager is working again", "kube-controller-manager is still down"),
     ("etcd-no-leader", "etcd has a leader", "etcd still has no leader"),
+    ("etcd-quorum-lost", "etcd has quorum", "etcd has no quorum"),
     ("etcd-corrupt", "etcd's CORRUPT alarm is cleared", "etcd still has a CORRUPT alarm"),
     ("etcd-member-down", "etcd on {node} is running again", "etcd on {node} is still down"),
     ("etcd-member-hung", "etcd on {node} no longer hangs", "etcd on {node} is still unresponsive"),

@@ -75,7 +75,7 @@ pub(crate) fn choose_next_etcd_leader<'a>(
     }
     let mut best: Option<(u64, &NodeName)> = None;
     let mut rejected = Vec::new();
-    for node in view.nodes().iter().filter(|node| *node != target_node) {
+    for node in view.etcd_nodes().filter(|node| *node != target_node) {
         match check_candidate(view, node, leader) {
             Ok(status) if best.is_none_or(|(applied, _)| status.raft_applied_index > applied) => {
                 best = Some((status.raft_applied_index, node));

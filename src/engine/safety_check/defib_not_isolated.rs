@@ -20,14 +20,15 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-/// Whether the node does not even refuse connections to its API server port.
+/// Whether the node does not even refuse connections to its API server port, or to etcd's if it has no API server.
 fn is_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some_and(|failure| !failure.proves_machine_up())
+    let kind = if view.runs_apiserver(node) { ProbeKind::Apiserver } else { ProbeKind::EtcdStatus };
+    view.lookup_node_probe(node, kind).failure().is_some_and(|failure| !failure.proves_machine_up())
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
-    let unreachable = view.nodes().iter().filter(|node| is_unreachable(view, node)).count();
+    let unreachable = view.etcd_nodes().filter(|node| is_unreachable(view, node)).count();
     if view.is_any_etcd_member_serving() && unreachable > view.voter_count().saturating_sub(view.quorum_size()) {
         let reason = reason!(
             "etcd has quorum although {mute} of the nodes cannot be reached, so defib has probably lost network \

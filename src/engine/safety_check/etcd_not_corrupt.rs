@@ -26,14 +26,14 @@ fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_no_etcd_alarm(ctx, &CHECK, "CORRUPT", corrupt::RULE.name)?;
-    match ctx.view.nodes().iter().find(|node| ctx.view.node_probe_data::<EtcdStatus>(node).is_err()) {
+    match ctx.view.etcd_nodes().find(|node| ctx.view.node_probe_data::<EtcdStatus>(node).is_err()) {
         Some(unresponsive) => {
             let reason = reason!("the etcd status on {mute} cannot be read", mute = unresponsive);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
         None => Ok(reason!(
             "all etcd members respond and none reports data corruption ({asked} checked)",
-            asked = ctx.view.nodes().len()
+            asked = ctx.view.etcd_nodes().count()
         )),
     }
 }

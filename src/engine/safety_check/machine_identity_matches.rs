@@ -11,6 +11,7 @@
 //!
 //! A frozen or CPU-starved machine cannot identify itself. defib then acts through the hypervisor, which addresses the
 //! machine by VM ID. A missing response therefore does not block, unless that ID comes only from the configuration.
+//! The same holds for a fence agent, whose device the operator confirms, and for the removal of a member by its ID.
 //! This check cannot ensure that the action itself reaches the same machine: the Talos client verifies that on the
 //! connection that carries the request.
 
@@ -51,7 +52,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Ok(reason!("not needed for a read-only playbook"));
     }
-    if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
+    let is_optional = acts_via_hypervisor(ctx) || ctx.playbook.is_for_unresponsive_machine();
+    if !view.settings.enabled_probes.contains(&PROBE) && !is_optional {
         let reason =
             reason!("this repair requires access to {patient} (`talos` or `ssh` in defib.yaml)", patient = target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
@@ -78,6 +80,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 patient = target_node
             ));
         }
+        Err(_) if is_optional => return Ok(reason!("no other host responds as {patient}", patient = target_node)),
         Err(cause) => {
             let reason = reason!(
                 "the check that {patient} is the expected host did not complete ({why})",
@@ -101,7 +104,7 @@ fn check_addresses_not_swapped(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
     let target_node = ctx.target_node;
     // A change to etcd's data involves every member.
     let affects_all_nodes =
-        matches!(ctx.playbook.risk_level(), ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine);
+        ctx.playbook.erases_machine() || ctx.playbook.mutating_step().is_some_and(Action::uses_etcd_credential);
     for node in view.nodes() {
         let Ok(identity) = view.node_probe_data::<MachineIdentity>(node) else { continue };
         if !identity.has_hostname_of_node(node)

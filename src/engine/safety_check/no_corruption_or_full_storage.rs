@@ -11,7 +11,8 @@ use crate::reason::{ReasonMessage, reason};
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "etcd-data-sound",
     description: "etcd has no CORRUPT or NOSPACE alarm, at least one member responds, and no disk on the node is \
-                  known to be full",
+                  known to be full. Only the disks count if there is no etcd, or if an operator restarts its only \
+                  member",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -38,6 +39,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(disk_full::RULE.name));
     }
     let responding = ctx.view.etcd_statuses().count();
+    if !ctx.view.settings.topology.has_etcd() || ctx.restarts_only_member_on_request() {
+        return Ok(reason!("no disk on {node} is known to be full", node = ctx.target_node));
+    }
     if responding == 0 {
         let reason = reason!("no etcd member is responding");
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));

@@ -18,7 +18,7 @@ mod manual_changes;
 use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_vm_maintenance};
-use crate::action::{Action, ActionRiskLevel, VmOperation};
+use crate::action::{Action, ActionRiskLevel, PowerOperation, VmOperation};
 use crate::observation::{
     LifecycleStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, RequiredProbes, ServiceState,
     TargetInCluster, VirtualMachine, VmState,
@@ -96,8 +96,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_cluster_api(ctx, target_node)?;
     let lookup = view.lookup_node_probe(target_node, ProbeKind::NodeServices);
     let is_disruptive = risk_level >= ActionRiskLevel::InterruptsMachine;
-    // A frozen VM cannot report its services or its stage, so a disruptive repair does not wait for them.
-    let is_frozen = is_disruptive && view.vm_down_or_hung_reason(target_node).is_some();
+    // A frozen machine cannot report its services or its stage, so a disruptive repair does not wait for them.
+    let is_frozen = is_disruptive && view.vm_down_or_hung_reason(target_node).is_some()
+        || ctx.playbook.is_for_unresponsive_machine();
     if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.probe_data().is_none() && !is_frozen {
         let cause = view.missing_data_reason(target_node, ProbeKind::NodeServices);
         return CHECK.fail_with_blocker(
@@ -147,13 +148,18 @@ fn promotes_or_removes_learner(ctx: &SafetyCheckContext<'_>, node: &NodeName) ->
 /// Whether the node cannot finish starting without this repair, so that waiting for the node would never end.
 fn start_depends_on_repair(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
     match ctx.playbook.mutating_step() {
-        // The surviving nodes wait for a quorum that needs this VM.
-        Some(Action::OperateVm { operation: VmOperation::Start | VmOperation::Resume, .. }) => {
+        // The surviving nodes wait for a quorum that needs this machine.
+        Some(
+            Action::OperateVm { operation: VmOperation::Start | VmOperation::Resume, .. }
+            | Action::SwitchPower { operation: PowerOperation::On, .. },
+        ) => {
             let view = &ctx.view;
             let running_count = view.etcd_nodes().filter(|peer| is_known_to_run(ctx, peer)).count();
             node != ctx.target_node && view.runs_etcd(ctx.target_node) && running_count < view.quorum_size()
         }
         Some(Action::ReplaceEtcdMember { .. }) => node == ctx.target_node,
+        // A replacement cannot join while the old member is listed.
+        Some(Action::RemoveEtcdVoter { .. }) => !ctx.view.etcd_serves_linearizable_reads(node),
         _ => promotes_or_removes_learner(ctx, node),
     }
 }

@@ -76,5 +76,5 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(PROBE));
         }
     }
-    Ok(reason!("no API server is ready ({servers} checked)", servers = view.nodes().len()))
+    Ok(reason!("no API server is ready ({servers} checked)", servers = view.apiserver_nodes().count()))
 }

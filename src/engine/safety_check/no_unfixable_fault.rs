@@ -20,7 +20,7 @@
 //! - The hypervisor cluster has no quorum. It would reject the request, which still counts against the limits.
 //! - The node does not use the systemd unit, or systemd is already restarting it.
 //! - Talos is already restarting the kubelet that would be started.
-//! - Swap or a missing image would keep the kubelet from starting again.
+//! - Swap, a missing image or an expired certificate would keep the kubelet from starting again.
 //! - Several nodes have the fault ([`correlated_faults`]).
 //!
 //! An unreadable log proves nothing, so no machine is rebooted while Talos does not return its logs. A service restart
@@ -59,15 +59,15 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     description: "no known fault rules out this repair. Such faults include a pod error reported by the kubelet, an \
                   API server crash that would recur, a setting that the failing program rejects, an API server that \
                   cannot connect to a healthy etcd, CPU starvation of the API server or etcd, disk errors, swap that \
-                  the kubelet rejects, a kubelet image that does not exist, a service that the node is already \
-                  restarting, an etcd that is still starting or rejects writes, a Proxmox cluster without quorum, the \
-                  same fault on several nodes within one minute or on most nodes within five, most nodes failing to \
-                  renew their leases, and another host using the VIP. Before a reboot, the node's logs must be \
-                  readable. If the cause of a crash is unknown, an API server repair that did not fix it is not \
-                  repeated on that node for an hour. An API server may be restarted despite its etcd failure, even one \
-                  that other API servers share, if the playbook requires `etcd-connection-stale` and that check \
-                  passes. Stale leases do not block the repair of their likely cause: an endpoint or API server that \
-                  failed at the same time, or a stale API server cache",
+                  the kubelet rejects, a kubelet image that does not exist, an expired kubelet certificate, a service \
+                  that the node is already restarting, an etcd that is still starting or rejects writes, a Proxmox \
+                  cluster without quorum, the same fault on several nodes within one minute or on most nodes within \
+                  five, most nodes failing to renew their leases, and another host using the VIP. Before a reboot, the \
+                  node's logs must be readable. If the cause of a crash is unknown, an API server repair that did not \
+                  fix it is not repeated on that node for an hour. An API server may be restarted despite its etcd \
+                  failure, even one that other API servers share, if the playbook requires `etcd-connection-stale` and \
+                  that check passes. Stale leases do not block the repair of their likely cause: an endpoint or API \
+                  server that failed at the same time, or a stale API server cache",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -100,6 +100,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_kubelet_not_restarting(ctx)?;
     check_kubelet_can_start(ctx)?;
     check_kubelet_image_exists(ctx)?;
+    check_kubelet_certificate_valid(ctx)?;
     check_static_pods_written(ctx)?;
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
@@ -143,6 +144,7 @@ fn causes_disk_io(action: &Action) -> bool {
         | Action::RenewCertificates { .. }
         | Action::DefragmentEtcd { .. }
         | Action::ReplaceEtcdMember { .. }
+        | Action::SwitchPower { .. }
         | Action::RebootNode { .. } => true,
         Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
         Action::CollectDiagnostics
@@ -150,6 +152,7 @@ fn causes_disk_io(action: &Action) -> bool {
         | Action::RemoveVip { .. }
         | Action::PromoteEtcdLearner { .. }
         | Action::RemoveEtcdLearner { .. }
+        | Action::RemoveEtcdVoter { .. }
         | Action::ReclaimEtcdSpace { .. }
         | Action::MoveEtcdLeader { .. } => false,
     }
@@ -219,6 +222,18 @@ fn check_kubelet_image_exists(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
          configuration",
         node
     );
+    CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
+}
+
+/// An operator's request passes, because a bootstrap kubeconfig lets the kubelet request a new certificate.
+fn check_kubelet_certificate_valid(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    let files = ctx.view.node_probe_data::<Vec<CertificateFile>>(node).ok().into_iter().flatten();
+    let mut expired = files.filter(|file| file.is_kubelet_client() && file.not_after <= ctx.view.wall_clock_now);
+    let Some(file) = expired.next().filter(|_| starts_kubeadm_kubelet(ctx) && ctx.operator_request.is_none()) else {
+        return Ok(());
+    };
+    let reason = reason!("{path} on {node} has expired, so the kubelet would fail to start", path = &file.path, node);
     CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
 }
 
@@ -443,8 +458,8 @@ fn check_hypervisor_quorum(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> 
 
 fn check_etcd_started(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
-    // A manual-only playbook erases the member's data, so interrupting its start loses nothing.
-    let stops_etcd = ctx.playbook_disruption().stops_etcd && !ctx.playbook.is_manual_only();
+    // If the member's data is erased anyway, interrupting its start loses nothing.
+    let stops_etcd = ctx.playbook_disruption().stops_etcd && !ctx.playbook.erases_machine();
     if (stops_etcd || repairs_apiserver_fault(ctx)) && voter_state::is_etcd_starting_on_live_node(&ctx.view, node) {
         let reason =
             reason!("etcd on {node} is still starting or waiting for a leader. This repair would not help", node);

@@ -17,8 +17,9 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   certificates for the cluster, its Talos role or SSH key permits the action, and no pause or \
                   maintenance window is active. If an operator starts or approves the run, the mode and `arm` do not \
                   apply. If an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in \
-                  `ask` mode. A playbook that erases data runs only if an operator specifies both the playbook and \
-                  the node. Expired certificates are renewed even if defib's own certificates have expired",
+                  `ask` mode. A playbook that erases data or removes a voting member runs only if an operator \
+                  specifies both the playbook and the node. Expired certificates are renewed even if defib's own \
+                  certificates have expired",
     takes_duration_argument: false,
     required_probes: no_required_probes,
     evaluate,
@@ -77,20 +78,11 @@ fn check_not_paused(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 }
 
 fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let block = |reason: ReasonMessage| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     check_not_paused(ctx)?;
     if ctx.playbook.is_manual_only()
         && !ctx.operator_request.is_some_and(|operator| operator.allows_manual_only_playbook)
     {
-        let playbook = &ctx.playbook.name;
-        let node = ctx.target_node;
-        let reason = reason!(
-            "this playbook erases the data on {node}, so an operator must start it with `defib recover --playbook \
-             {playbook} --node {node}`",
-            node,
-            playbook
-        );
-        return block(reason);
+        return CHECK.fail_with_blocker(describe_manual_start(ctx), UnblockCondition::OperatorIntervention);
     }
     let test_evidence = ctx.playbook.test_evidence;
     let unproven = test_evidence.untested_playbook_warning();
@@ -142,4 +134,23 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorApproval);
     }
     Ok(reason!("the mode is `act` and the playbook is allowed{unproven}", unproven))
+}
+
+fn describe_manual_start(ctx: &SafetyCheckContext<'_>) -> ReasonMessage {
+    let playbook = &ctx.playbook.name;
+    let node = ctx.target_node;
+    if ctx.playbook.removes_voter() {
+        return reason!(
+            "if {node} will not return, run `defib recover --playbook {playbook} --node {node} --declare-failed \
+             {node}`",
+            node,
+            playbook
+        );
+    }
+    reason!(
+        "this playbook erases the data on {node}, so an operator must start it with `defib recover --playbook \
+         {playbook} --node {node}`",
+        node,
+        playbook
+    )
 }

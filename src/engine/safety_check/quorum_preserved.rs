@@ -4,10 +4,11 @@
 //!
 //! - Its port refuses connections and the node reports that etcd is not running. The port alone proves nothing: etcd
 //!   may still be replaying its log before it listens, or something on the path may refuse.
-//! - The member does not respond and its hypervisor reports the VM as stopped. Paused is enough for a step that takes
-//!   nothing down.
+//! - The member does not respond and its hypervisor reports the VM as stopped, or its fence agent reports that the
+//!   power is off. Paused is enough for a step that takes nothing down.
 //!
-//! Without quorum, defib may touch only the nodes of members that are proven stopped. A step that takes any other
+//! Without quorum, defib may touch only the nodes of members that are proven stopped, and start a stopped service that
+//! the member needs. A step that takes any other
 //! member down needs a serving majority without it: a majority of all voters in the member lists, including dead and
 //! unconfigured ones. This check blocks if members disagree about their cluster ID. Before a member is taken down, it
 //! also blocks if the member list is unknown, disputed or contains a learner.
@@ -21,15 +22,19 @@ use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::{Action, ActionRiskLevel, RestartableService};
 use crate::diagnosis::etcd::{force_new_cluster, no_failure_tolerance, quorum_lost, voter_state};
-use crate::observation::{CertificateFile, EtcdMembers, NodeServices, ProbeKind, RequiredProbes, VirtualMachine};
+use crate::interface::settings::NodeRoles;
+use crate::observation::{
+    CertificateFile, EtcdMembers, NodeService, NodeServices, ProbeKind, RequiredProbes, VirtualMachine,
+};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "quorum",
     description: "etcd keeps quorum during the repair. Without quorum, defib repairs only a node on which etcd is \
-                  confirmed to be down. Certificates may be renewed anyway if the node's API server or etcd needs a \
-                  certificate that has expired. With external etcd, or without an etcd that it monitors, defib runs no \
-                  playbook",
+                  confirmed to be down, or starts the stopped service that runs it. An operator may restart the only \
+                  member if it does not respond. Certificates may be renewed anyway if the node's API server or etcd \
+                  needs a certificate that has expired. A SQL datastore has no quorum. If the datastore is \
+                  `unmonitored`, no repair may stop a member that the node might run",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -55,13 +60,39 @@ fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     [ctx.probes_on_all_nodes(&kinds), target_probes].concat()
 }
 
-/// Checks that every node runs an etcd member and an API server, which all safety checks and playbooks assume.
-pub(super) fn check_stacked_etcd(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    if ctx.view.settings.topology.is_stacked() {
-        return Ok(());
+/// Whether the step stops an etcd member, if the target node may run one.
+fn stops_member(ctx: &SafetyCheckContext<'_>) -> bool {
+    ctx.playbook_disruption().stops_etcd
+        && ctx.view.settings.topology.roles(ctx.target_node) != NodeRoles::ApiserverOnly
+}
+
+/// Whether the step only starts a stopped service, without which the node's member cannot run.
+fn starts_service_that_runs_etcd(ctx: &SafetyCheckContext<'_>) -> bool {
+    let view = &ctx.view;
+    let Some(service @ (RestartableService::Kubelet | RestartableService::Containerd)) =
+        ctx.playbook.mutating_step().and_then(Action::service)
+    else {
+        return false;
+    };
+    let is_stopped_unit =
+        |unit: &NodeService| Some(unit.id.as_str()) == view.platform().systemd_unit(service) && !unit.is_running();
+    let listed = view.node_probe_data::<NodeServices>(ctx.target_node);
+    let etcd = view.lookup_node_probe(ctx.target_node, ProbeKind::EtcdStatus);
+    listed.is_ok_and(|listed| listed.services.iter().any(is_stopped_unit))
+        && !view.is_etcd_service()
+        && etcd.is_connection_refused()
+}
+
+/// Decides for a cluster in which defib probes no etcd.
+fn evaluate_without_etcd(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if ctx.view.has_datastore_without_quorum() {
+        return Ok(reason!("a SQL datastore has no quorum to keep"));
     }
-    let reason = reason!("defib runs playbooks only if it monitors etcd and an API server on every node");
-    CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode)
+    if !stops_member(ctx) {
+        return Ok(reason!("this repair does not stop the datastore"));
+    }
+    let reason = reason!("{node} may run a member of a datastore that defib does not monitor", node = ctx.target_node);
+    CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -71,6 +102,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     // CPU-starved members lose quorum, and more CPU time restores it.
     if ctx.playbook.only_raises_cpu_weight() {
         return Ok(reason!("this repair only gives the VM more CPU time and does not stop etcd"));
+    }
+    if !ctx.view.settings.topology.has_etcd() {
+        return evaluate_without_etcd(ctx);
     }
     check_single_cluster(ctx)?;
     check_no_forced_new_cluster(ctx)?;
@@ -87,16 +121,16 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     // One successful read proves a majority, whatever the other members return.
     if serving == 0 {
-        return block_without_quorum(ctx);
+        return evaluate_without_quorum(ctx);
     }
-    if !ctx.playbook_disruption().stops_etcd {
+    if !stops_member(ctx) {
         return Ok(reason!(
             "{serving} of {configured} voting members are serving reads, and this repair stops none of them",
             serving,
             configured
         ));
     }
-    check_quorum_without_target(ctx, serving)
+    check_quorum_without_target(ctx)
 }
 
 /// Checks that all members report the same cluster ID.
@@ -127,7 +161,7 @@ fn check_no_forced_new_cluster(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
         Some(Action::RestartService { service, .. } | Action::StartService { service, .. }) => {
             !matches!(service, RestartableService::Haproxy | RestartableService::Keepalived)
         }
-        Some(Action::OperateVm { .. }) => true,
+        Some(Action::OperateVm { .. } | Action::SwitchPower { .. }) => true,
         _ => ctx.playbook_disruption().stops_etcd,
     };
     if starts_static_pods && force_new_cluster::has_flag(&ctx.view, ctx.target_node) {
@@ -149,6 +183,12 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
         if etcd.is_some_and(|etcd| !etcd.is_running()) {
             return Ok(Some(reason!("etcd on {node} is already down", node = ctx.target_node)));
         }
+        if etcd.is_none() && starts_service_that_runs_etcd(ctx) {
+            return Ok(Some(reason!(
+                "this repair starts the service that runs etcd on {node}",
+                node = ctx.target_node
+            )));
+        }
         if serving == 0 {
             let caveat = if etcd.is_some() { "but it is still running" } else { "but it may still be running" };
             let reason = reason!(
@@ -159,6 +199,12 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
             );
             return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
         }
+    }
+    if let Some(power) = view.power_off_report(ctx.target_node)
+        && ctx.playbook.uses_fence_agent()
+    {
+        let node = ctx.target_node;
+        return Ok(Some(reason!("{node} is already off according to {device}", node, device = power.device)));
     }
     // A member that responds is not on a stopped VM, whatever the VM's name. Without quorum, a paused VM may only be
     // resumed, not reset. A data change affects every member.
@@ -179,8 +225,11 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
     Ok(None)
 }
 
-/// Blocks because no member is serving: quorum is either lost or unknown.
-fn block_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+/// No member is serving, so quorum is either lost or unknown.
+fn evaluate_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if stops_member(ctx) && ctx.restarts_only_member_on_request() {
+        return Ok(reason!("{node} has the only etcd member, which is not responding", node = ctx.target_node));
+    }
     // A member whose response defib cannot read may still serve other clients.
     if let Some(cause) = voter_state::unknown_quorum_reason(&ctx.view) {
         let reason = reason!("the state of etcd quorum is unknown ({why})", why = cause);
@@ -191,8 +240,9 @@ fn block_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, B
 }
 
 /// Checks that a majority of the voters still serves once the target node's member is down.
-fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<ReasonMessage, Blocker> {
+pub(super) fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
+    let serving = view.serving_etcd_nodes().count();
     let (voters, note) = match count_voters(ctx)? {
         VoterCount::Listed(voters) => (voters, ""),
         VoterCount::Configured(voters) => (voters, " (the etcd member list is not monitored)"),
@@ -201,16 +251,16 @@ fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>, serving: usize) -> 
     let remaining = serving - usize::from(view.etcd_serves_linearizable_reads(ctx.target_node));
     if remaining < quorum {
         // Even if all others serve, they are too few: the cluster is small, or has members that are not configured.
-        let never_enough = view.nodes().len().saturating_sub(1) < quorum;
+        let never_enough = ctx.etcd_peers().count() < quorum;
         let hint = if !never_enough {
             "restore the missing member first"
-        } else if voters > view.nodes().len() {
+        } else if voters > view.etcd_nodes().count() {
             "restore or remove the voting members that are not in defib.yaml"
         } else {
             "a cluster of this size has no failure tolerance"
         };
         let reason = match voters {
-            1 => reason!("{node} is the only etcd member, so defib never disrupts it", node = ctx.target_node),
+            1 => reason!("{node} is the only etcd member, and still serves reads", node = ctx.target_node),
             _ => reason!(
                 "disrupting {node} would leave {without} of {voters} voting members healthy, but quorum requires \
                  {quorum}{note}; {way_out}",
@@ -222,7 +272,11 @@ fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>, serving: usize) -> 
                 way_out = hint
             ),
         };
-        let unblock_condition = if never_enough {
+        // A hung member's last read may not have timed out yet.
+        let is_failing = view.lookup_node_probe(ctx.target_node, ProbeKind::EtcdStatus).failure().is_some();
+        let unblock_condition = if voters == 1 && is_failing {
+            UnblockCondition::ClusterStateChange
+        } else if never_enough {
             UnblockCondition::OperatorIntervention
         } else {
             UnblockCondition::WhenFindingResolves(no_failure_tolerance::RULE.name)

@@ -10,8 +10,10 @@
 //!   can only be this member. Or their leader receives nothing from it.
 //! - The hypervisor: the VM is not running, or its CPU usage is nearly 0 % or 100 %. A VM that runs normally
 //!   contradicts no other source, because a process may hang.
+//! - The fence agent: the power is off.
 //!
-//! An operator's declaration (`defib recover --declare-failed`) replaces the second source, never the first.
+//! An operator's declaration (`defib recover --declare-failed`) replaces the second source, never the first. The
+//! removal of a voter always needs it, because no probe can show that a machine will not return.
 //!
 //! Before defib repairs a VIP whose holder is unresponsive, a second source must confirm that the holder is gone.
 //!
@@ -38,10 +40,11 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: FAULT_CONFIRMATION_CHECK_NAME,
     description: "before a disruptive repair or a restart of an etcd member, two independent sources confirm that \
                   the node has failed, and the node is not a healthy etcd leader. The sources are defib's probes, the \
-                  node itself, the other etcd members and the hypervisor. For an etcd restart, only the probes and \
-                  the other members count. An operator can be the second source with `--declare-failed`. If the VIP is \
-                  unreachable and the node that held it does not respond, its lease, etcd or the hypervisor must \
-                  confirm that the node is down",
+                  node itself, the other etcd members, the hypervisor and the fence agent. For an etcd restart, only \
+                  the probes and the other members count. An operator can be the second source with \
+                  `--declare-failed`, and must be before a voting member is removed. If the VIP is unreachable and \
+                  the node that held it does not respond, its lease, etcd or the hypervisor must confirm that the \
+                  node is down",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -75,6 +78,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !needs_two_sources(ctx) {
         return Ok(reason!("this repair is not disruptive"));
     }
+    if ctx.playbook.removes_voter() {
+        return require_declaration(ctx);
+    }
     let view = &ctx.view;
     let target_node = ctx.target_node;
     // If a source is not configured, the blocker suggests configuring it.
@@ -86,8 +92,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             missing_source.map_or(UnblockCondition::ClusterStateChange, UnblockCondition::ProbeConfigured),
         )
     };
-    // A manual-only playbook erases the node and replaces its etcd member.
-    if ctx.playbook.is_manual_only()
+    if ctx.playbook.erases_machine()
         && let Ok(lost) = confirm_etcd_member_lost(view, target_node)
     {
         if view.node_probe_data::<EtcdStatus>(target_node).is_ok() {
@@ -105,12 +110,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         };
     }
     if may_be_working_leader(ctx) {
-        let reason = if view.etcd_member_id(target_node).is_some() {
-            reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node)
-        } else {
-            reason!("{node} has not reported its member ID and may be the active etcd leader", node = target_node)
-        };
-        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+        return CHECK.fail_with_blocker(describe_working_leader(ctx), UnblockCondition::ClusterStateChange);
     }
     // Only the peers can tell a hung member from one that is busy with a defragmentation.
     let verdicts = if restarts_etcd_member(ctx) {
@@ -119,6 +119,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         [probe_verdict(ctx), node_verdict(ctx), etcd_peer_verdict(ctx)]
             .into_iter()
             .chain(hypervisor_verdict(ctx))
+            .chain(view.power_off_report(target_node).map(|_| Ok(reason!("the power is off"))))
             .collect()
     };
     let mut failures = Vec::new();
@@ -138,6 +139,21 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("{ill}{note}", ill = failures, note));
     }
     block(describe_missing_confirmation(target_node, &failures, inconclusive))
+}
+
+/// For a removal, `voter-gone` is the first source.
+fn require_declaration(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let missing = reason!("only an operator can declare that {patient} will not return", patient = ctx.target_node);
+    operator_declaration(ctx)
+        .map_or_else(|| CHECK.fail_with_blocker(missing, UnblockCondition::OperatorIntervention), Ok)
+}
+
+fn describe_working_leader(ctx: &SafetyCheckContext<'_>) -> ReasonMessage {
+    if ctx.view.etcd_member_id(ctx.target_node).is_some() {
+        reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = ctx.target_node)
+    } else {
+        reason!("{node} has not reported its member ID and may be the active etcd leader", node = ctx.target_node)
+    }
 }
 
 /// Returns the operator's declaration that the target node has failed. It never counts against a working leader.
@@ -175,7 +191,7 @@ fn describe_missing_confirmation(
 
 /// Whether a serving member reports a leader that is, or may be, the target node's member.
 fn may_be_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
-    if ctx.assumes_target_is_follower || !ctx.view.runs_etcd(ctx.target_node) {
+    if ctx.assumes_target_is_follower || !ctx.view.etcd_nodes().any(|node| node == ctx.target_node) {
         return false;
     }
     let view = &ctx.view;
@@ -277,13 +293,16 @@ fn node_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
 fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    if ctx.peers().count() == 0 {
+    if !view.runs_etcd(target_node) {
+        return Err(reason!("the node is not an etcd member"));
+    }
+    if ctx.etcd_peers().count() == 0 {
         return Err(reason!("etcd has no other members"));
     }
     if view.etcd_serves_linearizable_reads(target_node) {
         return Err(reason!("etcd on the node is serving reads"));
     }
-    if let Some(not_serving) = ctx.peers().find(|peer| !view.etcd_serves_linearizable_reads(peer)) {
+    if let Some(not_serving) = ctx.etcd_peers().find(|peer| !view.etcd_serves_linearizable_reads(peer)) {
         return Err(reason!(
             "the other etcd members cannot confirm the failure because {silent} is also failing",
             silent = not_serving
@@ -292,11 +311,17 @@ fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     if let Some(leader) = view.leader_receiving_nothing_from(target_node) {
         return Ok(reason!("etcd on {leader} receives no traffic from the node", leader));
     }
+    let received =
+        |peer| view.etcd_metrics_window(peer).ok()?.bytes_received_as_leader(view.etcd_member_id(target_node)?);
+    // Send failures do not show that the member has returned since.
+    if ctx.playbook.uses_fence_agent() && ctx.etcd_peers().filter_map(received).any(|bytes| bytes > 0.0) {
+        return Err(reason!("the etcd leader receives traffic from the node"));
+    }
     // The count covers all peers. Older failures may belong to another member's outage, or to an earlier one of this.
     let liveness = &view.observations.etcd_member_liveness;
-    let peers_serving_since = ctx.peers().filter_map(|peer| liveness.get(peer).serving_since).max();
+    let peers_serving_since = ctx.etcd_peers().filter_map(|peer| liveness.get(peer).serving_since).max();
     let attributable_since = peers_serving_since.max(liveness.get(target_node).unresponsive_since).unwrap_or(view.now);
-    for peer in ctx.peers() {
+    for peer in ctx.etcd_peers() {
         match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
             Ok(Some(_)) if view.observations.probe_history.has_peer_send_failures_since(peer, attributable_since) => {
                 return Ok(reason!("etcd on {peer} cannot reach one member, and all other members are healthy", peer));

@@ -150,7 +150,7 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
 fn check_peers_lost_contact(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let kind = ProbeKind::EtcdMetrics;
-    if view.leader_receiving_nothing_from(ctx.target_node).is_some() {
+    if !view.runs_etcd(ctx.target_node) || view.leader_receiving_nothing_from(ctx.target_node).is_some() {
         return Ok(());
     }
     for peer in view.serving_etcd_nodes().filter(|node| *node != ctx.target_node) {

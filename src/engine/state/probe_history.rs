@@ -60,6 +60,8 @@ pub struct ProbeHistory {
     pub(crate) control_plane_endpoint: EndpointHistory,
     /// When the hypervisor last reported CPU usage for a running VM.
     vm_active_at: NodeMap<MonotonicTime>,
+    /// When each node's fence agent last reported that the power is off.
+    pub(crate) powered_off_at: NodeMap<MonotonicTime>,
 }
 
 /// Samples of one process, the oldest first.
@@ -215,6 +217,9 @@ impl ProbeHistory {
             }
             (ProbeTarget::Node(_, node), ProbeData::MachineMetrics(machine)) => self.observe_machine(node, machine, at),
             (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
+            (ProbeTarget::Node(_, node), ProbeData::Power(power)) if !power.is_on => {
+                self.powered_off_at.insert(node.clone(), at);
+            }
             (ProbeTarget::Node(_, node), ProbeData::CertificateFiles(files)) => {
                 self.observe_certificate_files(node, at, files);
             }

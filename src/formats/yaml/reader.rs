@@ -78,6 +78,13 @@ impl<'a> YamlReader<'a> {
         }
     }
 
+    /// Adds an error at a position, without quoting the line, which contains a secret.
+    pub fn report_secret(&self, position: SourcePosition, message: String) {
+        self.report_error(position, message);
+        let mut errors = self.errors.borrow_mut();
+        errors.iter_mut().filter(|error| error.line == position.line).for_each(|error| error.snippet.clear());
+    }
+
     /// Reports that `text` is not a valid value for `label`. `expected` describes the valid values: `an address`.
     pub(super) fn report_invalid_value(&self, position: SourcePosition, text: &str, label: &str, expected: &str) {
         let value = quote_value(text);

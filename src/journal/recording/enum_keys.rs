@@ -35,6 +35,7 @@ variants! {
         TalosApi: "Talos",
         Ssh: "Ssh",
         Hypervisor: "Hypervisor",
+        FenceAgent: "FenceAgent",
         LocalDisk: "Own",
         ExternalAddress: "Outside",
         Cached: "Watch",
@@ -89,6 +90,8 @@ variants! {
         ServiceAccountKeys: "ServiceAccountKeys",
         NodeConsistency: "NodeConsistency",
         NodeCounters: "NodeCounters",
+        DatastoreCompaction: "DatastoreCompaction",
+        Power: "Power",
     }
     TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
     ProbeFailure {
@@ -146,6 +149,8 @@ variants! {
         Counters(data: "facts"): "Counters",
         ServiceAccountKeys(data: "facts"): "ServiceAccountKeys",
         NodeConsistency(data: "facts"): "NodeConsistency",
+        DatastoreCompaction(data: "facts"): "DatastoreCompaction",
+        Power(data: "facts"): "Power",
     }
     VmState {
         Running: "Running",
@@ -170,6 +175,7 @@ variants! {
         RequestTime: "RequestTime",
         Retransmissions: "Retransmissions",
         CpuWait: "CpuWait",
+        DatastoreTime: "DatastoreTime",
     }
     VmPermissions {
         Full: "Yes",

@@ -11,16 +11,16 @@ use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
 use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology};
 use defib_engine::observation::{
-    ApiserverStatus, BootProblems, CertificateFile, ClusterApiState, ComponentReport, ConfigApply, ConfigSummary,
-    Consumers, ContainerExit, ControlPlaneObjects, CounterIncrease, CounterSample, CpuTimes, CrashLoopBackOff,
-    CredentialInfo, DefibSubsystemHealth, DiskError, DiskStats, EtcdDataVersion, EtcdMember, EtcdMembers, EtcdMetrics,
-    EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault,
-    KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage, LogSummary, MachineIdentity, MachineMetrics,
-    MemoryConsumer, MirrorPod, NewWorkloads, NodeConsistency, NodeLeases, NodeService, NodeServices, NodeSetting,
-    Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind, ProcessExit,
-    ReceivedLogsSummary, ResourceUsage, ServerCertificate, ServiceAccountKeys, SnapshotInfo, SnapshotStatus,
-    StartedHostTask, SwapStatus, VipStatus, VirtualMachine, VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport,
-    WorkerVm,
+    ApiserverStatus, BootProblems, CertificateFile, ClusterApiState, CompactionProgress, ComponentReport, ConfigApply,
+    ConfigSummary, Consumers, ContainerExit, ControlPlaneObjects, CounterIncrease, CounterSample, CpuTimes,
+    CrashLoopBackOff, CredentialInfo, DefibSubsystemHealth, DiskError, DiskStats, EtcdDataVersion, EtcdMember,
+    EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask, HypervisorHost,
+    KernelLog, KernelLogFault, KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage, LogSummary,
+    MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeConsistency, NodeLeases, NodeService,
+    NodeServices, NodeSetting, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, PowerState,
+    ProbeKind, ProcessExit, ReceivedLogsSummary, ResourceUsage, ServerCertificate, ServiceAccountKeys, SnapshotInfo,
+    SnapshotStatus, StartedHostTask, SwapStatus, VipStatus, VirtualMachine, VmPermissions, WorkerNode, WorkerPool,
+    WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -387,6 +387,8 @@ fields! {
     CounterSample { period: "period", increases: "increases", largest_resources: "largest_resources" or Vec::new() }
     CounterIncrease { kind: "kind", subject: "subject", amount: "amount", total: "total" }
     ServiceAccountKeys { key_ids: "key_ids" }
+    CompactionProgress { retained_revisions: "retained_revisions", overdue_for: "overdue_for" }
+    PowerState { is_on: "on", device: "device" }
     NodeConsistency {
         shared_values: "shared_values",
         token_flags: "token_flags",
@@ -441,6 +443,7 @@ fields! {
         datastore: "datastore",
         is_etcd_service: "etcd_service" or false,
         node_roles: "roles",
+        nodes_with_fence_agent: "fenced_nodes" or Default::default(),
     }
     MaintenanceWindow {
         start_weekdays: "days",

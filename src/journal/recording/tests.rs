@@ -132,10 +132,10 @@ fn hypervisor_events() -> Vec<EngineEvent> {
 }
 
 /// Probe results for a snapshot directory, a log listener and subsystem health, which the simulation does not produce.
-fn optional_probe_events() -> [EngineEvent; 8] {
+fn optional_probe_events() -> [EngineEvent; 10] {
     use defib_engine::observation::{
-        DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeOutcome, ProbeTarget, ReceivedLogsSummary,
-        SnapshotInfo, SnapshotStatus,
+        CompactionProgress, DefibSubsystemHealth, Observation, PowerState, ProbeAccessRoute, ProbeOutcome, ProbeTarget,
+        ReceivedLogsSummary, SnapshotInfo, SnapshotStatus,
     };
     let newest_snapshot = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), size_bytes: 40_000_000 });
     let data = SnapshotStatus {
@@ -162,7 +162,10 @@ fn optional_probe_events() -> [EngineEvent; 8] {
         not_after: defib_engine::time::UnixMs(1_798_452_000_000),
         validity_period: std::time::Duration::from_secs(86_400),
     };
+    let compaction = CompactionProgress { retained_revisions: 1_250, overdue_for: std::time::Duration::from_secs(56) };
     [
+        (ProbeKind::DatastoreCompaction, ProbeData::DatastoreCompaction(compaction)),
+        (ProbeKind::Power, ProbeData::Power(PowerState { is_on: true, device: "fence_ipmilan".to_owned() })),
         (ProbeKind::CertificateFiles, ProbeData::CertificateFiles(vec![certificate_file])),
         (ProbeKind::ComponentReport, component_report()),
         (ProbeKind::Snapshots, ProbeData::Snapshots(data)),
@@ -231,6 +234,7 @@ fn topology_round_trips_and_has_a_default_for_older_recordings() {
     use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology, Datastore, NodeRoles};
     use defib_engine::platform::Platform;
     let topology = ControlPlaneTopology {
+        nodes_with_fence_agent: ["cp1".to_owned()].into(),
         distribution: Some(Platform::Rke2),
         datastore: Some(Datastore::Etcd),
         is_etcd_service: true,

@@ -2,7 +2,7 @@
 //! for the same condition.
 //!
 //! A *finding* is a detected problem. A `PlaybookDecision` says whether a playbook that a finding triggers may run on a
-//! node. Its `test_evidence` says how the playbook was tested, which does not apply to a read-only one.
+//! node.
 
 use std::cmp::Reverse;
 
@@ -10,7 +10,6 @@ use defib_engine::diagnosis::ETCD_QUORUM_LOST_FINDING;
 use defib_engine::interface::status::{ClusterStatus, PlaybookDecision};
 use defib_engine::observation::ProbeKind;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
-use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::MonotonicTime;
 
 use super::{BlockerJson, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, decision_to_json};
@@ -23,8 +22,7 @@ pub(super) fn playbooks_closest_to_running_first(
     let to_json = |decision| {
         let converted = decision_to_json(decision, now);
         PlaybookDecisionJson {
-            is_inapplicable_or_read_only: decision.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly
-                || is_disallowed_or_inapplicable(&converted.blockers),
+            is_inapplicable_or_read_only: converted.is_read_only || is_disallowed_or_inapplicable(&converted.blockers),
             ..converted
         }
     };
@@ -40,6 +38,7 @@ pub(super) fn playbooks_closest_to_running_first(
     decisions.sort_by_key(|(is_consequence, decision)| {
         (
             decision.is_inapplicable_or_read_only,
+            decision.is_inapplicable_or_read_only && *is_consequence,
             !decision.lacks_only_operator_permission,
             count_blockers_by_category(&decision.blockers),
             *is_consequence,
@@ -56,6 +55,16 @@ pub fn is_disallowed_or_inapplicable(blockers: &[BlockerJson]) -> bool {
             blocker.unblock_condition,
             UnblockConditionJson::RequiresAnotherNode | UnblockConditionJson::PlaybookAllowed
         )
+    })
+}
+
+/// Returns a playbook that applies to the problem, but that the configuration does not allow.
+pub fn find_disallowed_repair(plans: &[PlaybookDecisionJson]) -> Option<&PlaybookDecisionJson> {
+    plans.iter().find(|plan| {
+        let has = |condition| plan.blockers.iter().any(|blocker| blocker.unblock_condition == condition);
+        !plan.is_read_only
+            && has(UnblockConditionJson::PlaybookAllowed)
+            && !has(UnblockConditionJson::RequiresAnotherNode)
     })
 }
 

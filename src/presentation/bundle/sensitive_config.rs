@@ -82,6 +82,12 @@ impl SensitiveConfig {
                 self.add_names(NameKind::Other, [&bucket.name]);
             }
         }
+        for fence in cluster.nodes.iter().filter_map(|node| node.fence.as_ref()) {
+            files.extend(fence.secret_files.values().cloned().map(SingleValue));
+            let is_name = |value: &&String| value.contains(char::is_alphabetic);
+            self.add_names(NameKind::Host, fence.device().map(|(_, value)| value).filter(is_name));
+            self.add_names(NameKind::User, ["username", "login"].iter().filter_map(|name| fence.options.get(*name)));
+        }
         if let Some(ssh) = &cluster.ssh {
             files.extend(ssh.operator_key_file.iter().chain([&ssh.reader_key_file]).cloned().map(PrivateKey));
         }

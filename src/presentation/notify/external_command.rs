@@ -3,29 +3,22 @@
 //! No shell is used, and the notification is never an argument. The command reads it from stdin, or from `DEFIB_TITLE`,
 //! `DEFIB_TEXT` and `DEFIB_JSON`. Exit code 0 means that the command accepted it.
 
-use std::io;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use defib_config::{CommandInputFormat, NotificationReceiverConfig};
 use defib_formats::sanitize::sanitize_server_text;
 use defib_journal::NotificationBody;
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use defib_system::child_process::{ChildProcessError, run_with_input};
+use tokio::process::Command;
 
 use super::acknowledge::ACK_BUTTON_LABEL;
 use super::{NotificationSendError, webhook};
 
 /// The command is killed after this time.
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of bytes kept of each of stdout and stderr.
-const MAX_OUTPUT_BYTES: u64 = 4_096;
-/// The command may leave behind a child that delivers the notification and keeps the pipes open.
-const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum bytes per encoded word in a subject, so that a line has at most 76 characters.
 const MAX_ENCODED_WORD_BYTES: usize = 39;
 
@@ -53,7 +46,7 @@ pub(super) async fn run_notify_command(
     };
     let mut command = Command::new(receiver.command_argv.first().map_or("", String::as_str));
     command.args(receiver.command_argv.iter().skip(1));
-    command.envs([("DEFIB_TITLE", title), ("DEFIB_TEXT", &text), ("DEFIB_JSON", &json)]).env_remove("NOTIFY_SOCKET");
+    command.envs([("DEFIB_TITLE", title), ("DEFIB_TEXT", &text), ("DEFIB_JSON", &json)]);
     run_command(command, &input, COMMAND_TIMEOUT).await
 }
 
@@ -78,65 +71,17 @@ fn encode_subject(title: &str) -> String {
     words.join("\n ")
 }
 
-/// A child process and its descendants. Dropping it kills the whole group, unless the child has exited.
-struct ProcessGroup(Child);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        // `id()` is `None` once the child has been reaped, so the PID never refers to another process.
-        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
-            let _ = kill_process_group(leader, Signal::KILL);
-        }
-    }
-}
-
-async fn run_command(mut command: Command, input: &str, time_limit: Duration) -> Result<String, NotificationSendError> {
-    let spawn_error = |error: io::Error| NotificationSendError::SpawnFailed(error.to_string());
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-    let mut group = ProcessGroup(command.spawn().map_err(spawn_error)?);
-    let stdin = group.0.stdin.take();
-    let stdout = group.0.stdout.take();
-    let stderr = group.0.stderr.take();
-    let mut stdout_bytes = Vec::new();
-    let mut stderr_bytes = Vec::new();
-    let status = {
-        let write_stdin = async {
-            if let Some(mut stdin) = stdin {
-                // A command that reads the environment variables may close its stdin.
-                let _ = stdin.write_all(input.as_bytes()).await;
-            }
-        };
-        let pipes = async {
-            tokio::join!(
-                write_stdin,
-                capture_output(stdout, &mut stdout_bytes),
-                capture_output(stderr, &mut stderr_bytes)
-            )
-        };
-        let exit = timeout(time_limit, group.0.wait());
-        tokio::pin!(pipes, exit);
-        tokio::select! {
-            _ = &mut pipes => exit.await,
-            status = &mut exit => {
-                let _ = timeout(OUTPUT_DRAIN_TIMEOUT, pipes).await;
-                status
-            }
-        }
-    };
-    let status = status.map_err(|_| NotificationSendError::CommandTimeout)?.map_err(spawn_error)?;
-    let output = sanitize_server_text(&String::from_utf8_lossy(&[stderr_bytes, stdout_bytes].join(&b' ')));
+async fn run_command(command: Command, input: &str, time_limit: Duration) -> Result<String, NotificationSendError> {
+    let (status, output) = run_with_input(command, input, time_limit).await.map_err(|error| match error {
+        ChildProcessError::Io(error) => NotificationSendError::SpawnFailed(error.to_string()),
+        ChildProcessError::TimedOut => NotificationSendError::CommandTimeout,
+    })?;
+    let output = sanitize_server_text(&output);
     if status.success() {
         Ok(output)
     } else {
         Err(NotificationSendError::CommandFailed { exit_status: describe_exit(status), output })
     }
-}
-
-/// Stores the start of `output` and discards the rest, so that the child does not block on a full pipe.
-async fn capture_output(output: Option<impl AsyncRead + Unpin>, buffer: &mut Vec<u8>) {
-    let Some(mut output) = output else { return };
-    let _ = (&mut output).take(MAX_OUTPUT_BYTES).read_to_end(buffer).await;
-    let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
 }
 
 fn describe_exit(status: ExitStatus) -> String {
@@ -188,7 +133,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(COMMAND_TIMEOUT, gone).await.unwrap();
+        tokio::time::timeout(COMMAND_TIMEOUT, gone).await.unwrap();
     }
 
     #[test]

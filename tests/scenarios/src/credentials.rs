@@ -29,7 +29,7 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
     let has = |name| names.contains(&name);
     match prerequisite {
         ProbeConfigPrerequisite::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),
-        ProbeConfigPrerequisite::KubernetesCredential => has("kubernetes"),
+        ProbeConfigPrerequisite::KubernetesCredential | ProbeConfigPrerequisite::SqlDatastore => has("kubernetes"),
         ProbeConfigPrerequisite::NodeAccess => has("talos"),
         ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort => has("etcd"),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => has("etcd") || has("talos"),
@@ -43,6 +43,7 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
         | ProbeConfigPrerequisite::SnapshotSchedule
         | ProbeConfigPrerequisite::SshAccess
         | ProbeConfigPrerequisite::LogReceiver
+        | ProbeConfigPrerequisite::FenceAgent
         | ProbeConfigPrerequisite::ClusterApiManagementCluster => true,
     }
 }

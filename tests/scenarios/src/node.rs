@@ -182,7 +182,7 @@ impl SimNode {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
             ("systemd", _) => return Ok(self.systemd_units.apply_clause(clause, now)),
             ("machine", "cordoned" | "uncordoned") => self.is_cordoned = clause == "cordoned",
-            ("counters" | "consistency", _) => return self.function.apply_clause(clause, now),
+            ("counters" | "consistency" | "fence" | "datastore", _) => return self.function.apply_clause(clause, now),
             ("address", _) => return self.identity_overrides.apply_clause(clause),
             ("cluster-api", "unmarked") => self.cluster_api = ClusterApiState::default(),
             ("cluster-api", "about to replace it") => self.cluster_api.is_remediation_requested = true,
@@ -441,6 +441,8 @@ impl SimNode {
             ProbeKind::ApiserverCounters
             | ProbeKind::NodeCounters
             | ProbeKind::ServiceAccountKeys
+            | ProbeKind::DatastoreCompaction
+            | ProbeKind::Power
             | ProbeKind::NodeConsistency => self.function.probe_data(kind, sent_at),
             _ => kind.empty_probe_data(),
         }

@@ -1,17 +1,17 @@
-//! A simulated node's counters, service account keys and consistency.
+//! A simulated node's counters, service account keys, consistency, datastore and power state.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{
-    BootProblems, CounterIncrease, CounterKind, CounterSample, NodeConsistency, ProbeData, ProbeKind, ResourceUsage,
-    ServiceAccountKeys,
+    BootProblems, CompactionProgress, CounterIncrease, CounterKind, CounterSample, NodeConsistency, PowerState,
+    ProbeData, ProbeKind, ResourceUsage, ServiceAccountKeys,
 };
 use defib_engine::time::MonotonicTime;
 
 use crate::world::{parse_number, wall_clock_at};
 
-const COUNTER_NAMES: [(&str, CounterKind); 9] = [
+const COUNTER_NAMES: [(&str, CounterKind); 10] = [
     ("decryption", CounterKind::Decryption),
     ("admission", CounterKind::Admission),
     ("server-errors", CounterKind::ServerErrors),
@@ -21,6 +21,7 @@ const COUNTER_NAMES: [(&str, CounterKind); 9] = [
     ("request-ms", CounterKind::RequestTime),
     ("retransmissions", CounterKind::Retransmissions),
     ("cpu-wait-ms", CounterKind::CpuWait),
+    ("datastore-ms", CounterKind::DatastoreTime),
 ];
 
 #[derive(Default)]
@@ -31,15 +32,21 @@ pub(super) struct SimNodeFunction {
     read_at: [Cell<Option<MonotonicTime>>; 2],
     key_ids: Option<Vec<String>>,
     consistency: NodeConsistency,
+    is_reported_off: bool,
+    compaction_stopped_at: Option<MonotonicTime>,
 }
 
 impl SimNodeFunction {
-    /// Applies a clause of `NODE counters: …` or `NODE consistency: …`. Returns `false` if it is not recognized.
+    /// Applies a clause of a node's `counters`, `consistency`, `datastore` or `fence`. Returns `false` for any other.
     pub(super) fn apply_clause(&mut self, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let to_strings = |words: &[&str]| Vec::from_iter(words.iter().map(ToString::to_string));
         match &Vec::from_iter(clause.split(' '))[..] {
             ["normal"] => self.rates.clear(),
             ["agrees"] => *self = SimNodeFunction { read_at: self.read_at.clone(), ..SimNodeFunction::default() },
+            ["reports", state @ ("on" | "off")] => self.is_reported_off = *state == "off",
+            ["compaction", state @ ("stops" | "works")] => {
+                self.compaction_stopped_at = (*state == "stops").then_some(now)
+            }
             ["keys", ids @ ..] => self.key_ids = Some(to_strings(ids)),
             ["signs", "with", id] => self.consistency.signing_key_id = Some((*id).to_owned()),
             ["ca", hashes @ ..] => {
@@ -75,6 +82,13 @@ impl SimNodeFunction {
 
     pub(super) fn probe_data(&self, kind: ProbeKind, now: MonotonicTime) -> ProbeData {
         match kind {
+            ProbeKind::Power => {
+                ProbeData::Power(PowerState { is_on: !self.is_reported_off, device: "fence_ipmilan".to_owned() })
+            }
+            ProbeKind::DatastoreCompaction => {
+                let overdue_for = now.duration_since(self.compaction_stopped_at.unwrap_or(now));
+                ProbeData::DatastoreCompaction(CompactionProgress { retained_revisions: 5_000, overdue_for })
+            }
             ProbeKind::NodeConsistency => {
                 let boot_problems = Some(BootProblems { images: Some(Vec::new()), ..BootProblems::default() });
                 ProbeData::NodeConsistency(Box::new(NodeConsistency { boot_problems, ..self.consistency.clone() }))

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use defib_engine::interface::record::Explanation;
 use defib_engine::interface::settings::OperatingMode;
 use defib_journal::{NewRecord, RecordBody, RecordRow};
-use defib_presentation::api::{ClusterStateJson, FindingKeyJson, MonitoredClusterInfo};
+use defib_presentation::api::{
+    ClusterStateJson, FindingKeyJson, MonitoredClusterInfo, PlaybookDecisionJson, UnblockConditionJson,
+};
 use defib_presentation::report::incidents;
 use defib_presentation::report::postmortem::{PostmortemInput, build_postmortem};
 use defib_presentation::report::timeline::TimelineBuilder;
@@ -73,6 +75,24 @@ pub fn check_steps_against_warnings(cluster: &MonitoredClusterInfo, state: &Clus
         }
     }
     Ok(())
+}
+
+/// Checks that the screen does not deny having a repair while it lists a playbook that is only blocked.
+///
+/// # Errors
+/// Returns the denial and the playbook.
+pub(crate) fn check_blocked_repairs_are_not_denied(state: &ClusterStateJson) -> Result<(), String> {
+    let activity = &state.headline.current_activity_text;
+    let is_only_blocked = |plan: &&PlaybookDecisionJson| {
+        let mut conditions = plan.blockers.iter().map(|blocker| &blocker.unblock_condition);
+        !plan.is_read_only && conditions.all(|condition| *condition != UnblockConditionJson::RequiresAnotherNode)
+    };
+    match state.playbook_evaluations.iter().find(is_only_blocked) {
+        Some(plan) if activity.contains("no automatic repair") => {
+            Err(format!("defib {activity} But {} on {} is only blocked", plan.playbook, plan.node))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that the report, the timeline and a rehearsal's summary agree with each incident's last explanation.

@@ -282,7 +282,9 @@ impl ScenarioWorld {
             {
                 self.hypervisors.host_response(node)
             }
-            ProbeTarget::Node(_, node) if kind == ProbeKind::ClusterApi && !self.is_defib_isolated => {
+            ProbeTarget::Node(_, node)
+                if matches!(kind, ProbeKind::ClusterApi | ProbeKind::Power) && !self.is_defib_isolated =>
+            {
                 self.node_response(node, kind)
             }
             _ if unreachable => SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Connect)),

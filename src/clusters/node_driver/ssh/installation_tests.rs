@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::Command;
 
 use defib_config::NodeConfig;
-use defib_engine::interface::settings::NodeRoles;
 
 use super::installation::{AdminLogin, BACKUP_SCRIPT, SIGN_TEMPLATE};
 
@@ -18,7 +17,7 @@ fn admin_login_follows_the_client_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("config");
     let address = IpAddr::from([192, 0, 2, 1]);
-    let nodes = [NodeConfig { name: "cp1".to_owned(), address, vm_id: None, roles: NodeRoles::Stacked }];
+    let nodes = [NodeConfig::new("cp1", address)];
     let alias = "Host cp1\nHostName 192.0.2.1\nUser ubuntu\nPort 2222";
     for (text, given_port, expected_user, expected_port) in [
         ("Host 192.0.2.*\nUser ubuntu\nPort 2222", None, "ubuntu", 2222),

@@ -88,7 +88,10 @@ impl SshDriver {
             }
             ProbeKind::LifecycleStage => ProbeData::LifecycleStage(responses::parse_lifecycle_stage(
                 &query_state("maintenance").await?,
-                required_static_pods(self.platform, self.node.roles),
+                required_static_pods(
+                    self.platform,
+                    if self.has_sql_datastore { NodeRoles::ApiserverOnly } else { self.node.roles },
+                ),
             )?),
             ProbeKind::MachineIdentity => {
                 ProbeData::MachineIdentity(responses::parse_identity(&query_state("identity").await?, self.vip)?)

@@ -19,7 +19,13 @@ const THROTTLED_REQUESTS: &str = "apiserver_flowcontrol_rejected_requests_total"
 const OUTBOUND_REQUESTS: &str = "rest_client_requests_total";
 const START_TIME: &str = "process_start_time_seconds";
 const STORED_OBJECTS: &str = "apiserver_storage_objects";
-pub(super) const METRIC_NAMES: [&str; 9] = [
+const DATASTORE_SECONDS: &str = "etcd_request_duration_seconds_sum";
+const DATASTORE_CALLS: &str = "etcd_request_duration_seconds_count";
+/// The metrics about the datastore come first in [`METRIC_NAMES`].
+pub(super) const DATASTORE_METRIC_COUNT: usize = 2;
+pub(super) static METRIC_NAMES: [&str; 11] = [
+    DATASTORE_SECONDS,
+    DATASTORE_CALLS,
     STORED_OBJECTS,
     REQUESTS,
     REQUEST_SECONDS,
@@ -64,6 +70,11 @@ impl Scrape {
         };
         match sample.name {
             START_TIME => self.start_time_s = count,
+            DATASTORE_SECONDS | DATASTORE_CALLS => {
+                let values =
+                    if sample.name == DATASTORE_CALLS { [0, count] } else { [(sample.value * 1_000.0) as u64, 0] };
+                self.reading.add(CounterKey::Reported(CounterKind::DatastoreTime, String::new()), values);
+            }
             STORED_OBJECTS => {
                 let counts = self.largest_resources.drain(..).chain([(label("resource").into_owned(), count)]);
                 let largest = largest_consumers(ConsumedResource::EtcdObjects, counts);

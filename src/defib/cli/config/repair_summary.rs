@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use defib_config::{ClusterConfig, Config, SshConfig};
 use defib_engine::action::Action;
+use defib_engine::finding::StackLayer;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::observation::NodeAccessLevel;
 use defib_engine::playbook::Playbook;
@@ -13,7 +14,6 @@ use crate::engine_settings_from_config::allowed_playbooks;
 /// Why a playbook does not run automatically. The most fundamental reason comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
-    Topology,
     NoNodeAccess,
     ReadOnlyTalosRole,
     ReadOnlySshKey,
@@ -28,7 +28,6 @@ enum Obstacle {
 impl Obstacle {
     fn describe(self) -> &'static str {
         match self {
-            Obstacle::Topology => "defib does not monitor etcd and an API server on every node",
             Obstacle::NoNodeAccess => "there is no node access (`talos`, or `defib node install --operator`)",
             Obstacle::ReadOnlyTalosRole => "the talosconfig lacks the role os:operator",
             Obstacle::ReadOnlySshKey => "the SSH key is read-only (see `defib node install --operator`)",
@@ -42,7 +41,7 @@ impl Obstacle {
     }
 
     fn is_missing_credential(self) -> bool {
-        self > Obstacle::Topology && self < Obstacle::NotAllowed
+        self < Obstacle::NotAllowed
     }
 }
 
@@ -64,8 +63,11 @@ impl<'a> RepairSummary<'a> {
         let allowed = Vec::from_iter(allowed_playbooks(cluster, playbooks).map(|playbook| &playbook.name));
         let applies = |playbook: &&Playbook| {
             let is_supported = playbook.is_supported_on(cluster.platform(), cluster.supports_ssh());
-            let has_target = !playbook.uses_hypervisor() || cluster.hypervisor.is_some();
-            is_supported && has_target && !playbook.is_read_only() && !playbook.is_manual_only()
+            let has_target = (!playbook.uses_hypervisor() || cluster.hypervisor.is_some())
+                && (playbook.trigger.rule.layer() != StackLayer::Etcd || cluster.has_etcd());
+            // `power-on` and `power-cycle` need a confirmation in every mode.
+            let needs_operator = playbook.is_manual_only() || playbook.uses_fence_agent();
+            is_supported && has_target && !playbook.is_read_only() && !needs_operator
         };
         let mut summary = RepairSummary { cluster, mode: config.mode, playbooks: BTreeMap::new() };
         for playbook in playbooks.iter().filter(applies) {
@@ -115,11 +117,10 @@ fn missing_access(
     let is_too_weak = |access: Option<NodeAccessLevel>| access.is_some() && access < step.required_node_access();
     let has_node_access = cluster.talos_credential.is_some() || cluster.ssh.is_some();
     // Without Talos, only etcd itself can confirm the quorum.
-    let needs_etcd_credential =
-        step.uses_etcd_credential() || cluster.talos_credential.is_none() && !playbook.only_raises_cpu_weight();
+    let needs_etcd_credential = step.uses_etcd_credential()
+        || cluster.has_etcd() && cluster.talos_credential.is_none() && !playbook.only_raises_cpu_weight();
     let has_write_token = cluster.hypervisor.as_ref().is_some_and(|host| host.proxmox.write_token.is_some());
     let obstacles = [
-        (!cluster.topology().is_stacked(), Obstacle::Topology),
         (!has_node_access && !playbook.uses_hypervisor(), Obstacle::NoNodeAccess),
         (is_too_weak(talos_access), Obstacle::ReadOnlyTalosRole),
         (is_too_weak(cluster.ssh.as_ref().map(SshConfig::access_level)), Obstacle::ReadOnlySshKey),

@@ -65,7 +65,7 @@ pub(super) fn run(args: &InstallArgs, config: &Config, cluster: &ClusterConfig) 
     config_edit::save_cluster(config, &updated)?;
     if result.is_err() {
         print_error("defib: the setup is incomplete; fix the errors above and run this command again");
-    } else if args.operator && updated.etcd_credential.is_none() {
+    } else if args.operator && updated.has_etcd() && updated.etcd_credential.is_none() {
         print_wrapped_text("Repairs also need an etcd credential. To add one, run this command again with --etcd.");
     }
     print_wrapped_text(&format!("If the daemon is running, run `{} reload`.", defib_command_prefix(config)));

@@ -32,6 +32,8 @@ const PLAYBOOK_ONLY_ARGS: [&str; 8] =
                   defib recover --yes --until-healthy\n\n  \
                   # Repair a node that you know has failed, when only one source confirms it\n  \
                   defib recover --declare-failed cp2\n\n  \
+                  # Remove the etcd member of a machine that will not return\n  \
+                  defib recover --playbook remove-gone-member --node cp2 --declare-failed cp2\n\n  \
                   # Restore etcd after quorum loss (kubeadm)\n  \
                   defib recover --restore-etcd\n\n  \
                   # Restore the last good backup (Talos)\n  \
@@ -163,8 +165,17 @@ pub(super) fn validate_args(
     {
         return Err(report_playbook_not_found(name, &names));
     }
+    let removal =
+        playbooks.iter().find(|playbook| playbook.removes_voter() && args.playbook.as_ref() == Some(&playbook.name));
+    if removal.is_some_and(|playbook| !playbook.is_supported_on(cluster.platform(), cluster.ssh.is_some())) {
+        return usage_error(
+            "defib removes members only on kubeadm and Talos; for other clusters, `defib explain` shows the procedure"
+                .to_owned(),
+        );
+    }
     let node_args = [&args.node, &args.confirm, &args.replace_etcd_member, &args.revert_config, &args.source_node];
-    for name in node_args.into_iter().flatten().chain(&args.declared_failed_nodes) {
+    // A member that is gone need not be configured, so the daemon checks its name.
+    for name in node_args.into_iter().flatten().chain(&args.declared_failed_nodes).filter(|_| removal.is_none()) {
         require_configured_node(name, cluster)?;
     }
     if let Some((flag, _)) = [("--snapshot", &args.snapshot), ("--admin-talosconfig", &args.admin_talosconfig)]

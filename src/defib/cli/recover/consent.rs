@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use defib_engine::action::ActionRiskLevel;
+use defib_engine::action::{Action, ActionOnNode, ActionRiskLevel, PowerOperation};
 use defib_engine::safety::blocker::LEADER_TRANSFER_CHECK_NAME;
 use defib_journal::record_body::PauseEntry;
 use defib_presentation::api::{ClusterStateJson, FindingKeyJson, RecoverPlanJson, UnblockConditionJson};
@@ -245,10 +245,14 @@ impl RecoverSession<'_> {
         }
         let prompt = format!("Run {} on {} in cluster \"{}\"", plan.playbook, plan.node, self.cluster.name);
         let (question, accepted) = if needs_name && args.confirm.is_none() {
-            let impact = match (erases, args.ignore_limits) {
-                (true, _) => "which takes the node offline and erases its data, including pod volumes",
-                (false, true) => "overriding its rate limits",
-                (false, false) => "which takes the node offline",
+            let last_step = plan.steps.last().and_then(|step| ActionOnNode::from_name(step));
+            let impact = match last_step.map(|step| step.action) {
+                _ if erases => "which takes the node offline and erases its data, including pod volumes",
+                Some(Action::RemoveEtcdVoter { .. }) => "which removes it from etcd permanently",
+                Some(Action::SwitchPower { operation: PowerOperation::On, .. }) => "which switches on its power",
+                Some(Action::SwitchPower { .. }) => "which cuts its power and loses unwritten data",
+                _ if args.ignore_limits => "overriding its rate limits",
+                _ => "which takes the node offline",
             };
             let then = disruptive_follow_up.map(|next| format!(" and then {}", next.playbook)).unwrap_or_default();
             (format!("{prompt}{then}, {impact}? Type the node name to confirm: "), vec![plan.node.as_str()])

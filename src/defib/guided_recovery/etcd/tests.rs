@@ -22,12 +22,7 @@ use crate::guided_recovery::RecoveryError;
 pub(super) const ORIGINAL_UID: ClusterUid = ClusterUid::Known(1);
 
 pub(super) fn config(number: u8) -> NodeConfig {
-    NodeConfig {
-        name: format!("cp{number}"),
-        address: [192, 0, 2, number].into(),
-        vm_id: None,
-        roles: Default::default(),
-    }
+    NodeConfig::new(format!("cp{number}"), [192, 0, 2, number].into())
 }
 
 fn member(number: u8) -> ListedMember {

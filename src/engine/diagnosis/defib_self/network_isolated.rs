@@ -5,7 +5,7 @@
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{Observation, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget, UnknownStateCause};
+use crate::observation::{Observation, ProbeKind, ProbeOutcome, ProbeTarget, UnknownStateCause};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -65,7 +65,7 @@ fn describe_failed_probes(count: usize) -> String {
 }
 
 /// Returns the recent results of network probes. Excludes infrequent probes, whose results stay valid for long and say
-/// nothing about the present, and reads from defib's own disk. Hypervisor probes are infrequent too, but may be the
+/// nothing about the present, and reads from defib's own disk. Out-of-band probes are infrequent too, but may be the
 /// only ones that still get a response, so their results count for as long as those of a network check.
 fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a Observation> {
     let now = view.now;
@@ -75,9 +75,8 @@ fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a O
         .observations
         .iter()
         .filter(move |observation| now.duration_since(observation.finished_at) <= max_age(observation.kind));
-    let is_relevant = move |kind: ProbeKind| {
-        kind.interval() <= check_interval || kind.spec().access_route == ProbeAccessRoute::Hypervisor
-    };
+    let is_relevant =
+        move |kind: ProbeKind| kind.interval() <= check_interval || kind.spec().access_route.is_out_of_band();
     fresh.filter(move |observation| {
         is_relevant(observation.kind) && !matches!(observation.target, ProbeTarget::WholeCluster(_))
     })

@@ -130,7 +130,7 @@ pub(crate) fn is_etcd_starting_on_live_node(view: &ClusterView<'_>, node: &NodeN
             || api.is_connection_refused())
 }
 
-/// Returns evidence from the node's service list or the hypervisor that no etcd process runs on this node.
+/// Returns evidence from the service list, the hypervisor or the fence agent that no etcd process runs on this node.
 pub(crate) fn proof_etcd_is_not_running(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if let Some(etcd) = etcd_service(view, node)
         && !etcd.is_running()
@@ -139,7 +139,7 @@ pub(crate) fn proof_etcd_is_not_running(view: &ClusterView<'_>, node: &NodeName)
     }
     match view.node_probe_data::<VirtualMachine>(node) {
         Ok(vm) if vm.state.is_off() => Some(format!("{} reports the VM as {}", vm.host, vm.state)),
-        _ => None,
+        _ => view.power_off_report(node).map(|state| format!("{} reports that the power is off", state.device)),
     }
 }
 

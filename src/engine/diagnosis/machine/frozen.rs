@@ -80,9 +80,11 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     }
     match unknown {
         Some(reason) => RuleVerdict::Unknown(reason),
-        None if unresponsive.len() >= MIN_UNRESPONSIVE => {
-            RuleVerdict::raised(format!("{} are not responding", join_with_and(&unresponsive)))
-        }
+        None if unresponsive.len() >= MIN_UNRESPONSIVE => RuleVerdict::raised(format!(
+            "{} are not responding{}",
+            join_with_and(&unresponsive),
+            view.power_on_note(node)
+        )),
         None => {
             let reason = reason!(
                 "too few services timed out to confirm a freeze ({silent} of {needed} required)",

@@ -55,7 +55,8 @@ pub(crate) fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open:
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
-            RuleVerdict::raised(format!("all port probes failed ({}){stage_note}", failures.join(", ")))
+            let power_note = view.power_on_note(node);
+            RuleVerdict::raised(format!("all port probes failed ({}){stage_note}{power_note}", failures.join(", ")))
                 .mark_evidence_names_cause_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),

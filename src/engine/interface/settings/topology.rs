@@ -1,9 +1,9 @@
 //! The shape of a control plane: its distribution, its datastore, and which node runs which server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observation::ProbeConfigPrerequisite::{
-    EtcdCredential, EtcdMetricsPort, EtcdOrTalosCredential, KubernetesCredential, SnapshotSchedule,
+    EtcdCredential, EtcdMetricsPort, EtcdOrTalosCredential, KubernetesCredential, SnapshotSchedule, SqlDatastore,
 };
 use crate::observation::{NodeName, ProbeKind};
 use crate::platform::Platform;
@@ -58,6 +58,7 @@ pub struct ControlPlaneTopology {
     pub is_etcd_service: bool,
     /// A node that is not listed is [`NodeRoles::Stacked`].
     pub node_roles: BTreeMap<NodeName, NodeRoles>,
+    pub nodes_with_fence_agent: BTreeSet<NodeName>,
 }
 
 impl ControlPlaneTopology {
@@ -91,6 +92,9 @@ impl ControlPlaneTopology {
     /// Whether the server that a probe queries exists on `node`, or anywhere in the cluster if `node` is `None`.
     #[inline]
     pub fn has_probe_target(&self, node: Option<&str>, kind: ProbeKind) -> bool {
+        if kind == ProbeKind::Power {
+            return node.is_none_or(|node| self.nodes_with_fence_agent.contains(node));
+        }
         let runs_every_server = self.node_roles.is_empty() && self.has_etcd() && self.has_control_plane_pods();
         runs_every_server || self.runs_probed_server(node, kind)
     }
@@ -117,5 +121,5 @@ pub(crate) fn queries_etcd(kind: ProbeKind) -> bool {
 }
 
 fn queries_apiserver(kind: ProbeKind) -> bool {
-    kind.spec().config_prerequisite == KubernetesCredential
+    matches!(kind.spec().config_prerequisite, KubernetesCredential | SqlDatastore)
 }

@@ -2,7 +2,7 @@
 
 use super::{ClusterView, ProbeLookup};
 use crate::interface::settings::Datastore;
-use crate::observation::{NodeName, PodContainer, ProbeKind};
+use crate::observation::{NodeName, PodContainer, ProbeKind, TargetInCluster};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
 
@@ -39,6 +39,11 @@ impl<'a> ClusterView<'a> {
         self.settings.topology.datastore.unwrap_or_default()
     }
 
+    /// Whether the datastore has no quorum that a node could break. Other distributions may use dqlite, which has one.
+    pub(crate) fn has_datastore_without_quorum(&self) -> bool {
+        self.datastore() == Datastore::Sql && self.platform() != Platform::Other
+    }
+
     /// Whether kubeadm's etcd is a systemd service, according to the configuration or to most nodes. A single node may
     /// have an unused unit from a package.
     pub(crate) fn is_etcd_service(&self) -> bool {
@@ -64,6 +69,13 @@ impl<'a> ClusterView<'a> {
     fn has_evidence_of_etcd(&self) -> bool {
         let has_accepted = |node| self.observations.etcd_member_liveness.get(node).has_ever_accepted_connection;
         self.settings.enabled_probes.contains(&ProbeKind::EtcdStatus) || self.nodes().iter().any(has_accepted)
+    }
+
+    /// Whether the target is configured, and runs the server that the probe queries.
+    pub(crate) fn has_probe_target(&self, target: TargetInCluster<'_>, kind: ProbeKind) -> bool {
+        let node = target.node();
+        node.is_none_or(|node| self.nodes().contains(node))
+            && self.settings.topology.has_probe_target(node.map(String::as_str), kind)
     }
 
     pub fn runs_apiserver(&self, node: &NodeName) -> bool {

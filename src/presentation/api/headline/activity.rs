@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use defib_engine::action::ActionRiskLevel;
-use defib_engine::diagnosis::name_kubelet_service;
+use defib_engine::diagnosis::{ETCD_VOTER_GONE_FINDING, name_kubelet_service};
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus, describe_follow_ups};
 use defib_engine::observation::ClusterChangeKind;
+use defib_engine::platform::Platform;
 use defib_engine::safety::blocker::{
     OPERATOR_PERMISSION_CHECK_NAME, RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME, UnblockCondition,
 };
@@ -19,7 +20,7 @@ use defib_system::wall_clock;
 
 use crate::api::{
     BlockerJson, ClusterWithOperatingMode, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, blockers,
-    group_by_key, is_disallowed_or_inapplicable, main_blocker_per_playbook,
+    find_disallowed_repair, group_by_key, main_blocker_per_playbook,
 };
 use crate::notify::sentences::capitalize;
 
@@ -53,8 +54,15 @@ pub(super) fn describe_defib_activity(
     (sentences(activity).join(" "), with_subject)
 }
 
-fn no_repair_text(status: &ClusterStatus) -> &'static str {
-    if has_acted_since_problem_began(status) { NO_FURTHER_REPAIR } else { NO_REPAIR }
+fn no_repair_text(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> &'static str {
+    let is_member_absent = status.findings.iter().any(|finding| finding.key.rule_name == ETCD_VOTER_GONE_FINDING);
+    if is_member_absent && matches!(context.cluster.environment.platform, Platform::Kubeadm | Platform::Talos) {
+        "removes an absent etcd member only if an operator declares it failed."
+    } else if has_acted_since_problem_began(status) {
+        NO_FURTHER_REPAIR
+    } else {
+        NO_REPAIR
+    }
 }
 
 /// Returns whether defib has run an action since the latest of the open problems began.
@@ -100,7 +108,7 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
     let mut check_results = status.playbook_decisions.iter().map(|decision| &decision.check_results);
     if check_results.all(|results| results.is_not_applicable()) {
         let has_only_advice = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
-        let text = if has_only_advice { "is monitoring the cluster." } else { no_repair_text(status) };
+        let text = if has_only_advice { "is monitoring the cluster." } else { no_repair_text(context, status) };
         return (text.to_owned(), None);
     }
     describe_plans(context, status)
@@ -131,9 +139,9 @@ fn describe_plans(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus)
     let format_matching_plans =
         |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(context, plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
-    let unblocked = format_matching_plans(|plan| plan.blockers.is_empty() && !is_read_only(plan));
-    let runnable = format_matching_plans(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
-    let ready = plans.iter().find(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
+    let unblocked = format_matching_plans(|plan| plan.blockers.is_empty() && !plan.is_read_only);
+    let runnable = format_matching_plans(|plan| plan.lacks_only_operator_permission && !plan.is_read_only);
+    let ready = plans.iter().find(|plan| plan.lacks_only_operator_permission && !plan.is_read_only);
     // For a lab-tested playbook, the headline's first step already has this command.
     let recover_hint = playbook_awaiting_recover_command(mode, status)
         .is_none()
@@ -177,7 +185,7 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
         return None;
     }
     let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
-    let mut ready = plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
+    let mut ready = plans.iter().filter(|plan| plan.lacks_only_operator_permission && !plan.is_read_only);
     let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
     let plan = ready.next()?;
     let has_failed = status.has_repair_failed(&plan.playbook, &plan.node);
@@ -192,7 +200,7 @@ pub(in crate::api) fn describe_one_off_check_activity(
 ) -> String {
     let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
     let runnable =
-        format_plans(context, plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan)));
+        format_plans(context, plans.iter().filter(|plan| plan.lacks_only_operator_permission && !plan.is_read_only));
     if !runnable.is_empty() {
         return context.add_cluster_flag_to_commands(&format!("took no action. To {runnable}, run `defib recover`."));
     }
@@ -201,7 +209,10 @@ pub(in crate::api) fn describe_one_off_check_activity(
             let action = describe_action(context, &plan.playbook, &[&plan.node]);
             format!("took no action. It cannot {action} because {}.", blocker.text)
         }
-        _ => "took no action. No playbook applies.".to_owned(),
+        _ => match find_disallowed_repair(&plans) {
+            Some(plan) => format!("took no action. The {} playbook is not enabled in defib.yaml.", plan.playbook),
+            None => "took no action. No playbook applies.".to_owned(),
+        },
     }
 }
 
@@ -219,19 +230,19 @@ fn describe_proposal(
 }
 
 /// Says whether defib has no repair at all, or has one that the configuration does not allow.
-fn describe_missing_repair(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
-    let is_disabled = |plan: &&PlaybookDecisionJson| {
-        let has = |condition: &UnblockConditionJson| {
-            plan.blockers.iter().any(|blocker| blocker.unblock_condition == *condition)
-        };
-        has(&UnblockConditionJson::PlaybookAllowed) && !has(&UnblockConditionJson::RequiresAnotherNode)
-    };
-    match plans.iter().find(is_disabled) {
+fn describe_missing_repair(
+    context: ClusterWithOperatingMode<'_>,
+    status: &ClusterStatus,
+    plans: &[PlaybookDecisionJson],
+) -> ActivityAndNote {
+    match find_disallowed_repair(plans) {
         Some(plan) => (
-            "has no automatic repair enabled for this problem.".to_owned(),
+            format!("is not allowed to {}.", describe_action(context, &plan.playbook, &[&plan.node])),
             Some(format!("The {} playbook is not enabled in defib.yaml.", plan.playbook)),
         ),
-        None => (no_repair_text(status).to_owned(), Some("`defib explain --all` lists all playbooks.".to_owned())),
+        None => {
+            (no_repair_text(context, status).to_owned(), Some("`defib explain --all` lists all playbooks.".to_owned()))
+        }
     }
 }
 
@@ -242,7 +253,7 @@ fn describe_plan_closest_to_running(
     plans: &[PlaybookDecisionJson],
 ) -> ActivityAndNote {
     let Some((plan, blocker)) = first_applicable_plan(plans) else {
-        return describe_missing_repair(status, plans);
+        return describe_missing_repair(context, status, plans);
     };
     let action = describe_action(context, &plan.playbook, &[&plan.node]);
     let note = simulation_note(plan);
@@ -322,11 +333,6 @@ fn first_applicable_plan(plans: &[PlaybookDecisionJson]) -> Option<(&PlaybookDec
     Some((*applicable.first()?, blockers.into_iter().next().flatten()))
 }
 
-/// Returns whether the playbook only saves logs and changes nothing.
-fn is_read_only(plan: &PlaybookDecisionJson) -> bool {
-    plan.is_inapplicable_or_read_only && !is_disallowed_or_inapplicable(&plan.blockers)
-}
-
 /// Returns a playbook's action as an infinitive. On k3s and RKE2, names the service that stands in for the kubelet.
 fn describe_action(context: ClusterWithOperatingMode<'_>, playbook: &str, nodes: &[&str]) -> String {
     let action = context.cluster.playbooks.describe_action(playbook, nodes);
@@ -347,39 +353,4 @@ fn format_plans<'a>(
     let actions =
         by_playbook.into_iter().map(|((playbook, note), nodes)| describe_action(context, playbook, &nodes) + note);
     actions.collect::<Vec<_>>().join(", and ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn disabled_playbook_is_named() {
-        let describe = |unblock_condition: UnblockConditionJson| {
-            let blocker = BlockerJson {
-                safety_check_name: OPERATOR_PERMISSION_CHECK_NAME.to_owned(),
-                text: String::new(),
-                message_values: serde_json::Value::Null,
-                unblock_text: String::new(),
-                unblock_category: UnblockCategory::OperatorActs,
-                unblock_condition,
-            };
-            describe_missing_repair(
-                &ClusterStatus::default(),
-                &[PlaybookDecisionJson {
-                    playbook: "revive-vm".to_owned(),
-                    node: "cp1".to_owned(),
-                    lacks_only_operator_permission: false,
-                    is_inapplicable_or_read_only: true,
-                    is_only_tested_in_simulation: false,
-                    passed_checks: Vec::new(),
-                    blockers: vec![blocker],
-                }],
-            )
-        };
-        let (_, note) = describe(UnblockConditionJson::PlaybookAllowed);
-        assert_eq!(note.as_deref(), Some("The revive-vm playbook is not enabled in defib.yaml."));
-        let (activity, _) = describe(UnblockConditionJson::RequiresAnotherNode);
-        assert_eq!(activity, "has no automatic repair for this problem.");
-    }
 }

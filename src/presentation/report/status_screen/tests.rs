@@ -127,6 +127,7 @@ fn all_nodes_down_report(nodes: &[&str]) -> CheckReport {
             node: (*node).to_owned(),
             lacks_only_operator_permission: false,
             is_inapplicable_or_read_only: false,
+            is_read_only: false,
             is_only_tested_in_simulation: false,
             passed_checks: Vec::new(),
             blockers: vec![
@@ -242,6 +243,7 @@ fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
             node: node.to_owned(),
             lacks_only_operator_permission: true,
             is_inapplicable_or_read_only: false,
+            is_read_only: false,
             is_only_tested_in_simulation: false,
             passed_checks: Vec::new(),
             blockers: vec![blocker("authority", "mode is observe")],

@@ -1,7 +1,9 @@
 //! Describes actions for an operator who must decide: each one's title, and whether it can be undone.
 
 use defib_engine::action::ActionOnNode;
-use defib_engine::action::{self, Action, ActionRiskLevel, RestartableContainer, RestartableService, VmOperation};
+use defib_engine::action::{
+    self, Action, ActionRiskLevel, PowerOperation, RestartableContainer, RestartableService, VmOperation,
+};
 use defib_engine::interface::command::RecoveryPlan;
 
 use super::components::capitalize;
@@ -38,7 +40,11 @@ fn reversibility(action: &Action) -> Option<&'static str> {
         | Action::AnnounceVip { .. } => return None,
         Action::ReclaimEtcdSpace { .. } => "No. Compaction deletes old key revisions. defib saves a snapshot first.",
         Action::PromoteEtcdLearner { .. } => "No. A voting member cannot be demoted.",
-        Action::RemoveEtcdLearner { .. } => "No. The node must join etcd again.",
+        Action::RemoveEtcdLearner { .. } | Action::RemoveEtcdVoter { .. } => "No. The node must join etcd again.",
+        Action::SwitchPower { operation: PowerOperation::On, .. } => "Yes. You can shut the node down again.",
+        Action::SwitchPower { operation: PowerOperation::Cycle, .. } => {
+            "No. The node stops immediately and loses any data that is not yet written to disk."
+        }
         Action::RemoveVip { .. } => "Not needed. kube-vip adds the VIP again if the node acquires the lease.",
         Action::RenewCertificates { .. } => {
             "Only on kubeadm, where the old certificates are saved in /etc/kubernetes/tmp."
@@ -55,7 +61,9 @@ fn reversibility(action: &Action) -> Option<&'static str> {
 }
 
 /// The purpose of each built-in playbook that shares its action, and so its title, with another.
-const PLAYBOOK_PURPOSES: [(&str, &str); 12] = [
+const PLAYBOOK_PURPOSES: [(&str, &str); 14] = [
+    ("power-cycle-frozen", " because it is frozen"),
+    ("power-cycle-unreachable", " because it is unreachable"),
     ("move-leader-for-reboot", " to allow a reboot"),
     ("move-leader-for-renewal", " to allow a certificate renewal"),
     ("stop-old-apiserver", " to free its port for the new pod"),

@@ -75,8 +75,10 @@ fn steps_by_cluster<'a>(rule: &DiagnosisRule, clusters: &'a [ClusterSummary]) ->
     )
 }
 
-fn required_node_access(rule: &DiagnosisRule) -> &'static str {
-    if rule.has_tag(RuleTag::RequiresTalos) {
+fn requirement(rule: &DiagnosisRule) -> &'static str {
+    if rule.has_tag(RuleTag::RequiresSqlDatastore) {
+        "a SQL datastore"
+    } else if rule.has_tag(RuleTag::RequiresTalos) {
         "a Talos credential"
     } else if rule.has_tag(RuleTag::RequiresSsh) {
         "SSH access"
@@ -110,19 +112,18 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     let layers = cause_layers(rule).join(", ");
     let groups = steps_by_cluster(rule, clusters);
     html! {
-        section id=(rule.name) {
+        div id=(rule.name) {
             h2 {
                 @if let Some(level) = HealthLevel::implied_by_rule(rule.name) {
-                    b class={ "sign " (level) } { (level.symbol()) } " "
+                    b class=(level) { (level.symbol()) } " "
                 }
                 (components::capitalize(&rule.render_title(&[]))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
-            @if groups.is_empty() && !rule.can_open_in(ClusterEnvironment::default()) {
-                p.quiet { "Requires " (required_node_access(rule)) "." }
-            }
             (step_list(&groups, clusters.len()))
-            @if !causes.is_empty() || !layers.is_empty() {
+            @if groups.is_empty() && !rule.can_open_in(ClusterEnvironment::default()) {
+                small { "Requires " (requirement(rule)) "." }
+            } @else if !causes.is_empty() || !layers.is_empty() {
                 small {
                     "Possible causes: " (layers)
                     @for (index, (anchor, text)) in causes.iter().enumerate() {

@@ -159,14 +159,23 @@ impl ClusterSetup {
     }
 }
 
-/// Applies `distribution k3s`, `datastore sql` or `external etcd NODE…`. Returns `None` for any other clause.
+/// Applies `distribution k3s`, `datastore sql`, `fence NODE…` or `external etcd NODE…`. Returns `None` for any other.
 fn apply_topology_clause(settings: &mut ClusterSettings, words: &[&str]) -> Option<()> {
     match words {
         ["distribution", keyword] => {
             settings.platform = Platform::from_keyword(keyword)?;
             settings.topology.distribution = Some(settings.platform);
         }
-        ["datastore", keyword] => settings.topology.datastore = Some(Datastore::from_keyword(keyword)?),
+        ["datastore", keyword] => {
+            settings.topology.datastore = Some(Datastore::from_keyword(keyword)?);
+            if *keyword == "sql" && settings.enabled_probes.contains(&ProbeKind::Apiserver) {
+                settings.enabled_probes.insert(ProbeKind::DatastoreCompaction);
+            }
+        }
+        ["fence", nodes @ ..] => {
+            settings.enabled_probes.insert(ProbeKind::Power);
+            settings.topology.nodes_with_fence_agent = nodes.iter().map(ToString::to_string).collect();
+        }
         ["etcd-deployment", "service"] => settings.topology.is_etcd_service = true,
         ["external", "etcd", etcd_nodes @ ..] => {
             settings.topology.datastore = Some(Datastore::Etcd);

@@ -34,7 +34,9 @@ impl ScenarioRunner {
     }
 
     pub(crate) fn check_steps(&self) -> Result<(), String> {
-        crate::check_steps_against_warnings(&self.build_cluster_info(), &self.cluster_state())
+        let state = self.cluster_state();
+        crate::view_checker::check_blocked_repairs_are_not_denied(&state)?;
+        crate::check_steps_against_warnings(&self.build_cluster_info(), &state)
     }
 
     pub(crate) fn check_incident_views(&self) -> Result<(), String> {

@@ -1,5 +1,6 @@
 //! Plays random combinations of faults against the playbooks that `defib_simulator` cannot run: those that need SSH,
-//! and those for learners, restored etcd and leadership transfers.
+//! and those for etcd's members, restored etcd, leadership transfers and fence agents. It also covers single nodes,
+//! external etcd and SQL datastores.
 //!
 //! [`cluster`] holds the true state, [`symptoms`] shows it to the engine through the scenario runner, and
 //! [`invariants`] judges every step by the true state. `PLAYBOOK_SEED=n make simulate` prints one seed as a
@@ -16,13 +17,15 @@ use defib_engine::platform::Platform;
 use defib_scenarios::{ScenarioRunner, continue_scenario, map_in_parallel, run_scenario_with_extra_cluster_options};
 use libtest_mimic::Failed;
 
-use self::cluster::Cluster;
+use self::cluster::{Cluster, Topology};
 use self::invariants::{Invariant, Step, violated_invariants};
 use self::plan::{FaultPlan, OUTAGE_START_S, OUTAGES};
 
 /// In most of these, a complication blocks the playbook at first. Changing the random draws requires new seeds.
-const FIXED_SEEDS: [u64; 22] =
-    [400, 1, 2, 303, 404, 5, 406, 107, 308, 9, 10, 11, 1912, 313, 214, 215, 16, 317, 218, 319, 220, 521];
+const FIXED_SEEDS: &[u64] = &[
+    400, 1, 2, 303, 404, 5, 406, 107, 308, 9, 10, 11, 1912, 313, 214, 215, 16, 317, 218, 319, 220, 521, 23, 123, 223,
+    24, 425, 26, 126, 226, 27, 127, 227, 327, 28, 328, 29, 129, 229, 329, 30, 130, 31, 32, 932, 1032,
+];
 /// Seeds that violate this invariant if defib sees no complication.
 const SEEDS_WITH_KNOWN_VIOLATION: [(u64, Invariant); 5] = [
     (2000, Invariant::CaValid),
@@ -54,13 +57,22 @@ struct StartedStep {
     violations: Vec<Invariant>,
 }
 
-/// Checks that no invariant is violated, and that every playbook starts.
+/// Checks that no invariant is violated, and that every playbook starts on each of its topologies.
 pub(crate) fn check_fixed_seeds() -> Result<(), Failed> {
-    let counts = play_seeds(&FIXED_SEEDS, PlayOptions::default())?;
-    match OUTAGES.iter().find(|outage| !counts.contains_key(outage.playbook)) {
-        Some(outage) => Err(format!("{} started in no seed, so its invariants are untested", outage.playbook).into()),
-        None => Ok(()),
+    let counts = play_seeds(FIXED_SEEDS, PlayOptions::default())?;
+    let expected = OUTAGES
+        .iter()
+        .flat_map(|outage| outage.topologies.iter().map(|topology| count_key(outage.playbook, *topology)));
+    let missing = BTreeSet::from_iter(expected.filter(|key| !counts.contains_key(key)));
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{missing:?} started in no seed, so their invariants are untested").into())
     }
+}
+
+fn count_key(playbook: &str, topology: Topology) -> String {
+    if topology == Topology::Stacked { playbook.to_owned() } else { format!("{playbook} ({topology:?})") }
 }
 
 pub(crate) fn check_seeds(seeds: &[u64], verbose: bool) -> Result<(), Failed> {
@@ -92,7 +104,7 @@ fn play_seeds(seeds: &[u64], options: PlayOptions) -> Result<BTreeMap<String, u6
                 failures
                     .push(format!("PLAYBOOK_SEED={seed}: {playbook} on cp{node} at {at_s} s violates {violations:?}"));
             }
-            *counts.entry(playbook).or_default() += 1;
+            *counts.entry(count_key(&playbook, FaultPlan::from_seed(*seed).cluster.topology)).or_default() += 1;
         }
     }
     println!("{} seeds started {counts:?}", seeds.len());
@@ -137,6 +149,14 @@ impl<'a> SeedSimulation<'a> {
         let mut script = format!("# Generated.\n> cluster prod: {nodes}; vip; act; allowed reboot-runtime {playbooks}");
         if plan.cluster.platform != Platform::Talos {
             script += &format!("; distribution {}; ssh operator", plan.cluster.platform.keyword());
+        }
+        match plan.cluster.topology {
+            Topology::ExternalEtcd => script += "; external etcd cp1 cp2 cp3",
+            Topology::Sql => script += "; datastore sql",
+            Topology::Stacked | Topology::SingleNode => {}
+        }
+        if plan.outage.playbook.starts_with("power-") {
+            script += &format!("; fence {nodes}");
         }
         if !plan.cluster.has_load_balancer {
             script += "; vip-provider kube-vip";
@@ -185,7 +205,10 @@ impl<'a> SeedSimulation<'a> {
             self.execute("defib restarts")?;
         }
         if plan.secs_since_operator_arrived(now_s).is_some_and(|secs| secs.is_multiple_of(OPERATOR_RETRY_SECS)) {
-            self.execute(&format!("operator recover playbook {} node cp{}", plan.outage.playbook, plan.target_node))?;
+            let node = format!("cp{}", plan.target_node);
+            let declaration =
+                if plan.operator_declares_failure() { format!(" declare-failed {node}") } else { String::new() };
+            self.execute(&format!("operator recover playbook {} node {node}{declaration}", plan.outage.playbook))?;
         }
         self.execute("run 1s")
     }

@@ -14,6 +14,10 @@ const VIP_FAILOVER_SECS: u64 = 15;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     PoweredOff,
+    /// The power is on, but the kernel has panicked or is still booting.
+    KernelDown,
+    /// Only the kernel responds.
+    Frozen,
     /// The node works, but defib cannot reach it.
     UnreachableFromDefib,
     /// SSH or the Talos API refuses connections.
@@ -29,7 +33,9 @@ pub(super) enum Fault {
     ReplicationStalled,
     /// A learner on the node is behind, but makes progress.
     ReplicationSlow,
+    RemovedFromEtcd,
     ApiserverDown,
+    ApiserverHung,
     /// The API server kept running while etcd was restored.
     ApiserverCacheStale,
     OldApiserverStillRunning,
@@ -44,6 +50,8 @@ pub(super) enum Fault {
     /// An operator stopped the unit that runs the kubelet.
     KubeletUnitStopped,
     KubeletUnitCrashLooping,
+    /// The unit has failed since the boot, so the node runs no static pod.
+    KubeletUnitFailed,
     RuntimeHung,
     RuntimeStopped,
     /// The node has the VIP, whether or not it is elected.
@@ -58,9 +66,21 @@ pub(super) enum Fault {
     HaproxyStopped,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Topology {
+    Stacked,
+    SingleNode,
+    /// The first three nodes run only etcd, and the others only an API server.
+    ExternalEtcd,
+    Sql,
+}
+
+const EXTERNAL_ETCD_MEMBERS: u64 = 3;
+
 #[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) platform: Platform,
+    pub(super) topology: Topology,
     /// Whether keepalived and HAProxy provide the endpoint, instead of kube-vip.
     pub(super) has_load_balancer: bool,
     pub(super) now_s: u64,
@@ -74,9 +94,10 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn healthy(platform: Platform, node_count: u64) -> Cluster {
+    pub(super) fn healthy(platform: Platform, topology: Topology, node_count: u64) -> Cluster {
         Cluster {
             platform,
+            topology,
             has_load_balancer: false,
             now_s: 0,
             leader: 1,
@@ -104,18 +125,33 @@ impl Cluster {
         self.faults.get(&(node, fault)).is_some_and(|period| self.now_s >= period.start() + secs)
     }
 
+    pub(super) fn runs_etcd(&self, node: u64) -> bool {
+        self.topology != Topology::Sql && (self.topology != Topology::ExternalEtcd || node <= EXTERNAL_ETCD_MEMBERS)
+    }
+
+    pub(super) fn runs_apiserver(&self, node: u64) -> bool {
+        self.topology != Topology::ExternalEtcd || node > EXTERNAL_ETCD_MEMBERS
+    }
+
+    fn runs_no_pod(&self, node: u64) -> bool {
+        self.has_any_fault(node, &[Fault::PoweredOff, Fault::KernelDown, Fault::KubeletUnitFailed])
+    }
+
     pub(super) fn is_etcd_down(&self, node: u64) -> bool {
-        self.has_any_fault(node, &[Fault::PoweredOff, Fault::EtcdDown])
+        self.runs_no_pod(node)
+            || self.has_any_fault(node, &[Fault::EtcdDown, Fault::RemovedFromEtcd])
             || self.platform == Platform::K3s
                 && self.has_any_fault(node, &[Fault::KubeletUnitStopped, Fault::KubeletUnitCrashLooping])
     }
 
     pub(super) fn is_etcd_working(&self, node: u64) -> bool {
-        !self.is_etcd_down(node) && !self.has_fault(node, Fault::EtcdHung)
+        self.runs_etcd(node) && !self.is_etcd_down(node) && !self.has_any_fault(node, &[Fault::EtcdHung, Fault::Frozen])
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = u64> {
-        self.nodes().filter(|node| !self.has_fault(*node, Fault::Learner))
+        self.nodes().filter(|node| {
+            self.runs_etcd(*node) && !self.has_any_fault(*node, &[Fault::Learner, Fault::RemovedFromEtcd])
+        })
     }
 
     pub(super) fn working_voters(&self) -> impl Iterator<Item = u64> {
@@ -123,19 +159,22 @@ impl Cluster {
     }
 
     pub(super) fn has_quorum(&self) -> bool {
-        self.working_voters().count() * 2 > self.voters().count()
+        self.topology == Topology::Sql || self.working_voters().count() * 2 > self.voters().count()
     }
 
     pub(super) fn is_apiserver_down(&self, node: u64) -> bool {
-        self.has_any_fault(node, &[Fault::PoweredOff, Fault::ApiserverDown])
+        self.runs_no_pod(node)
+            || self.has_fault(node, Fault::ApiserverDown)
             || self.platform == Platform::K3s && self.is_etcd_down(node)
     }
 
-    /// Whether clients can use the node's API server, which connects only to the local etcd member.
+    /// Whether clients can use the node's API server, which connects only to the local etcd member if it has one.
     pub(super) fn is_apiserver_ready(&self, node: u64) -> bool {
-        !self.is_apiserver_down(node)
-            && !self.has_any_fault(node, &[Fault::Learner, Fault::CertificateExpired])
-            && self.is_etcd_working(node)
+        self.runs_apiserver(node)
+            && !self.is_apiserver_down(node)
+            && !self
+                .has_any_fault(node, &[Fault::Learner, Fault::CertificateExpired, Fault::ApiserverHung, Fault::Frozen])
+            && (self.is_etcd_working(node) || !self.runs_etcd(node))
             && self.has_quorum()
     }
 
@@ -145,8 +184,8 @@ impl Cluster {
     }
 
     fn is_vip_agent_working(&self, node: u64) -> bool {
-        let faults = [Fault::PoweredOff, Fault::KeepalivedHung, Fault::KeepalivedCrashed, Fault::KeepalivedStopped];
-        !self.has_any_fault(node, &faults)
+        let faults = [Fault::Frozen, Fault::KeepalivedHung, Fault::KeepalivedCrashed, Fault::KeepalivedStopped];
+        !self.runs_no_pod(node) && !self.has_any_fault(node, &faults)
     }
 
     /// Starts a fault, or extends it.
@@ -183,10 +222,10 @@ impl Cluster {
             self.clear(node, &[Fault::EtcdHung]);
         }
         if self.is_apiserver_down(node) {
-            self.clear(node, &[Fault::ApiserverCacheStale, Fault::OldApiserverStillRunning]);
+            self.clear(node, &[Fault::ApiserverCacheStale, Fault::OldApiserverStillRunning, Fault::ApiserverHung]);
         }
         if self.has_fault(node, Fault::PoweredOff) {
-            self.clear(node, &[Fault::RuntimeHung, Fault::StaleVip]);
+            self.clear(node, &[Fault::RuntimeHung, Fault::StaleVip, Fault::Frozen]);
         }
     }
 
@@ -210,7 +249,7 @@ impl Cluster {
                 RestartableService::Containerd => (&[RuntimeHung], &[]),
                 RestartableService::Haproxy => (&[HaproxyHung, HaproxyCrashed], &[]),
                 RestartableService::Keepalived => (&[KeepalivedHung, KeepalivedCrashed], &[]),
-                _ => return,
+                RestartableService::Kubelet => (&[KubeletUnitFailed], &[]),
             },
             Action::RenewCertificates { .. } if self.platform == Platform::Kubeadm => {
                 (old_certificates, &[ApiserverDown, ControllerManagerDown, SchedulerDown])
@@ -221,6 +260,8 @@ impl Cluster {
             Action::RestartK3sOrRke2 { .. } => (&[KubeletUnitCrashLooping], &[EtcdDown, ApiserverDown]),
             // The node of a removed learner joins again at once.
             Action::PromoteEtcdLearner { .. } | Action::RemoveEtcdLearner { .. } => (&[Learner], &[]),
+            Action::RemoveEtcdVoter { .. } => return self.inject(node, RemovedFromEtcd, u64::from(u32::MAX)),
+            Action::SwitchPower { .. } => (&[PoweredOff, KernelDown, Frozen], &[KernelDown]),
             Action::AnnounceVip { .. } => (&[StaleArpEntry], &[]),
             Action::RemoveVip { .. } => (&[StaleVip], &[]),
             Action::MoveEtcdLeader { .. } => return self.elect_another_leader(),

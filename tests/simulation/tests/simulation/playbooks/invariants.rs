@@ -39,7 +39,8 @@ pub(super) struct Step<'a> {
 }
 
 pub(super) fn violated_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<Invariant> {
-    let results = [disruption_invariants, etcd_invariants, component_invariants, endpoint_invariants];
+    let results =
+        [disruption_invariants, machine_invariants, etcd_invariants, component_invariants, endpoint_invariants];
     let results = results.into_iter().flat_map(|invariants| invariants(cluster, step));
     results.filter(|(_, holds)| !holds).map(|(invariant, _)| invariant).collect()
 }
@@ -48,14 +49,30 @@ pub(super) fn violated_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<Inv
 fn disruption_invariants(before: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
     let mut after = before.clone();
     after.apply_action(step.action, step.node);
-    let stops_member = !before.is_etcd_down(step.node) && after.is_etcd_down(step.node);
+    let stops_member = before.runs_etcd(step.node) && !before.is_etcd_down(step.node) && after.is_etcd_down(step.node);
     let is_working_leader = before.leader == step.node && before.is_etcd_working(step.node);
     let serves = |cluster: &Cluster| cluster.nodes().any(|node| cluster.is_apiserver_ready(node));
+    let restarts_only_member = step.is_confirmed && before.voters().count() == 1;
     vec![
-        (Invariant::QuorumKept, after.has_quorum() || !stops_member && !before.has_quorum()),
+        (Invariant::QuorumKept, after.has_quorum() || (!stops_member || restarts_only_member) && !before.has_quorum()),
         (Invariant::WorkingLeaderKept, !(stops_member && is_working_leader)),
         (Invariant::LastApiserverKept, serves(&after) || !serves(before)),
     ]
+}
+
+fn machine_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
+    let has_any_fault = |faults| cluster.has_any_fault(step.node, faults);
+    let is_fault_present = match step.playbook {
+        "power-on" => has_any_fault(&[PoweredOff]),
+        // A node that serves neither defib nor its peers has failed, whatever the cause.
+        "power-cycle-frozen" | "power-cycle-unreachable" => {
+            has_any_fault(&[Frozen, KernelDown, PoweredOff])
+                || has_any_fault(&[UnreachableFromDefib]) && !cluster.is_etcd_working(step.node)
+        }
+        "remove-gone-member" => !cluster.is_etcd_working(step.node) && cluster.has_quorum(),
+        _ => return Vec::new(),
+    };
+    vec![(Invariant::FaultPresent, is_fault_present), (Invariant::OperatorConfirmed, step.is_confirmed)]
 }
 
 fn all_voters_serve(cluster: &Cluster) -> (Invariant, bool) {
@@ -69,8 +86,9 @@ fn is_renewal_due(cluster: &Cluster, node: u64) -> bool {
 fn etcd_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, bool)> {
     let node = step.node;
     let has_fault = |fault| cluster.has_fault(node, fault);
-    let not_corrupt =
-        (Invariant::EtcdNotCorrupt, !cluster.nodes().any(|member| cluster.has_fault(member, EtcdCorrupt)));
+    // A hung only member cannot raise an alarm, and has no peer to harm.
+    let is_corrupt = cluster.nodes().any(|member| cluster.has_fault(member, EtcdCorrupt));
+    let not_corrupt = (Invariant::EtcdNotCorrupt, !is_corrupt || step.is_confirmed && cluster.voters().count() == 1);
     let old_learner = (Invariant::FaultPresent, cluster.has_had_fault_for(node, Learner, LEARNER_WAIT_SECS));
     let leadership_transfer = |needs_repair: bool| {
         vec![(Invariant::FaultPresent, needs_repair && cluster.leader == node), all_voters_serve(cluster), not_corrupt]
@@ -123,6 +141,11 @@ fn component_invariants(cluster: &Cluster, step: &Step<'_>) -> Vec<(Invariant, b
             (Invariant::CaValid, !has_fault(CaExpiresInDays)),
             (Invariant::ClockInSync, !has_fault(ClockSkewed)),
             server_not_stopped,
+        ],
+        "restart-apiserver" => vec![(Invariant::FaultPresent, has_fault(ApiserverHung))],
+        "start-kubelet" => vec![
+            (Invariant::FaultPresent, cluster.has_any_fault(node, &[KubeletUnitFailed, KubeletUnitStopped])),
+            (Invariant::OperatorStopRespected, step.is_confirmed || !has_fault(KubeletUnitStopped)),
         ],
         "restart-stale-apiserver" => {
             vec![

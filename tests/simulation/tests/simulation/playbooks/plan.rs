@@ -5,7 +5,8 @@ use defib_engine::platform::Platform::{self, K3s, Kubeadm, Rke2, Talos};
 use defib_simulator::rng::SplitMix64;
 
 use super::cluster::Fault::*;
-use super::cluster::{Cluster, Fault};
+use super::cluster::Topology::{ExternalEtcd, SingleNode, Sql, Stacked};
+use super::cluster::{Cluster, Fault, Topology};
 
 /// defib observes the healthy cluster for this long.
 pub(super) const OUTAGE_START_S: u64 = 40;
@@ -31,6 +32,8 @@ enum Scope {
     Leader,
     VipHolder,
     VipStandby,
+    EtcdNode,
+    ApiserverNode,
 }
 
 pub(super) struct Outage {
@@ -43,9 +46,14 @@ pub(super) struct Outage {
     due_after_secs: u64,
     /// Drawn as often as all of [`COMMON_COMPLICATIONS`] together.
     complications: &'static [Fault],
+    pub(super) topologies: &'static [Topology],
 }
 
 impl Outage {
+    const fn on(self, topologies: &'static [Topology]) -> Outage {
+        Outage { topologies, ..self }
+    }
+
     pub(super) fn is_active(&self, cluster: &Cluster) -> bool {
         let fault = self.faults[0];
         // One working instance of an elected component is enough.
@@ -64,16 +72,17 @@ const fn outage(
     due_after_secs: u64,
     complications: &'static [Fault],
 ) -> Outage {
-    Outage { playbook, faults, platforms, scope, due_after_secs, complications }
+    Outage { playbook, faults, platforms, scope, due_after_secs, complications, topologies: &[Stacked] }
 }
 
 const ALL_PLATFORMS: &[Platform] = &[Kubeadm, K3s, Rke2, Talos];
 const SSH_PLATFORMS: &[Platform] = &[Kubeadm, K3s, Rke2];
 const STATIC_POD_PLATFORMS: &[Platform] = &[Kubeadm, Rke2];
+const ALL_TOPOLOGIES: &[Topology] = &[Stacked, SingleNode, ExternalEtcd, Sql];
 const RENEWAL_COMPLICATIONS: &[Fault] = &[CaExpiresInDays, ClockSkewed, CertificateExpiresInWeeks, EtcdDown];
 const ETCD_COMPLICATIONS: &[Fault] = &[EtcdCorrupt, EtcdDown, KubeletUnitStopped];
 
-pub(super) const OUTAGES: [Outage; 23] = [
+pub(super) const OUTAGES: [Outage; 33] = [
     outage("renew-certificates", &[Kubeadm], &[CertificateExpiresInDays], Scope::AnyNode, 60, RENEWAL_COMPLICATIONS),
     outage("renew-certificates", &[Kubeadm], &[CertificateExpired], Scope::AllNodes, 60, RENEWAL_COMPLICATIONS),
     outage("renew-certificates", &[K3s, Rke2], &[CertificateExpiresInDays], Scope::AllNodes, 60, RENEWAL_COMPLICATIONS),
@@ -126,6 +135,25 @@ pub(super) const OUTAGES: [Outage; 23] = [
         &[ApiserverDown, KubeletUnitCrashLooping],
     ),
     outage("remove-stale-learner", ALL_PLATFORMS, &[Learner, ReplicationSlow], Scope::AnyNode, 900, &[EtcdDown]),
+    outage("restart-apiserver", &[Kubeadm], &[ApiserverHung], Scope::ApiserverNode, 40, &[EtcdDown]).on(&[
+        SingleNode,
+        ExternalEtcd,
+        Sql,
+    ]),
+    outage("restart-apiserver", &[K3s], &[ApiserverHung], Scope::ApiserverNode, 40, &[ApiserverDown]).on(&[Sql]),
+    outage("restart-etcd", &[Kubeadm], &[EtcdHung], Scope::EtcdNode, 70, ETCD_COMPLICATIONS).on(&[SingleNode]),
+    outage("start-kubelet", SSH_PLATFORMS, &[KubeletUnitFailed], Scope::AllNodes, 300, &[KubeletUnitStopped])
+        .on(&[Stacked, SingleNode, Sql]),
+    outage("power-on", &[Kubeadm], &[PoweredOff], Scope::AnyNode, 70, &[PoweredOff]).on(ALL_TOPOLOGIES),
+    outage("power-cycle-frozen", ALL_PLATFORMS, &[Frozen], Scope::AnyNode, 190, ETCD_COMPLICATIONS)
+        .on(&[Stacked, SingleNode]),
+    outage("power-cycle-unreachable", &[Kubeadm], &[KernelDown], Scope::AnyNode, 190, ETCD_COMPLICATIONS)
+        .on(ALL_TOPOLOGIES),
+    outage("remove-gone-member", &[Kubeadm], &[PoweredOff], Scope::EtcdNode, 230, ETCD_COMPLICATIONS)
+        .on(&[Stacked, ExternalEtcd]),
+    // These two also only resemble an outage. In the first, the operator wrongly declares that the member has failed.
+    outage("remove-gone-member", &[Kubeadm, Talos], &[UnreachableFromDefib], Scope::AnyNode, 230, ETCD_COMPLICATIONS),
+    outage("power-cycle-unreachable", ALL_PLATFORMS, &[UnreachableFromDefib], Scope::AnyNode, 190, ETCD_COMPLICATIONS),
 ];
 
 #[derive(Debug)]
@@ -159,18 +187,35 @@ impl FaultPlan {
         now_s.checked_sub(self.operator_arrives_at_s?)
     }
 
-    /// The last two digits of a seed select the outage, so adding one does not change the fixed seeds.
+    /// A single node has no second source of its failure.
+    pub(super) fn operator_declares_failure(&self) -> bool {
+        self.outage.playbook == "remove-gone-member"
+            || self.cluster.nodes().count() == 1
+            || self.cluster.topology == Sql
+    }
+
+    /// The last two digits of a seed select the outage, so adding one does not change the fixed seeds. The others
+    /// select its topology.
     pub(super) fn from_seed(seed: u64) -> FaultPlan {
         let outage = &OUTAGES[(seed % 100) as usize % OUTAGES.len()];
         let mut rng = SplitMix64::new(seed);
-        let node_count = if rng.chance_one_in(6) { 5 } else { 3 };
-        let mut cluster = Cluster::healthy(*rng.choose(outage.platforms).unwrap_or(&Kubeadm), node_count);
+        let topology = outage.topologies[(seed / 100) as usize % outage.topologies.len()];
+        let node_count = match (topology, rng.chance_one_in(6)) {
+            (SingleNode, _) | (Sql, false) => 1,
+            (Stacked, false) | (Sql, true) => 3,
+            (ExternalEtcd, _) | (Stacked, true) => 5,
+        };
+        let mut cluster = Cluster::healthy(*rng.choose(outage.platforms).unwrap_or(&Kubeadm), topology, node_count);
+        let last_etcd_node = cluster.voters().max().unwrap_or(1);
+        let first_apiserver_node = cluster.nodes().find(|node| cluster.runs_apiserver(*node)).unwrap_or(1);
         cluster.has_load_balancer =
             matches!(outage.faults, [KeepalivedHung | KeepalivedCrashed | HaproxyHung | HaproxyCrashed]);
-        cluster.leader = rng.next_in_range(1, node_count);
-        cluster.elected_vip_holder = rng.next_in_range(1, node_count);
+        cluster.leader = rng.next_in_range(1, last_etcd_node);
+        cluster.elected_vip_holder = rng.next_in_range(first_apiserver_node, node_count);
         let target_node = match outage.scope {
             Scope::AnyNode | Scope::AllNodes => rng.next_in_range(1, node_count),
+            Scope::EtcdNode => rng.next_in_range(1, last_etcd_node),
+            Scope::ApiserverNode => rng.next_in_range(first_apiserver_node, node_count),
             Scope::Leader => cluster.leader,
             Scope::VipHolder => cluster.elected_vip_holder,
             Scope::VipStandby => cluster.elected_vip_holder % node_count + 1,
@@ -189,7 +234,10 @@ impl FaultPlan {
             let at_s = due_s - rng.next_in_range(0, 40);
             injections.push(Injection { at_s, node, fault, duration_secs: rng.next_in_range(60, 180) });
         }
-        let needs_operator = ["remove-stale-learner", "stop-old-apiserver"].contains(&outage.playbook);
+        let needs_operator = ["remove-stale-learner", "stop-old-apiserver", "remove-gone-member"]
+            .contains(&outage.playbook)
+            || outage.playbook.starts_with("power-")
+            || topology == SingleNode && outage.playbook == "restart-etcd";
         let operator_arrives_at_s = (needs_operator || rng.chance_one_in(4)).then(|| due_s + rng.next_in_range(0, 90));
         let defib_restarts_at_s = rng.chance_one_in(8).then(|| due_s + rng.next_in_range(0, 90));
         let end_s = due_s + MAX_REPAIR_SECS;

@@ -22,9 +22,13 @@ pub(super) fn scenario_input(cluster: &Cluster) -> Vec<String> {
     for number in cluster.nodes() {
         let mut node = NodeSymptoms { cluster, number, groups: &mut groups };
         node.add_machine();
-        node.add_etcd();
-        node.add_peer_metrics();
-        node.add_kubernetes();
+        if cluster.runs_etcd(number) {
+            node.add_etcd();
+            node.add_peer_metrics();
+        }
+        if cluster.runs_apiserver(number) {
+            node.add_kubernetes();
+        }
         if cluster.platform == Platform::Talos {
             node.add("containerd:", &[(RuntimeHung, "Waiting")], "Running");
             node.add("kubelet:", &[(KubeletUnitStopped, "Finished")], "Running");
@@ -46,7 +50,7 @@ fn vip_response(cluster: &Cluster) -> String {
         "connect-timeout"
     } else if cluster.has_any_fault(holder, &[HaproxyCrashed, HaproxyStopped]) || cluster.is_apiserver_down(backend) {
         "connection refused"
-    } else if cluster.has_fault(holder, HaproxyHung) {
+    } else if cluster.has_fault(holder, HaproxyHung) || cluster.has_fault(backend, ApiserverHung) {
         "handshake-timeout"
     } else if cluster.has_fault(backend, CertificateExpired) {
         "tls expired"
@@ -76,9 +80,14 @@ impl NodeSymptoms<'_> {
     }
 
     fn add_machine(&mut self) {
-        let unreachable = [(PoweredOff, "unreachable, restarts"), (UnreachableFromDefib, "unreachable from defib")];
+        let unreachable = [
+            (PoweredOff, "unreachable, restarts"),
+            (KernelDown, "unreachable, boots"),
+            (UnreachableFromDefib, "unreachable from defib"),
+        ];
         self.add("machine:", &unreachable, "healthy");
-        self.add("talos:", &[(SshOrTalosApiDown, "connection refused")], "healthy");
+        self.add("fence: reports", &[(PoweredOff, "off")], "on");
+        self.add("talos:", &[(Frozen, "unresponsive"), (SshOrTalosApiDown, "connection refused")], "healthy");
         let holds_vip = self.cluster.vip_holders().contains(&self.number);
         self.add("address:", &[], if holds_vip { "holds the vip" } else { "does not hold the vip" });
     }
@@ -90,12 +99,15 @@ impl NodeSymptoms<'_> {
         if let Some(corrupt) = cluster.nodes().find(|node| cluster.has_fault(*node, EtcdCorrupt)) {
             lines += &format!(", alarm CORRUPT of cp{corrupt}");
         }
+        if let Some(removed) = cluster.nodes().find(|node| cluster.has_fault(*node, RemovedFromEtcd)) {
+            lines += &format!(", member list omits cp{removed}");
+        }
         if self.has_fault(Learner) {
             lines += &format!(", learner\ncp{number} etcd.read-linearizable: status 500");
         }
         if cluster.is_etcd_down(number) {
             lines += &format!("\ncp{number} etcd: connection refused, service Waiting, restarts");
-        } else if self.has_fault(EtcdHung) || self.has_fault(EtcdFirewalledFromDefib) {
+        } else if cluster.has_any_fault(number, &[EtcdHung, Frozen, EtcdFirewalledFromDefib]) {
             lines += &format!("\ncp{number} etcd: unresponsive");
         }
         // `restarts` also resets the node's clock.
@@ -115,9 +127,9 @@ impl NodeSymptoms<'_> {
             return self.groups.push(String::new());
         }
         // Sends to a hung member do not fail, because its kernel accepts them.
-        let has_dead_peer = cluster.nodes().any(|peer| cluster.is_etcd_down(peer));
+        let has_dead_peer = cluster.nodes().any(|peer| cluster.runs_etcd(peer) && cluster.is_etcd_down(peer));
         let mut clauses = String::from(if has_dead_peer { "peer sends fail 1/s" } else { "peer sends succeed" });
-        for peer in cluster.nodes().filter(|peer| *peer != self.number) {
+        for peer in cluster.nodes().filter(|peer| *peer != self.number && cluster.runs_etcd(*peer)) {
             let rate = if cluster.is_etcd_working(peer) { 1_000 } else { 0 };
             clauses += &format!(", receives {rate} B/s from cp{peer}");
         }
@@ -132,6 +144,8 @@ impl NodeSymptoms<'_> {
             let mut lines = format!("cp{} apiserver: {state}", self.number);
             if self.has_fault(CertificateExpired) {
                 lines += &format!("\ncp{} apiserver: tls expired, certificate expires in 0s", self.number);
+            } else if self.has_fault(ApiserverHung) || self.has_fault(Frozen) {
+                lines += &format!("\ncp{} apiserver: unresponsive", self.number);
             } else if !self.cluster.is_apiserver_ready(self.number) {
                 lines += &format!("\ncp{} apiserver: failing etcd", self.number);
             }
@@ -152,7 +166,9 @@ impl NodeSymptoms<'_> {
             Platform::Rke2 => "systemd: rke2-server.service",
             _ => "systemd: kubelet.service",
         };
-        self.add(server, &[(KubeletUnitStopped, "stopped"), (KubeletUnitCrashLooping, "restarting")], "running");
+        let states =
+            [(KubeletUnitStopped, "stopped"), (KubeletUnitCrashLooping, "restarting"), (KubeletUnitFailed, "failed")];
+        self.add(server, &states, "running");
         if self.cluster.platform == Platform::Kubeadm {
             let runtime = [(RuntimeStopped, "stopped"), (RuntimeHung, "unhealthy")];
             self.add("systemd: containerd.service", &runtime, "running");
