@@ -218,6 +218,7 @@ repairs: build ## run the reboots and other slow playbooks five times each on re
 
 kubeadm: lab-programs ## run all tests on real kubeadm clusters; takes hours and requires micromamba (ONLY=PREFIX selects tests)
 	@deploy/setup.sh kubeadm
+	@deploy/setup.sh fencing
 	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 $(SKIP:%=--skip kubeadm::%) kubeadm::$(ONLY)
 
 # Each half fits into one job of the nightly workflow. Most repair tests begin with "re", as in `restores_etcd`.

@@ -8,6 +8,7 @@
 #            age, and the tools used in the commands that defib prints
 #   bench    Prometheus and blackbox_exporter, for the comparison in `make bench`
 #   kubeadm  tools for building the root file system of the kubeadm lab
+#   fencing  the fence agents and OpenIPMI's BMC simulator
 #   dist     tools for building the packages
 #   install  tools for testing the packages
 #   pictures tools for the pictures in the documentation
@@ -59,6 +60,8 @@ case $purpose in
     packages=(prometheus prometheus-blackbox-exporter) ;;
   kubeadm)
     packages=(mmdebstrap debian-archive-keyring openssh-client) ;;
+  fencing)
+    packages=(fence-agents ipmitool openipmi) ;;
   judges)
     packages=(prometheus prometheus-alertmanager python3-jsonschema python3-yaml python3-pip
       systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy openssh-client curl age) ;;
@@ -69,7 +72,7 @@ case $purpose in
     go_output=$(cd "$(dirname "$0")/../tests/lab/programs/talos" && go list -m 2>&1) || fail "$needs_go: ${go_output##*$'\n'}"
     packages=(containerd runc containernetworking-plugins iproute2 nftables iputils-arping openssl) ;;
   *)
-    fail "usage: setup.sh [build|lint|lab|judges|bench|kubeadm|dist|install|pictures]" ;;
+    fail "usage: setup.sh [build|lint|lab|judges|bench|kubeadm|fencing|dist|install|pictures]" ;;
 esac
 
 missing=()

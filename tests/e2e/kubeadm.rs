@@ -14,10 +14,14 @@ mod etcd_credential;
 mod etcd_recovery;
 mod etcd_service;
 mod faults;
+mod fencing;
+mod gone_members;
 mod host_state;
+mod kine;
 mod maintenance_gate;
 mod recover_on_terminal;
 mod setup;
+mod single_node;
 mod slow_faults;
 mod ssh_back_off_drill;
 mod ssh_certificates;
@@ -307,6 +311,41 @@ pub(crate) fn removes_stale_vip() {
 
 pub(crate) fn removes_stale_learner() {
     repeat_repair(ssh_etcd_repairs::shorten_wait_for_learners, ssh_etcd_repairs::learner_makes_no_progress);
+}
+
+pub(crate) fn removes_gone_members() {
+    repeat_repair(gone_members::shorten_wait, |cluster| {
+        gone_members::machine_is_gone(cluster);
+        gone_members::voter_never_starts(cluster);
+    });
+}
+
+pub(crate) fn switches_power() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, fencing::switch_power_through_bmc);
+}
+
+pub(crate) fn repairs_single_node() {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        single_node::remove_other_nodes(cluster);
+        single_node::set_up_defib(cluster, "    arm: [start-kubelet]\n", "--etcd");
+        for _ in repair_test_rounds() {
+            cluster.with_new_daemon(|daemon| single_node::only_member_hangs(cluster, daemon));
+            cluster.with_new_daemon(|daemon| single_node::kubelet_and_etcd_are_down(cluster, daemon));
+        }
+    });
+}
+
+pub(crate) fn repairs_on_kine() {
+    let binary = defib_lab::provide_kine(&|line| println!("{line}")).unwrap().remove(0).path;
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        single_node::remove_other_nodes(cluster);
+        kine::replace_etcd(cluster, &binary);
+        for _ in repair_test_rounds() {
+            cluster.with_new_daemon(|daemon| kine::apiserver_hangs(cluster, daemon));
+        }
+        cluster.with_new_daemon(|_| kine::datastore_is_slow(cluster));
+        cluster.with_new_daemon(|_| kine::compaction_stops(cluster));
+    });
 }
 
 pub(crate) fn restarts_controllers() {

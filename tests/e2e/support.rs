@@ -107,11 +107,11 @@ pub(crate) fn first_cluster_report(output: &Output) -> serde_json::Value {
     json.get("clusters").unwrap_or(&json)[0].clone()
 }
 
-/// Returns the names of the built-in playbooks, except those that replace an etcd member, which only `defib recover`
-/// may run.
+/// Returns the names of the built-in playbooks, except those that replace or remove a voting member, which only
+/// `defib recover` may run.
 pub(crate) fn automatic_playbooks() -> Vec<&'static str> {
     let names = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().map(|(name, _)| *name);
-    names.filter(|name| !name.starts_with("replace-")).collect()
+    names.filter(|name| !name.starts_with("replace-") && *name != "remove-gone-member").collect()
 }
 
 /// Removes a journal, if there is one, and the high-water mark by which defib would notice that it was deleted.

@@ -15,6 +15,19 @@ pub(super) fn recover(cluster: &KubeadmCluster, flags: &str, operator: OperatorB
     run_on_terminal(&cluster.lab, &cluster.home, &line, operator)
 }
 
+/// Runs a playbook as soon as no check blocks it. The operator declares the node failed, and types `answer`.
+pub(super) fn run_playbook_for_failed_node(
+    cluster: &KubeadmCluster,
+    playbook: &str,
+    node: &str,
+    answer: &str,
+) -> String {
+    let line =
+        format!("defib recover --playbook {playbook} --node {node} --declare-failed {node} --skip-wait --wait 30s");
+    let answers = [("Type the node name to confirm: ", answer), ("[y/N] ", "y")];
+    run_on_terminal(&cluster.lab, &cluster.home, &line, OperatorBehavior::Answers(&answers)).1
+}
+
 pub(super) fn assert_refused(cluster: &KubeadmCluster, flags: &str, operator: OperatorBehavior<'_>, reason: &str) {
     let (code, screen) = recover(cluster, flags, operator);
     assert!(code == EXIT_REJECTED && screen.contains(reason), "expected {reason:?}: {screen}");

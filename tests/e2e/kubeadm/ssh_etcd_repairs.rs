@@ -84,7 +84,7 @@ pub(super) fn shorten_wait_for_learners(cluster: &KubeadmCluster) {
     });
 }
 
-fn etcdctl(arguments: &str) -> String {
+pub(super) fn etcdctl(arguments: &str) -> String {
     format!("{DEFINE_ETCDCTL_FUNCTION}; etcdctl {arguments}")
 }
 
@@ -94,7 +94,7 @@ fn cp3_member(cluster: &KubeadmCluster) -> String {
 }
 
 /// cp3's member must have been removed, and its kubelet stopped.
-fn join_cp3(cluster: &KubeadmCluster, flags: &str) {
+pub(super) fn join_cp3(cluster: &KubeadmCluster, flags: &str) {
     cluster.retry_on_node(Cp3, "! pgrep -x etcd && rm -r /var/lib/etcd/member");
     cluster.retry_on_node(Cp1, &etcdctl(&format!("member add cp3 {flags} --peer-urls https://{}:2380", Cp3.address())));
     cluster.run_on_node(Cp3, "systemctl start kubelet");

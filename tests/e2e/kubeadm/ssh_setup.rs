@@ -13,7 +13,7 @@ use super::setup::run_successfully;
 use crate::support::stdout_and_stderr;
 
 /// The nodes see the host's `/proc/stat`, whose CPU steal is no fault of the cluster.
-const IGNORE_HOST_STEAL: &str =
+pub(super) const IGNORE_HOST_STEAL: &str =
     "thresholds: { host-starved: { raised-from-percent: 100, clear-below-percent: 100 } }\n";
 const PRINT_GRANTS: &str = "cat /etc/sudoers.d/defib-node $(find /etc/defib-node -name authorized_keys)";
 pub(super) const PRINT_LEFTOVERS: &str =

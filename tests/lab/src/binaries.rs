@@ -20,9 +20,9 @@ use ring::digest::{SHA256, digest};
 
 pub use self::axe_core::provide_axe_core;
 use self::binary_groups::{
-    BinaryGroup, BinarySpec, CONDA_KUBERNETES, CONTROL_PLANE_BINARIES, HELM_BINARIES, KUBERNETES_AND_ETCD_CLIS,
-    OTHER_ETCD_BINARIES, PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES,
-    TALOSCTL_BINARIES,
+    BinaryGroup, BinarySpec, CONDA_KUBERNETES, CONTROL_PLANE_BINARIES, HELM_BINARIES, KINE_BINARIES,
+    KUBERNETES_AND_ETCD_CLIS, OTHER_ETCD_BINARIES, PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions,
+    TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
 };
 use self::conda::CondaEnvironment;
 pub(crate) use self::debian::provide_debian_archive;
@@ -114,6 +114,10 @@ pub fn provide_talosctl(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabB
 /// Provides `helm`.
 pub fn provide_helm(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     provide_binary_groups(&HELM_BINARIES, log_progress)
+}
+
+pub fn provide_kine(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&KINE_BINARIES, log_progress)
 }
 
 /// Provides `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`.

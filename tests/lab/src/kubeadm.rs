@@ -95,7 +95,7 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     let sandbox_image = images::write_archive(layout, &version_flag)?;
     for node in LabNode::CONTROL_PLANES {
         node_files::install_node(layout, node, debian_archive, &sandbox_image)?;
-        boot_node(lab, node)?;
+        boot_node(lab, node, Duration::ZERO)?;
     }
     for node in LabNode::CONTROL_PLANES {
         run_on_node(lab, node, &["systemctl", "start", "containerd", "haproxy", "keepalived", "ssh"], Stdio::null())?;
@@ -139,13 +139,19 @@ fn import_images(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError> {
     run_on_node(lab, node, &["ctr", "--namespace=k8s.io", "images", "import", "-"], archive.into()).map(drop)
 }
 
-/// Starts systemd on a node, and waits until it accepts commands.
-pub(crate) fn boot_node(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError> {
+/// Starts systemd on a node, and waits until it accepts commands. The node's uptime is less than the host's by
+/// `hidden_uptime`.
+pub(crate) fn boot_node(lab: &Lab, node: LabNode, hidden_uptime: Duration) -> Result<(), KubeadmLabError> {
     // systemd expects none of the cgroups of an earlier boot.
     lab.cgroups().remove(&node_cgroup(node, None))?;
     // systemd runs in the cgroup that machined, the init process of Talos, has in other labs.
     let mut command =
         detached_exec_command(lab.defib_lab_executable(), LabNamespace::Node(node), Some(LabComponent::Machined));
+    // Setting the offsets takes a capability that the node does not get.
+    if !hidden_uptime.is_zero() {
+        let offsets = ["monotonic", "boottime"].map(|clock| format!("--{clock}=-{}", hidden_uptime.as_secs()));
+        command.args(["unshare", "--time"]).args(offsets);
+    }
     command.args(["setpriv", "--bounding-set", DROPPED_CAPABILITIES]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc"]);
     command.args(["--propagation", "private"]).arg(lab.defib_lab_executable()).args(["kubeadm-node", node.name()]);

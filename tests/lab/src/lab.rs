@@ -529,7 +529,7 @@ impl Lab {
     /// and with real Talos, its own machined.
     pub(crate) fn boot_node(&self, node: LabNode) -> Result<(), LabError> {
         if self.layout.uses_kubeadm() {
-            return Ok(kubeadm::boot_node(self, node)?);
+            return Ok(kubeadm::boot_node(self, node, Duration::ZERO)?);
         }
         if self.layout.uses_real_talos() {
             return Ok(talos::start_node(self, node)?);

@@ -8,13 +8,16 @@
 
 use std::fs::File;
 use std::path::PathBuf;
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
 
 use crate::exec::detached_exec_command;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
 use crate::system::network;
 use crate::system::process::{ProcessError, spawn_detached};
-use crate::{etcd_rejoin, teardown};
+use crate::{etcd_rejoin, kubeadm, teardown};
 
 impl Lab {
     /// Reboots a node. Returns when it boots, before it serves.
@@ -44,6 +47,20 @@ impl Lab {
     pub fn power_on(&self, node: LabNode) -> Result<(), LabError> {
         let _lock = lock_node_power(self.layout(), node)?;
         self.restore_power(node)
+    }
+
+    /// Powers a kubeadm node on, in a time namespace in which it has just booted. Otherwise a node reports the host's
+    /// boot time.
+    pub fn power_on_with_new_boot_time(&self, node: LabNode) -> Result<(), LabError> {
+        let _lock = lock_node_power(self.layout(), node)?;
+        network::set_link_up(self.layout(), LabNamespace::Node(node), true)?;
+        let host_uptime = clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default();
+        Ok(kubeadm::boot_node(self, node, host_uptime)?)
+    }
+
+    /// Freezes every process of a node until it is powered off. Its kernel still accepts connections.
+    pub fn freeze_node(&self, node: LabNode) -> Result<(), LabError> {
+        Ok(self.cgroups().freeze(&node_cgroup(node, None))?)
     }
 
     fn cut_power(&self, node: LabNode) -> Result<(), LabError> {

@@ -144,6 +144,17 @@ pub(super) const OTHER_ETCD_BINARIES: [BinaryGroup; 2] = [
     },
 ];
 
+/// Without cgo, kine uses a translation of SQLite to Go.
+pub(super) const KINE_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
+    name: "kine",
+    version: "0.17.6",
+    typical_build_duration: "a minute",
+    go_mod: include_str!("../../programs/kine/go.mod"),
+    go_sum: include_str!("../../programs/kine/go.sum"),
+    binaries: &[BinarySpec::new("kine", "github.com/k3s-io/kine")],
+    ..GROUP_DEFAULTS
+}];
+
 /// Third-party binaries that only tests use, to verify the lab and defib.
 pub(super) const TALOSCTL_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     name: "Talos",
