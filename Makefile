@@ -24,7 +24,7 @@ RUN_TESTS := target/debug/defib-test
   test-programs test lab-test-setup test-lab faults ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
   cargo-install-test install-test lab-up lab-down \
   drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other backups etcd-versions lab-programs \
-  kills bench simulate fuzz mutants clean
+  kills bench bench-tools simulate fuzz mutants clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -241,14 +241,27 @@ kills: build-tools ## kill the journal writer and the notifier 1000 times each a
 simulate: build-tools ## run defib against a simulated cluster with new seeds (SEEDS=1000, FIRST_SEED=n repeats a range), one seed with its scenario (SEED=n), or a safety check disabled (WITHOUT=quorum)
 	@$(if $(SEED),SEED=$(SEED),SEEDS=$(or $(SEEDS),$(if $(WITHOUT),2000,1000))) $(if $(WITHOUT),WITHOUT=$(WITHOUT)) $(TEST) --quiet --test simulation
 
-bench: BIN := target/dist
-bench: setup ## measure resource usage and detection time for docs/performance.md (QUICK=1 takes a tenth of the samples)
-	@deploy/setup.sh bench
-	@echo "== building (a few minutes the first time)"
-	cargo build --profile dist --locked -p defib -p defib-lab -p defib-bench
+STATIC_TARGET = $(shell uname -m)-unknown-linux-musl
+BUILD_STATIC = cargo build --profile dist --locked -p defib --target $(STATIC_TARGET)
+STATIC_BINARY = $(CURDIR)/target/$(STATIC_TARGET)/dist/defib
+BASELINE_BINARY = $(BASELINE:%=target/bench/defib-%)
+bench: bench-tools $(BASELINE_BINARY) ## measure the static binary for docs/performance.md (BASELINE=COMMIT compares it with that commit's; QUICK=1 takes a tenth of the samples)
+	@echo "== building (15 minutes the first time)"
+	$(BUILD_STATIC)
+	cargo build --release --locked -p defib-lab -p defib-bench
 	@$(BIN)/defib-lab build
+	@$(SUDO) env DEFIB_BIN="$(STATIC_BINARY)" $(BIN)/defib-bench $(if $(QUICK),--quick) $(BASELINE_BINARY:%=--baseline %) \
+	  --json target/bench/figures.json
+
+bench-tools: setup
+	@deploy/setup.sh bench
+	rustup target add $(STATIC_TARGET)
 	@mkdir -p target/bench
-	@$(SUDO) $(BIN)/defib-bench $(if $(QUICK),--quick) --json target/bench/figures.json
+
+target/bench/defib-%: | bench-tools
+	rm -rf $@.source && mkdir $@.source && git archive $* | tar -x -C $@.source
+	cd $@.source && $(BUILD_STATIC) --target-dir target
+	cp $@.source/target/$(STATIC_TARGET)/dist/defib $@ && rm -rf $@.source
 
 FUZZ_VERSION := 0.13.2
 TARGET ?= playbook

@@ -57,7 +57,7 @@ case $purpose in
   pictures)
     packages=(termtosvg curl fonts-dejavu-core) ;;
   bench)
-    packages=(prometheus prometheus-blackbox-exporter) ;;
+    packages=(prometheus prometheus-blackbox-exporter musl-tools) ;;
   kubeadm)
     packages=(mmdebstrap debian-archive-keyring openssh-client) ;;
   fencing)

@@ -5,6 +5,7 @@
 //! process and uses about as much CPU as the daemon, so it can cause delays on a machine with few CPUs. Needs neither
 //! root nor the lab.
 
+pub(crate) mod baseline_comparison;
 pub(crate) mod cluster_size;
 mod mock_fleet;
 pub(crate) mod overload;
@@ -106,14 +107,24 @@ fn start_daemon(
     status_fragment: &str,
     expected_count: u16,
 ) -> Result<DaemonProcess, BenchError> {
+    start_binary(&defib_binary()?, LISTEN_ADDRESS.into(), dir, mock, status_fragment, expected_count)
+}
+
+fn start_binary(
+    binary: &Path,
+    listen: SocketAddr,
+    dir: &BenchTempDir,
+    mock: &MockFleet,
+    status_fragment: &str,
+    expected_count: u16,
+) -> Result<DaemonProcess, BenchError> {
     let config = dir.0.join("defib.yaml");
-    std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into()))
-        .map_err(BenchError::wrap_io_error(&config))?;
-    let mut daemon = DaemonProcess::start_from_command(Command::new(defib_binary()?), &config, &dir.0.join("log"))?;
+    std::fs::write(&config, mock.render_defib_config(listen)).map_err(BenchError::wrap_io_error(&config))?;
+    let mut daemon = DaemonProcess::start_from_command(Command::new(binary), &config, &dir.0.join("log"))?;
     poll_until("the status of every cluster", STARTUP_DEADLINE, Duration::from_secs(1), || {
         daemon.check_running()?;
-        Ok((get("/api/v1/status").unwrap_or_default().matches(status_fragment).count() == usize::from(expected_count))
-            .then_some(()))
+        let status = get(listen, "/api/v1/status").unwrap_or_default();
+        Ok((status.matches(status_fragment).count() == usize::from(expected_count)).then_some(()))
     })?;
     Ok(daemon)
 }
@@ -123,7 +134,10 @@ struct BenchTempDir(PathBuf);
 
 impl BenchTempDir {
     fn new() -> Result<Self, BenchError> {
-        let path = std::env::temp_dir().join(format!("defib-bench-{}", std::process::id()));
+        Self::at(std::env::temp_dir().join(format!("defib-bench-{}", std::process::id())))
+    }
+
+    fn at(path: PathBuf) -> Result<Self, BenchError> {
         std::fs::create_dir_all(&path).map_err(BenchError::wrap_io_error(&path))?;
         Ok(Self(path))
     }
@@ -140,8 +154,8 @@ impl Drop for BenchTempDir {
     }
 }
 
-fn get(path: &str) -> Result<String, BenchError> {
-    let response = http::get(SocketAddr::from(LISTEN_ADDRESS), path, REQUEST_TIMEOUT);
+fn get(address: SocketAddr, path: &str) -> Result<String, BenchError> {
+    let response = http::get(address, path, REQUEST_TIMEOUT);
     let request_error = |source| BenchError::Request { peer: format!("defib's {path}"), source };
     let (status, body) = response.map_err(request_error)?;
     if status != 200 {
@@ -152,7 +166,7 @@ fn get(path: &str) -> Result<String, BenchError> {
 
 /// Returns the number of probes so far whose outcome was not healthy.
 fn count_unhealthy_probes() -> Result<u64, BenchError> {
-    let metrics = get("/metrics")?;
+    let metrics = get(LISTEN_ADDRESS.into(), "/metrics")?;
     let outcomes = metrics.lines().filter(|line| line.starts_with("defib_probe_outcome_total{"));
     let unhealthy = outcomes.filter(|line| !line.contains("outcome=\"healthy\""));
     Ok(unhealthy.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum())
@@ -162,7 +176,7 @@ fn count_unhealthy_probes() -> Result<u64, BenchError> {
 fn time_requests(path: &str) -> Result<Vec<f64>, BenchError> {
     let time_request = |_| {
         let began = Instant::now();
-        get(path).map(|_| began.elapsed().as_secs_f64() * 1_000.0)
+        get(LISTEN_ADDRESS.into(), path).map(|_| began.elapsed().as_secs_f64() * 1_000.0)
     };
     (0..TIMED_REQUESTS).map(time_request).collect()
 }

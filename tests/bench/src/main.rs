@@ -23,6 +23,7 @@ use std::time::Duration;
 use clap::Parser;
 use defib_system::descriptor_limit;
 use error::BenchError;
+use fleet::baseline_comparison::compare_with_baselines;
 use fleet::overload::OverloadSettings;
 use measurement::{Measurement, check_no_wrong_results, render_table};
 use serde::Serialize;
@@ -42,9 +43,12 @@ struct BenchArgs {
     quick: bool,
     /// Run only this benchmark. `size` compares a large cluster with a small one, `overload` limits defib's CPU time,
     /// and `whole` uses the full lab
-    #[arg(long, value_parser = ["detect", "engine", "fleet", "overload", "prometheus", "size", "whole"])]
+    #[arg(long, value_parser = ["baseline", "detect", "engine", "fleet", "overload", "prometheus", "size", "whole"])]
     only: Option<String>,
-    /// The number of clusters in `fleet` (default: 30, 100 and 300) and in `overload` (default: 200)
+    /// Another defib binary, which `baseline` runs beside the one under test. Can be repeated
+    #[arg(long, value_name = "FILE", required_if_eq("only", "baseline"))]
+    baseline: Vec<PathBuf>,
+    /// The number of clusters in `fleet` (default: 30, 100 and 300), `baseline` (1 and 100) and `overload` (200)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=500))]
     clusters: Option<u16>,
     /// The CPU quota in `overload`, in percent of a core
@@ -102,6 +106,13 @@ fn measure(cli: &BenchArgs) -> Result<Vec<Measurement>, BenchError> {
     if is_selected("fleet") {
         for clusters in cli.clusters.map_or(vec![30, 100, 300], |clusters| vec![clusters]) {
             measurements.extend(fleet::measure_fleet_cost(clusters, duration, print_progress)?);
+        }
+    }
+    if is_selected("baseline") && !cli.baseline.is_empty() {
+        for clusters in cli.clusters.map_or(vec![1, 100], |clusters| vec![clusters]) {
+            // One cluster uses too few clock ticks in a minute.
+            let duration = if clusters == 1 { long_duration } else { duration };
+            measurements.extend(compare_with_baselines(&cli.baseline, clusters, duration, print_progress)?);
         }
     }
     if is_selected("overload") {

@@ -1,6 +1,6 @@
 //! Reads a process's memory and CPU time from `/proc`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::error::BenchError;
 
@@ -40,6 +40,23 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration, BenchError> {
     let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
     let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
+}
+
+pub(crate) struct ProcessCost {
+    pub(crate) cpu_percent: f64,
+    pub(crate) resident_mb: f64,
+}
+
+/// Measures the CPU usage of all processes over the same period, and their memory at its end.
+pub(crate) fn measure_costs(pids: &[u32], duration: Duration) -> Result<Vec<ProcessCost>, BenchError> {
+    let before = pids.iter().map(|pid| cpu_time(*pid)).collect::<Result<Vec<_>, _>>()?;
+    let measuring_since = Instant::now();
+    std::thread::sleep(duration);
+    let cost = |(pid, before): (&u32, Duration)| {
+        let cpu_percent = cpu_time(*pid)?.saturating_sub(before).div_duration_f64(measuring_since.elapsed()) * 100.0;
+        Ok(ProcessCost { cpu_percent, resident_mb: process_memory(*pid)?.resident_mb() })
+    };
+    pids.iter().zip(before).map(cost).collect()
 }
 
 /// Returns the number of threads of a process.

@@ -17,7 +17,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -100,6 +100,7 @@ struct RequestStats {
 struct ServerState {
     node_counts: ClusterNodeCounts,
     etcd_metrics: Bytes,
+    apiserver_metrics: Bytes,
     stats: Mutex<RequestStats>,
     cluster_without_quorum: OnceLock<u16>,
 }
@@ -145,6 +146,7 @@ impl MockFleet {
         let state = Arc::new(ServerState {
             node_counts,
             etcd_metrics: responses::etcd_metrics().into(),
+            apiserver_metrics: responses::apiserver_metrics().into(),
             stats: Mutex::default(),
             cluster_without_quorum: OnceLock::new(),
         });
@@ -182,7 +184,7 @@ impl MockFleet {
             )
         };
         let clusters: String = (0..self.clusters).map(cluster).collect();
-        format!("mode: act\njournal: {dir}/journal\nlisten: {listen}\nclusters:\n{clusters}")
+        format!("mode: act\njournal: journal\nlisten: {listen}\nclusters:\n{clusters}")
     }
 
     /// Returns the intervals between etcd status requests since the last call, in milliseconds.
@@ -222,7 +224,10 @@ async fn respond(request: Request<Incoming>, node_id: MockNodeId, state: Arc<Ser
     }
     let plain = |body| Response::new(Full::new(body).with_trailers(Box::pin(ready(None)) as Trailers));
     let is_grpc = request.headers().get(CONTENT_TYPE).is_some_and(|value| value == "application/grpc");
+    // The two servers share the port, and only the request for an API server's metrics accepts any media type.
+    let is_for_apiserver = request.headers().get(ACCEPT).is_some_and(|value| value == "*/*");
     match path.as_str() {
+        "/metrics" if is_for_apiserver => plain(state.apiserver_metrics.clone()),
         "/metrics" if has_quorum => plain(state.etcd_metrics.clone()),
         "/metrics" => plain(responses::etcd_metrics_without_leader().into()),
         "/api/v1/nodes" => plain(responses::node_table(node_id, state.node_counts).into()),

@@ -31,7 +31,7 @@ const BLACKBOX_EXPORTER: &str = "prometheus-blackbox-exporter";
 const PROMETHEUS_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 9873);
 const BLACKBOX_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 9874);
 /// defib may cost at most this share of what the other two cost together.
-const MAX_COST_RATIO: f64 = 0.2;
+const MAX_COST_RATIO: f64 = 0.1;
 const ALERT_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A third-party process, killed on drop.
@@ -64,16 +64,9 @@ pub(crate) fn compare_with_prometheus(duration: Duration, progress: fn(&str)) ->
     let daemon = start_daemon(&dir, &mock, HEALTHY_STATUS_FRAGMENT, CLUSTER_COUNT)?;
     let [prometheus, blackbox] = start_prometheus_and_blackbox(&dir.0, mock.port)?;
     std::thread::sleep(STEADY_STATE_DELAY);
-    let pids = [daemon.pid(), prometheus.0.id(), blackbox.0.id()];
-    let cpu_times = || pids.iter().map(|pid| procfs::cpu_time(*pid)).collect::<Result<Vec<_>, _>>();
-    let before = cpu_times()?;
-    let measuring_since = Instant::now();
-    std::thread::sleep(duration);
-    let to_percent =
-        |(after, before): (&Duration, Duration)| (*after - before).div_duration_f64(measuring_since.elapsed()) * 100.0;
-    let cpu_percents: Vec<f64> = cpu_times()?.iter().zip(before).map(to_percent).collect();
-    let memory = pids.iter().map(|pid| Ok(procfs::process_memory(*pid)?.resident_mb()));
-    let memory_mb = memory.collect::<Result<Vec<f64>, BenchError>>()?;
+    let costs = procfs::measure_costs(&[daemon.pid(), prometheus.0.id(), blackbox.0.id()], duration)?;
+    let cpu_percents = Vec::from_iter(costs.iter().map(|cost| cost.cpu_percent));
+    let memory_mb = Vec::from_iter(costs.iter().map(|cost| cost.resident_mb));
 
     progress("breaking the quorum of one cluster");
     mock.break_quorum(0);

@@ -14,6 +14,9 @@ use super::mock_fleet::{ClusterNodeCounts, MockNodeId};
 const ETCD_METRICS_SAMPLE: &str = include_str!("../../../expositions/etcd-3.6.16.txt");
 /// The size of a real etcd's full metrics.
 const FULL_ETCD_METRICS_BYTES: usize = 134_000;
+/// The size of the metrics of kube-apiserver 1.34 without custom resources, and the lines for each kind of request.
+const APISERVER_METRICS_BYTES: usize = 1_850_000;
+const APISERVER_LINES_PER_REQUEST_KIND: usize = 180;
 /// The number of lines in a machine's kernel log.
 const KERNEL_LOG_LINE_COUNT: u64 = 900;
 /// The growth of the applied index per second.
@@ -274,6 +277,25 @@ pub(super) fn etcd_metrics() -> String {
         }
         let labels = format!("grpc_code=\"Aborted\",grpc_method=\"Call{index}\",grpc_service=\"etcdserverpb.KV\"");
         let _ = writeln!(text, "grpc_server_handled_total{{{labels},grpc_type=\"unary\"}} 0");
+    }
+    text
+}
+
+/// Returns the body of an API server's `/metrics`, most of which is histogram buckets.
+pub(super) fn apiserver_metrics() -> String {
+    let mut text = "process_start_time_seconds 1771286400\n".to_owned();
+    for index in 0.. {
+        if text.len() >= APISERVER_METRICS_BYTES {
+            break;
+        }
+        let labels = format!(r#"component="apiserver",resource="kind{index}",scope="cluster",verb="GET""#);
+        let _ = writeln!(text, r#"apiserver_request_total{{code="200",{labels}}} 3"#);
+        for part in ["sum", "count"] {
+            let _ = writeln!(text, "apiserver_request_duration_seconds_{part}{{{labels}}} 3");
+        }
+        for bound in 0..APISERVER_LINES_PER_REQUEST_KIND {
+            let _ = writeln!(text, r#"apiserver_request_duration_seconds_bucket{{{labels},le="{bound}"}} 3"#);
+        }
     }
     text
 }
