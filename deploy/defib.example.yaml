@@ -1,8 +1,7 @@
 # Reference for every key in defib.yaml. A test loads this file with defib's own parser.
 #
-# A minimal configuration needs only `clusters` with a `name`, `nodes` and one credential. See docs/kubeadm.md
-# for a short example, or generate one with `defib init --talosconfig FILE`. Copy any other sections you need from
-# this file.
+# A minimal configuration needs only `clusters` with a `name`, `nodes` and one credential. Generate one with
+# `defib init` (see docs/setup.md), and copy any other sections you need from this file.
 #
 # Optional keys show their default value unless the comment says "Example". Relative paths are resolved from this
 # file's directory. Durations are written as 30s, 5m, 6h or 7d. Run `defib reload` to apply changes.
@@ -257,8 +256,8 @@ clusters:
       keep: 14
       # The snapshot directory, which defib creates if needed.
       folder: snapshots
-      # Example: the age public keys that can decrypt the backups. Replace this one. Default: no encryption.
-      encrypt-to: [age14c5ld09cxw2pmcvvj3xeyu7t8qpl7us8cjkyl3hcr3hqze8mhucqy80rrg]
+      # Example: the age public keys that can decrypt the backups, from `age-keygen`. Default: no encryption.
+      encrypt-to: [age1...]
       # Example: a Talos credential with the role os:etcd:backup. Default: the cluster's `etcd`, or else its `talos`.
       talos: { talosconfig: backup.talosconfig }
       # Example: an S3-compatible bucket that receives a copy of each backup. Default: none.

@@ -337,14 +337,19 @@ mod tests {
     }
 
     #[test]
-    fn example_config_has_no_warnings() {
+    fn example_config_needs_only_own_age_key() {
+        const PUBLIC_KEY: &str = "age14c5ld09cxw2pmcvvj3xeyu7t8qpl7us8cjkyl3hcr3hqze8mhucqy80rrg";
+        let example = include_str!("../../deploy/defib.example.yaml");
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("defib.yaml");
-        std::fs::write(&file, include_str!("../../deploy/defib.example.yaml")).unwrap();
         // The example names directories that the user must create.
         for name in ["playbooks", "advice"] {
             std::fs::create_dir(dir.path().join(name)).unwrap();
         }
+        // With a valid key in the example, a copy would write backups that nobody can decrypt.
+        std::fs::write(&file, example).unwrap();
+        assert!(load_with_builtin_playbooks(&file).is_err());
+        std::fs::write(&file, example.replace("age1...", PUBLIC_KEY)).unwrap();
         let (config, playbooks) = load_with_builtin_playbooks(&file).unwrap();
         assert_eq!(config_warnings(&config, &playbooks), [""; 0]);
     }
