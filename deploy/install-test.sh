@@ -127,7 +127,7 @@ cp "$work/report" "$work/output"
 expect "## Timeline (UTC)"
 
 step "installing the service, following docs/installation.md"
-# Use the same file names and locations as docs/talos.md.
+# Use the same file names and locations as docs/setup.md.
 on_machine '
   mkdir pki
   mv kubeconfig pki/

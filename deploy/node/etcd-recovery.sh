@@ -4,7 +4,7 @@
 # This script is never installed. defib sends it through the operator's own SSH login, to call one function each time.
 # Every function can be repeated after an interruption. None deletes a member's data. Follows common.sh.
 WORK=/var/lib/defib-recovery
-MANUAL='; see the manual procedure in docs/kubeadm.md'
+MANUAL='; see the manual procedure in docs/recovery.md'
 # config-backup.sh leaves it, because /run is empty after a reboot.
 CLUSTER_API_MARKER=/var/lib/defib-config/cluster-api
 PATH=$WORK/bin:$PATH

@@ -564,7 +564,7 @@ groups:
             Back up the etcd data of NODE: `talosctl -n ADDRESS read /var/lib/etcd/member/snap/db > etcd-NODE.db`. If the other members have your objects, erase the data on NODE so that it rejoins: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
             On kubeadm:
             Find out why NODE was removed from etcd. Back up its etcd data, which may hold writes that the other members lack.
-            Replace the etcd member as described in docs/etcd-recovery.md.
+            Replace the etcd member as described in docs/recovery.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-removed
 
       - alert: ControlPlaneEtcdMemberDown
@@ -713,7 +713,7 @@ groups:
             Once you have a snapshot, find the corrupt member's ID: `talosctl -n OTHER etcd alarm list`. Remove the member: `talosctl -n OTHER etcd remove-member ID`. Then erase its node's data so that it rejoins: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear the alarm: `talosctl -n OTHER etcd alarm disarm`.
             On kubeadm:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
-            Replace the etcd member as described in docs/etcd-recovery.md.
+            Replace the etcd member as described in docs/recovery.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-corrupt
 
       - alert: ControlPlaneEtcdNoLeader

@@ -101,7 +101,7 @@ fn every_printed_container_list_is_limited_to_kube_system() {
             lists.extend(calls.filter(|call| call.starts_with("crictl ps")).map(|call| format!("{origin}: {call}")));
         }
     }
-    assert!(lists.iter().any(|call| call.starts_with("docs/kubeadm.md")), "{lists:#?}");
+    assert!(lists.iter().any(|call| call.starts_with("docs/recovery.md")), "{lists:#?}");
     lists.retain(|call| !call.contains(" --label io.kubernetes.pod.namespace=kube-system"));
     assert!(lists.is_empty(), "{lists:#?}");
 }

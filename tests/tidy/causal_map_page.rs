@@ -11,9 +11,9 @@ use defib_engine::diagnosis::{self, DiagnosisRule};
 pub(crate) fn write_causes_page(page: &mut String) {
     page.push_str(
         "\nEach [finding](findings.md) has a component and a failure mode, which determine its possible causes. See \
-         [How defib finds the root cause](../diagnosis.md#how-defib-finds-the-root-cause).\n\n## Components\n\n| \
-         component | transitive dependencies | direct dependencies | needed to keep running | affects the cluster if \
-         it fails on | findings |\n|---|---|---|---|---|---|\n",
+         [How defib finds the root cause](../development/diagnosis.md#how-defib-finds-the-root-cause).\n\n\
+         ## Components\n\n| component | transitive dependencies | direct dependencies | needed to keep running | \
+         affects the cluster if it fails on | findings |\n|---|---|---|---|---|---|\n",
     );
     for row in COMPONENTS {
         let dependency_cells =

@@ -1,4 +1,4 @@
-//! The rules of `docs/STYLE.md` for names and bindings. Each is a function from the sources to their violations.
+//! The rules of `docs/development/style.md` for names and bindings. Each returns its violations in the sources.
 
 use super::architecture::{SourceFile, is_ident_char};
 use super::rust_tokenizer::{Token, tokenize};

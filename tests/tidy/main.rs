@@ -10,6 +10,7 @@ mod causal_map_page;
 mod code_style;
 mod config_keys;
 mod doc_claims;
+mod doc_links;
 mod line_and_function_length;
 mod markdown_wrap;
 mod openapi;

@@ -111,8 +111,9 @@ pub(crate) fn talos_and_kubeadm_steps(rule: &DiagnosisRule) -> (Vec<String>, Opt
 fn write_probes(page: &mut String) {
     page.push_str(
         "\nA probe queries one target over one path. A result older than *valid for* counts as unknown. \
-        While [watches](../talos.md) report no change, the result stays valid and defib probes at the *if unchanged* \
-        interval. The `talos.*` probes also run [over SSH](../ssh.md#load-on-the-nodes).\n\n\
+        While [watches](../development/probing.md#talos-api-usage) report no change, the result stays valid and \
+        defib probes at the *if unchanged* interval. The `talos.*` probes also run \
+        [over SSH](../development/probing.md#ssh-connections).\n\n\
         | probe | checks | interval | if unchanged | timeout | valid for |\n|---|---|---|---|---|---|\n",
     );
     for spec in PROBES {

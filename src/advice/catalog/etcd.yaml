@@ -313,14 +313,14 @@ steps:
   replace-member:
     kind: fix
     about: etcd
-    text: Replace the etcd member as described in docs/etcd-recovery.md.
+    text: Replace the etcd member as described in docs/recovery.md.
     erases: etcd-data
     variants:
       - { when: [sql-datastore], use: check-sql-datastore }
       - when: [etcd-service, other]
         text: >-
           [[If the other members are healthy, ]]replace the member with the tool that installed etcd. For kubespray's
-          recover-control-plane.yml, see docs/kubeadm.md.
+          recover-control-plane.yml, see docs/recovery.md.
         erases: etcd-data
       - when: [k3s-or-rke2]
         text: Replace the etcd member as described in docs/k3s-rke2-k0s.md.

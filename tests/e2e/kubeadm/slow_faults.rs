@@ -9,7 +9,7 @@ use defib_lab::layout::VIP;
 use super::cluster::KubeadmCluster;
 use super::faults::{container_pid_shell_expr, edit_manifest, restore_manifest};
 
-/// The shell function of docs/kubeadm.md.
+/// The shell function of docs/recovery.md.
 pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' \
     --label io.kubernetes.pod.namespace=kube-system) \
     etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \

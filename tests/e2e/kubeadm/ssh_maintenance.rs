@@ -12,7 +12,7 @@ use super::setup::run_successfully;
 use super::ssh_repairs::{BACKDATE_MANIFESTS, KILL_KEEPALIVED, await_repair, await_status_containing};
 use crate::support::DaemonProcess;
 
-const MANUAL: &str = include_str!("../../../docs/kubeadm.md");
+const MANUAL: &str = include_str!("../../../docs/recovery.md");
 
 /// Follows "Upgrading kubeadm clusters" in the Kubernetes documentation. Binaries replace the packages.
 pub(super) fn upgrade(cluster: &KubeadmCluster, daemon: &DaemonProcess) {

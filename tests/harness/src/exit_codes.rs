@@ -1,4 +1,4 @@
-//! defib's exit codes, as `docs/exit-codes.md` lists them. They are repeated here so that a change fails the tests.
+//! defib's exit codes, as `docs/api.md` lists them. They are repeated here so that a change fails the tests.
 
 pub const EXIT_OUTAGE: i32 = 1;
 pub const EXIT_NOT_RECOVERED: i32 = 1;

@@ -1,7 +1,7 @@
 //! Limits Talos calls that can hang in a machine's kernel, so that they cannot harm the machine.
 //!
 //! Talos continues such a call after the client stops waiting. Each hung call costs machined another thread, and the
-//! machine reboots if machined exits. `docs/talos.md` lists what each call touches.
+//! machine reboots if machined exits. `docs/development/probing.md` lists what each call touches.
 //!
 //! A call is never sent while an earlier call of the same kind may still be open: defib waits for that response as long
 //! as the connection lasts. If the connection broke before the response, the call may still be open, so defib backs off

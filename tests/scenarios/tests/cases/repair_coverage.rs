@@ -1,4 +1,4 @@
-//! Counts the public outages that defib ends. `make diagnose` prints the figures, and `docs/diagnosis.md` states them.
+//! Counts the public outages that defib ends. `make diagnose` prints the figures, and the docs state them.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +71,7 @@ fn diagnose_and_repair() -> Result<(), String> {
         starts.len() - automatic
     );
     println!("{summary}");
-    for page in ["README.md", "docs/diagnosis.md"] {
+    for page in ["README.md", "docs/development/test-results.md"] {
         let text = read(repository_root().join(page))?;
         assert!(Vec::from_iter(text.split_whitespace()).join(" ").contains(&summary), "{page} must say: {summary}");
     }

@@ -1,4 +1,4 @@
-//! The diagnosis score as two tables, which `docs/diagnosis.md` shows.
+//! The diagnosis score as two tables, which `docs/development/test-results.md` shows.
 //!
 //! A *case* is a scenario with an expected diagnosis. A *generator* produces such cases programmatically.
 
@@ -38,7 +38,7 @@ impl DiagnosisScore {
 
     /// Checks that the docs page shows this score, or updates it. Other rows of the second table are kept.
     pub(crate) fn check_or_update_docs(&self, update: bool) -> Result<(), String> {
-        let page = super::repository_root().join("docs/diagnosis.md");
+        let page = super::repository_root().join("docs/development/test-results.md");
         let text = std::fs::read_to_string(&page).map_err(|error| format!("{}: {error}", page.display()))?;
         let before = text.lines().take_while(|line| *line != TABLE_HEADER);
         let after = text.lines().skip_while(|line| *line != TABLE_HEADER).skip_while(|line| line.starts_with('|'));
@@ -53,7 +53,7 @@ impl DiagnosisScore {
             return Ok(());
         }
         if !update {
-            return Err("docs/diagnosis.md is out of date: UPDATE_SCENARIOS=1 updates it".to_owned());
+            return Err("docs/development/test-results.md is out of date: UPDATE_SCENARIOS=1 updates it".to_owned());
         }
         std::fs::write(&page, expected).map_err(|error| format!("{}: {error}", page.display()))
     }

@@ -8,7 +8,7 @@ use defib_presentation::api::HealthLevel;
 
 use super::{DiagnosisCase, GeneratedOutageScenario, should_play_all_combinations};
 
-/// The label of this generator's row in `docs/diagnosis.md`.
+/// The label of this generator's row in `docs/development/test-results.md`.
 pub(super) const GENERATOR_NAME: &str = "noise: a known outage beside a lasting weakness";
 
 /// `open.txt` lists these cases with this prefix.

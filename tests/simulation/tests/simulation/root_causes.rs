@@ -70,7 +70,7 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
     }
 }
 
-/// Checks the accuracy stated in `docs/diagnosis.md`, which must be updated manually when it changes.
+/// Checks the accuracy stated in `docs/development/test-results.md`, which must be updated manually when it changes.
 pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
     let placements = [
         ("cp1", SimulatedVipProvider::KubeVip),
@@ -98,8 +98,8 @@ pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
     }
     let row = format!("| simulation: one planted fault | {runs} | {correct} |");
     println!("{row}");
-    if !include_str!("../../../../docs/diagnosis.md").contains(&row) {
-        return Err("the accuracy in docs/diagnosis.md is out of date".into());
+    if !include_str!("../../../../docs/development/test-results.md").contains(&row) {
+        return Err("the accuracy in docs/development/test-results.md is out of date".into());
     }
     Ok(())
 }

@@ -71,9 +71,7 @@ pub(super) fn run(args: &RecoverArgs, ssh: &AdminSshAccess<'_>, config: &Config)
         exit
     });
     if store.unfinished_plan_file().exists() {
-        print_error(
-            "defib: the recovery is unfinished. Resume it with the same arguments, or see docs/etcd-recovery.md",
-        );
+        print_error("defib: the recovery is unfinished. Resume it with the same arguments, or see docs/recovery.md");
         store
             .load_unfinished()
             .into_iter()

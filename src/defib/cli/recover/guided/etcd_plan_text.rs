@@ -128,7 +128,7 @@ fn restore_lines(plan: &RecoveryPlan, data: &RestoreSource) -> Vec<String> {
     if plan.is_talos {
         lines.extend(talos_plan_text::consequence_lines(plan));
     } else {
-        lines.push("  Undo: the old data stays on each node; see docs/etcd-recovery.md".to_owned());
+        lines.push("  Undo: the old data stays on each node; see docs/recovery.md".to_owned());
     }
     if !data.powered_off_nodes.is_empty() {
         lines.push(format!(

@@ -59,7 +59,7 @@ pub(super) fn print_result(plan: &RecoveryPlan, data: &RestoreSource, unchecked_
     );
     for node in &data.powered_off_nodes {
         print_wrapped_text(&format!(
-            "To rejoin {node}, power on only that node and erase its etcd data, as docs/etcd-recovery.md describes."
+            "To rejoin {node}, power on only that node and erase its etcd data, as docs/recovery.md describes."
         ));
     }
 }
