@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// musl's own allocator costs a fifth more CPU time with many clusters (`docs/performance.md`).
+/// musl's own allocator costs a fifth more CPU time with many clusters (`docs/development/probing.md`).
 #[cfg(target_env = "musl")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
