@@ -18,9 +18,9 @@ pub(super) fn parse_any_fatal_error(message: &str) -> Option<String> {
     if let Some((_, error)) = message.split_once("level=fatal msg=") {
         return Some(unquote_go_string(error));
     }
-    // HAProxy ends a list of errors with a summary that names no cause.
-    if message.starts_with("[ALERT]") && !message.contains(" found in configuration") && !message.ends_with("Exiting.")
-    {
+    // HAProxy ends a list of errors with a summary that names no cause. Without a server, it keeps running.
+    let other_alerts = [" found in configuration", "Exiting.", " has no server available"];
+    if message.starts_with("[ALERT]") && !other_alerts.iter().any(|phrase| message.contains(phrase)) {
         return message.split_once(" : ").map(|(_, error)| error.to_owned());
     }
     let containerd_error = message.strip_prefix("containerd: ").map(str::to_owned);
@@ -62,5 +62,6 @@ mod tests {
             assert_eq!(find_fatal_error(&log).as_deref(), Some("write: disk full"), "{line}");
         }
         assert_eq!(find_fatal_error(r#"{"level":"warn","msg":"slow"}"#), None);
+        assert_eq!(find_fatal_error("[ALERT]    (7) : proxy 'kubernetes' has no server available!"), None);
     }
 }
