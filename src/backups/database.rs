@@ -270,12 +270,19 @@ mod tests {
     fn rejects_truncated_and_modified_files() {
         let snapshot = TestDatabase::with_secrets(7, 300).snapshot();
         let copy = &snapshot[..snapshot.len() - 32];
-        assert!(!inspect_bytes(copy).unwrap().has_hash);
         assert!(matches!(inspect_bytes(&[]), Err(DatabaseError::NotADatabase)));
         assert!(matches!(inspect_bytes(&copy[..copy.len() - 4_096]), Err(DatabaseError::Truncated)));
-        let mut changed = snapshot.clone();
-        changed[3 * 4_096 - 1] ^= 1;
-        assert!(matches!(inspect_bytes(&changed), Err(DatabaseError::HashMismatch)));
+        for length in [1, 32, 4_096 + 32, copy.len() - 1] {
+            assert!(inspect_bytes(&snapshot[..length]).is_err(), "cut after {length} bytes");
+        }
+        for length in [copy.len(), copy.len() + 1, snapshot.len() - 1] {
+            assert!(!inspect_bytes(&snapshot[..length]).unwrap().has_hash, "cut after {length} bytes");
+        }
+        for position in [3 * 4_096 - 1, copy.len() - 1, copy.len(), snapshot.len() - 1] {
+            let mut changed = snapshot.clone();
+            changed[position] ^= 1;
+            assert!(matches!(inspect_bytes(&changed), Err(DatabaseError::HashMismatch)), "changed at {position}");
+        }
         let mut zeroed = copy.to_vec();
         zeroed[3 * 4_096..4 * 4_096].fill(0);
         assert!(matches!(inspect_bytes(&zeroed), Err(DatabaseError::DamagedPage(3))));
