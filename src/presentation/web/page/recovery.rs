@@ -85,7 +85,7 @@ pub(in super::super) fn render_recovery_page(
                     _ if headline.health_level == HealthLevel::Healthy => h2.action-title { "No repair needed" },
                     _ => {
                         h2.action-title { "No automatic repair available" }
-                        p { "None of the playbooks applies right now." }
+                        p { "defib recommends none of its playbooks right now." }
                     }
                 }
             }
