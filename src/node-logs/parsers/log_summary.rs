@@ -47,7 +47,8 @@ const WAIT_PHRASES: &str = "waiting for|waiting to|waiting on|to be \"up\"";
 /// These say only that a program has exited, which the findings already show.
 const EXIT_NOTICE_PHRASES: &str = "restarting failed container|main process exited|failed with result|\
     shim disconnected|.service - |start request repeated|code = notfound|failed to delete task|cleanup warnings|\
-    \" failed: exit code|restart forever: exit status|restart forever: signal: killed";
+    \" failed: exit code|restart forever: exit status|restart forever: signal: killed|\
+    exiting master process|all workers exited";
 /// Healthy clusters log these too, often too rarely to be recognized as background.
 const ROUTINE_PHRASES: &str = "nameserver limits|service account token has expired|the object has been modified|\
     rejected connection: eof|invalid capacity 0|garbage collection failed once|may not have completed yet|\

@@ -90,6 +90,16 @@ fn routine_errors_are_not_problems() {
 }
 
 #[test]
+fn haproxy_without_servers_has_an_error_and_its_restart_has_none() {
+    let log = "[WARNING]  (7) : Exiting Master process...\n\
+               [ALERT]    (7) : Current worker (8) exited with code 143 (Terminated)\n\
+               [WARNING]  (7) : All workers exited. Exiting... (0)\n\
+               [ALERT]    (9) : proxy 'kubernetes' has no server available!";
+    let [message] = &summarize(NodeProgram::Haproxy, log).unwrap().messages[..] else { panic!() };
+    assert_eq!((message.level, &*message.text), (Error, "proxy 'kubernetes' has no server available!"));
+}
+
+#[test]
 fn talos_log_shows_why_a_service_failed_and_which_task_hangs() {
     let restarting = "service[etcd](Waiting): Error running Containerd(etcd), going to restart forever";
     for (time, message, expected) in [
