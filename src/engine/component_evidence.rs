@@ -145,6 +145,10 @@ impl EvidenceTracker {
             let series = self.fault_series.get_or_insert_with(|| FaultSeries::beginning_at(now.wall));
             series.last_present_at = now.wall;
             series.failed_nodes.extend(fault.failing_nodes.iter().cloned());
+            // The nodes only seemed healthy until the first probes had found this fault.
+            if fault.predates_monitoring {
+                self.nodes.values_mut().for_each(|reports| reports.last_read_while_healthy_at = None);
+            }
         }
         self.fault = fault;
         self.notice_events(status);

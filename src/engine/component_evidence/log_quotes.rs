@@ -54,10 +54,8 @@ pub(super) fn select_quotes(
             let was_healthy_since = Some(logged_at) < reports.last_read_while_healthy_at;
             // A service that restarted and then stayed quiet still has its fatal line near the end of the log.
             let has_restarted = message.level == LogLevel::Fatal && unit_state == Some(ServiceState::Running);
-            // If the fault is older than defib's process, the node seemed healthy only until the fault was found.
-            let is_current = is_last_error(message, log)
-                || fault.predates_monitoring && message.last_occurrence_age <= MIN_PAUSE_AFTER_ERROR;
-            let has_ended = was_healthy_since && (has_restarted || !is_current) || *read_at < fault.began_at;
+            let has_ended =
+                was_healthy_since && (has_restarted || !is_last_error(message, log)) || *read_at < fault.began_at;
             if is_background || has_ended || !is_recent(message, log, logged_at, *relevance, fault) {
                 continue;
             }
