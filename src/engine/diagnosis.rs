@@ -213,6 +213,7 @@ pub const ETCD_NO_LEADER_FINDING: &str = etcd::no_leader::RULE.name;
 
 pub const NODE_NOT_READY_FINDING: &str = machine::node_not_ready::RULE.name;
 pub const OBSERVER_ISOLATED_FINDING: &str = defib_self::network_isolated::RULE.name;
+pub const APISERVER_DOWN_FINDING: &str = apiserver::down::RULE.name;
 pub const APISERVER_OVERLOADED_FINDING: &str = apiserver::request_handling::OVERLOAD_RULE.name;
 pub const NODES_FLAPPING_FINDING: &str = workers::flapping::RULE.name;
 pub const NODES_LOST_FINDING: &str = workers::many_not_reporting::RULE.name;

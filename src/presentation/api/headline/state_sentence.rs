@@ -113,7 +113,17 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
             "Nodes are not monitored because the node list is too large.",
         ),
     ];
-    gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+    let unconfigured = gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
+    let programs =
+        [(diagnosis::ETCD_MEMBER_DOWN_FINDING, "etcd"), (diagnosis::APISERVER_DOWN_FINDING, "the API server")];
+    let unknown = programs.into_iter().filter_map(|(rule, program)| {
+        let checks = status.unevaluated_findings.iter().filter(|check| check.key.rule_name == rule);
+        let nodes = Vec::from_iter(
+            checks.filter(|check| !check.is_not_configured()).filter_map(|check| check.key.subject.node()),
+        );
+        (!nodes.is_empty()).then(|| format!("The state of {program} on {} is unknown.", join_with_and(&nodes)))
+    });
+    unconfigured.chain(unknown).collect()
 }
 
 /// What one more failure would mean, as far as that is known.
