@@ -45,6 +45,16 @@ pub(crate) fn nodes_serving_lost_data<'a>(view: &ClusterView<'a>) -> Vec<&'a Nod
     serving.filter(is_behind).collect()
 }
 
+/// Returns a node whose member has quorum in another etcd cluster than the `affected` ones. A member of their cluster
+/// has their data, even if defib first read it after new writes had reached the old revision.
+pub(crate) fn node_serving_other_history<'a>(view: &ClusterView<'a>, affected: &[&NodeName]) -> Option<&'a NodeName> {
+    let comparison = compare_last_known_copies(view, &[]);
+    let shares_history = |node: &NodeName| {
+        comparison.history_of(node).is_some_and(|history| affected.iter().any(|other| history.contains(other)))
+    };
+    view.serving_etcd_nodes().find(|node| !affected.contains(node) && !shares_history(node))
+}
+
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadSerializable) {
         return RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadSerializable));
