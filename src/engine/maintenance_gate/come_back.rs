@@ -26,7 +26,7 @@ pub(super) fn evaluate_checks(view: &ClusterView<'_>, node: &NodeName) -> [(&'st
         let boot = view.node_probe_data::<NodeConsistency>(node)?.boot_problems.as_ref();
         let reason = match boot {
             Some(_) => reason!("the container runtime did not list its images"),
-            None => reason!("the node script did not report this; `defib node install` updates an old one"),
+            None => reason!("the node did not report this in time, or `defib node install` must update its script"),
         };
         boot.and_then(select).cloned().ok_or(UnknownVerdictReason::MissingData(ProbeKind::NodeConsistency, reason))
     };
