@@ -64,6 +64,8 @@ pub(super) fn restores_from_bucket(cluster: &KubeadmCluster) {
     assert!(screen.contains("/etc/kubernetes/pki"), "{screen}");
     run_successfully(shell_on_defib_host(cluster, "! ls .local/state/defib/*/*/temporary-*"));
     let restored = list_objects(cluster);
-    assert_eq!(Vec::from_iter(objects.difference(&restored)), [""; 0]);
+    // A member joins with a changed manifest, so its kubelet replaces the mirror pod, now or a little later.
+    let is_replaced = |object: &&String| ["Pod etcd-cp2 ", "Pod etcd-cp3 "].iter().any(|pod| object.starts_with(pod));
+    assert_eq!(Vec::from_iter(objects.difference(&restored).filter(|object| !is_replaced(object))), [""; 0]);
     cluster.log(&format!("all {} objects are back", objects.len()));
 }
