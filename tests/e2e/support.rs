@@ -172,10 +172,14 @@ impl DaemonProcess {
 
     /// Returns each action as `PLAYBOOK NODE`, sorted.
     pub(crate) fn journaled_actions(&self) -> Vec<String> {
-        let rows = JournalReader::open(&self.journal_dir).unwrap().recent_step_intents(1000).unwrap().rows;
-        let mut actions = Vec::from_iter(rows.iter().map(|row| format!("{} {}", row.playbook, row.node)));
+        let mut actions = self.journaled_actions_newest_first();
         actions.sort();
         actions
+    }
+
+    pub(crate) fn journaled_actions_newest_first(&self) -> Vec<String> {
+        let rows = JournalReader::open(&self.journal_dir).unwrap().recent_step_intents(1000).unwrap().rows;
+        rows.iter().map(|row| format!("{} {}", row.playbook, row.node)).collect()
     }
 
     /// Whether the finding was `raised` or `cleared` (see `change`) at least once.

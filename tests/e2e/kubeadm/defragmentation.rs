@@ -54,13 +54,9 @@ pub(super) fn defragments_under_load(cluster: &KubeadmCluster, daemon: &DaemonPr
             let status = status(cluster, *node);
             status["leader"] == status["header"]["member_id"]
         };
-        let mut order = LabNode::CONTROL_PLANES;
-        order.sort_by_cached_key(is_leader);
-        wait_until("a follower is first", TIMEOUT, || daemon.journaled_action_count() > 0);
-        if daemon.journaled_actions()[0].ends_with(order[1].name()) {
-            order.swap(0, 1);
-        }
-        await_verified_runs(cluster, daemon, &order.map(|node| format!("defragment {node}")));
+        let leader = LabNode::CONTROL_PLANES.into_iter().find(is_leader).unwrap();
+        await_verified_runs(cluster, daemon, &LabNode::CONTROL_PLANES.map(|node| format!("defragment {node}")));
+        assert_eq!(daemon.journaled_actions_newest_first()[0], format!("defragment {leader}"), "the leader is last");
         cluster.log(&format!("database sizes in MiB: {before:?} before, {:?} after", sizes()));
         assert!(before.iter().all(|size| *size > 35) && sizes().iter().all(|size| *size < 15));
     };

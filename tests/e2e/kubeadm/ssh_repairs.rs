@@ -55,7 +55,7 @@ pub(super) fn await_repair(cluster: &KubeadmCluster, result: &str) {
     cluster.log(result);
 }
 
-/// Waits until the daemon has verified these runs, given as `PLAYBOOK NODE`. It must have taken no other action.
+/// Waits until the daemon has verified these runs, given as `PLAYBOOK NODE` and sorted, and no others.
 pub(super) fn await_verified_runs(cluster: &KubeadmCluster, daemon: &DaemonProcess, expected: &[String]) {
     let output = |command: &str| stdout_and_stderr(&cluster.defib_command(&[command]).output().unwrap());
     let started = Instant::now();
