@@ -344,7 +344,7 @@ impl ClusterEngine {
         let Some(version) = versions.max_by_key(|version| version.revision) else {
             return Err(CommandReply::NothingToDo(format!("no etcd member of {} serves older or other data", self.id)));
         };
-        if let Some(node) = data_lost::node_serving_other_history(&view, &affected) {
+        if let Some(node) = view.serving_etcd_nodes().find(|node| !affected.contains(node)) {
             return Err(CommandReply::Refused(format!(
                 "etcd on {node} has quorum and the earlier data. To choose one side, run `defib explain`"
             )));

@@ -26,6 +26,8 @@ pub(crate) struct EtcdDataHistory {
 struct MemberData {
     version: Option<EtcdDataVersion>,
     reads_behind: u8,
+    /// The highest revision before the first of those reads. New writes can raise the highest revision afterwards.
+    missed_revision: u64,
     /// The member has stopped since its last linearizable read, so its data may have been put back.
     was_down: bool,
 }
@@ -79,6 +81,9 @@ impl EtcdDataHistory {
         let is_other_cluster =
             highest.cluster_uid.is_known() && version.cluster_uid.conflicts_with(highest.cluster_uid);
         if is_other_cluster || version.revision < highest.revision && read.sent_at > seen_at {
+            if member.reads_behind == 0 {
+                member.missed_revision = highest.revision;
+            }
             member.reads_behind = member.reads_behind.saturating_add(1);
         } else if member.reads_behind < MIN_READS_BEHIND || was_down {
             // Without a restart, the member can only have caught up through new writes. The old ones are still lost.
@@ -106,8 +111,10 @@ impl EtcdDataHistory {
         self.members.get(node)?.version
     }
 
-    /// Whether repeated linearizable reads through the member returned older or other data, which it still has.
-    pub(crate) fn has_lost_data(&self, node: &NodeName) -> bool {
-        self.members.get(node).is_some_and(|member| member.reads_behind >= MIN_READS_BEHIND)
+    /// If repeated linearizable reads through the member returned older or other data, which it still has, returns the
+    /// revision that the cluster had reached before.
+    pub(crate) fn missed_revision(&self, node: &NodeName) -> Option<u64> {
+        let member = self.members.get(node)?;
+        (member.reads_behind >= MIN_READS_BEHIND).then_some(member.missed_revision)
     }
 }

@@ -41,6 +41,12 @@ pub(crate) fn compare_last_known_copies(view: &ClusterView<'_>, nodes_without_da
         }
         (None, _) => CopyContent::Unknown,
     };
+    // A member list can predate a split. Different leaders alone prove nothing, because an election may be under way.
+    let leader = |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).ok().map(|status| status.leader_id);
+    let have_split = |first: &NodeName, second: &NodeName| {
+        history.missed_revision(first).is_some() != history.missed_revision(second).is_some()
+            && leader(first).zip(leader(second)).is_some_and(|(first, second)| first != second)
+    };
     let describe = |node: &&NodeName| EtcdCopy {
         node: (*node).clone(),
         content: content(node),
@@ -50,7 +56,7 @@ pub(crate) fn compare_last_known_copies(view: &ClusterView<'_>, nodes_without_da
             let is_listed = |peer: &&NodeName| {
                 peer != node && list.members.iter().any(|member| membership.node_may_have_member_id(peer, member.id))
             };
-            view.etcd_nodes().filter(is_listed).cloned().collect()
+            view.etcd_nodes().filter(is_listed).filter(|peer| !have_split(node, peer)).cloned().collect()
         }),
     };
     // A one-time check has no earlier identity to compare with.

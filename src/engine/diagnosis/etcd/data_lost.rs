@@ -32,10 +32,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 pub(crate) fn nodes_serving_lost_data<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
     let history = &view.observations.etcd_data_history;
     let serving = view.etcd_nodes().filter(|node| view.etcd_serves_linearizable_reads(node));
-    if !view.is_one_shot_check {
-        return serving.filter(|node| history.has_lost_data(node)).collect();
+    let has_missed_writes = |node: &NodeName| history.missed_revision(node).is_some();
+    if !view.is_one_shot_check && !view.serving_etcd_nodes().any(has_missed_writes) {
+        return Vec::new();
     }
     let comparison = compare_last_known_copies(view, &[]);
+    if !view.is_one_shot_check {
+        // defib may first read a member after new writes have passed the old revision.
+        let shares_lost_history = |node: &NodeName| {
+            let peers = comparison.history_of(node).into_iter().flat_map(|own| &own.nodes);
+            peers.filter(|peer| view.etcd_serves_linearizable_reads(peer)).any(has_missed_writes)
+        };
+        return serving.filter(|node| has_missed_writes(node) || shares_lost_history(node)).collect();
+    }
     let is_behind = |node: &&NodeName| {
         let revision = comparison.history_of(node).map(|own| own.version.revision);
         history.last_version(node).is_some()
@@ -43,16 +52,6 @@ pub(crate) fn nodes_serving_lost_data<'a>(view: &ClusterView<'a>) -> Vec<&'a Nod
                 || comparison.candidates.iter().any(|other| Some(other.version.revision) > revision))
     };
     serving.filter(is_behind).collect()
-}
-
-/// Returns a node whose member has quorum in another etcd cluster than the `affected` ones. A member of their cluster
-/// has their data, even if defib first read it after new writes had reached the old revision.
-pub(crate) fn node_serving_other_history<'a>(view: &ClusterView<'a>, affected: &[&NodeName]) -> Option<&'a NodeName> {
-    let comparison = compare_last_known_copies(view, &[]);
-    let shares_history = |node: &NodeName| {
-        comparison.history_of(node).is_some_and(|history| affected.iter().any(|other| history.contains(other)))
-    };
-    view.serving_etcd_nodes().find(|node| !affected.contains(node) && !shares_history(node))
 }
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
@@ -82,9 +81,10 @@ fn describe(view: &ClusterView<'_>, affected: &[&NodeName], highest: EtcdDataVer
         _ if is_other_cluster => format!("The data is on {}", join_with_and(&holders)),
         _ => format!("The data on {} differs", join_with_and(&holders)),
     };
+    let missed = affected.iter().filter_map(|node| view.observations.etcd_data_history.missed_revision(node)).min();
     let earlier = match highest.cluster_uid {
         ClusterUid::Missing if is_other_cluster => String::new(),
-        _ => format!(", after the cluster had reached revision {}", highest.revision),
+        _ => format!(", after the cluster had reached revision {}", missed.unwrap_or(highest.revision)),
     };
     format!(
         "etcd on {} serves {}{earlier}. {location} (revisions: {})",
