@@ -29,10 +29,18 @@ pub(super) fn member_hangs(cluster: &KubeadmCluster, daemon: &DaemonProcess) {
     cluster.run_on_node(leader, "systemctl restart kubelet");
 }
 
+fn write_1100_revisions(cluster: &KubeadmCluster) {
+    let write = "cd /etc/kubernetes/pki/etcd; curl -sSf --cacert ca.crt --cert server.crt --key server.key \
+                 -d '{\"key\": \"bGFi\"}' 'https://127.0.0.1:2379/v3/kv/put?[1-1100]' > /dev/null";
+    cluster.run_on_node(Cp1, write);
+}
+
 /// Restores all members from a snapshot while the API servers keep running.
 pub(super) fn restore_with_apiservers_running(cluster: &KubeadmCluster, daemon: &DaemonProcess, round: usize) {
     let snapshot = format!("./etcd-{round}.db");
     run_successfully(cluster.defib_command(&["snapshot", "--node", "cp1", &snapshot]));
+    // After the restore, new writes could pass a smaller gap before defib has read any member twice.
+    write_1100_revisions(cluster);
     let peer_url = |node: LabNode| format!("https://{}:2380", node.address());
     let members = LabNode::CONTROL_PLANES.map(|node| format!("{node}={}", peer_url(node))).join(",");
     for node in LabNode::CONTROL_PLANES {
@@ -128,9 +136,7 @@ pub(super) fn learner_makes_no_progress(cluster: &KubeadmCluster) {
         }
     };
     change_blackhole_routes("add");
-    let write_entries = "cd /etc/kubernetes/pki/etcd; curl -sSf --cacert ca.crt --cert server.crt --key server.key \
-                         -d '{\"key\": \"bGFi\"}' 'https://127.0.0.1:2379/v3/kv/put?[1-1100]' > /dev/null";
-    cluster.run_on_node(Cp1, write_entries);
+    write_1100_revisions(cluster);
     let voters = cluster.run_on_node(Cp1, &etcdctl("member list | grep ', false$'"));
     cluster.with_new_daemon_during_fault(|daemon| {
         await_status_containing(cluster, "this repair requires confirmation");
