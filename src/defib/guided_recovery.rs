@@ -87,6 +87,8 @@ pub(crate) enum VerificationFailure {
     NotWaitingToJoin(String),
     #[error("etcd on {0} serves other data than defib has restored")]
     OtherData(String),
+    #[error("the kubelet on {0} has not started")]
+    KubeletStopped(String),
     #[error("the API server on {0} is not ready")]
     ApiserverNotReady(String),
     #[error("nothing writes to the restored etcd")]

@@ -1,4 +1,7 @@
 //! Stands in for `Reset` and `Reboot`, which Talos refuses in a container. Every other call goes to the real Talos.
+//!
+//! On cp3, `ServiceRestart` is canceled while the service stops, but reports success. Talos can do the same when the
+//! call overlaps an interrupted one.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -23,6 +26,8 @@ use tower::{BoxError, ServiceExt};
 pub(super) const PORT: u16 = 50_100;
 /// A gRPC frame with `reboot: true`, no `graceful`, and one partition: `{ label: "EPHEMERAL", wipe: true }`.
 const RESET_EPHEMERAL: &[u8] = b"\0\0\0\0\x11\x10\x01\x1a\x0d\x0a\x09EPHEMERAL\x10\x01";
+/// A gRPC frame with `messages: [{}]`.
+const ONE_EMPTY_REPLY: &[u8] = b"\0\0\0\0\x02\x0a\0";
 
 /// Each call that was answered here, such as `Reset cp1`.
 pub(super) type StandInCalls = Arc<Mutex<Vec<String>>>;
@@ -80,6 +85,10 @@ impl StandIn {
         request: Request<Incoming>,
     ) -> Result<Response<Body>, BoxError> {
         let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        if method == "ServiceRestart" && self.node == LabNode::Cp3 {
+            let _ = tokio::time::timeout(Duration::from_millis(200), talos.oneshot(request.map(Body::new))).await;
+            return success(ONE_EMPTY_REPLY);
+        }
         if method != "Reset" && method != "Reboot" {
             return talos.oneshot(request.map(Body::new)).await;
         }
@@ -90,9 +99,7 @@ impl StandIn {
         println!("{method} {}: Talos answers {:?}", self.node, refusal.headers().get("grpc-message"));
         self.calls.lock().unwrap().push(format!("{method} {}", self.node));
         std::thread::spawn(move || self.restart_node(method == "Reset"));
-        let trailers = HeaderMap::from_iter([("grpc-status".parse()?, 0.into())]);
-        let empty_message = Full::new(Bytes::from_static(&[0; 5])).with_trailers(async { Some(Ok(trailers)) });
-        Ok(Response::builder().header("content-type", "application/grpc").body(Body::new(empty_message))?)
+        success(&[0; 5])
     }
 
     fn restart_node(&self, wipes_ephemeral: bool) {
@@ -103,4 +110,10 @@ impl StandIn {
         }
         self.lab.power_on(self.node).unwrap();
     }
+}
+
+fn success(frame: &'static [u8]) -> Result<Response<Body>, BoxError> {
+    let trailers = HeaderMap::from_iter([("grpc-status".parse()?, 0.into())]);
+    let message = Full::new(Bytes::from_static(frame)).with_trailers(async { Some(Ok(trailers)) });
+    Ok(Response::builder().header("content-type", "application/grpc").body(Body::new(message))?)
 }

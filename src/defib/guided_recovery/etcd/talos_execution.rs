@@ -14,7 +14,7 @@ use defib_clusters::client::config_file_credential::kubernetes_credential_cache;
 use defib_clusters::client::kubernetes::ApiServerClient;
 use defib_clusters::client::talos::{EtcdDataLocation, TalosActionError};
 use defib_engine::action::RebootMode;
-use defib_engine::observation::{EtcdStatus, LifecycleStage, ServiceState};
+use defib_engine::observation::{EtcdStatus, LifecycleStage, ServiceRole, ServiceState};
 use defib_system::private_files::sync_parent_dir;
 use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
@@ -244,13 +244,13 @@ impl TalosExecution<'_> {
                 node.call(node.client.restart_container(&container, send_before(), CALL_TIMEOUT))?;
             }
         }
-        node.call(node.client.restart_service("kubelet", send_before(), CALL_TIMEOUT)).map(drop)
+        restart_kubelet(&node)
     }
 
     fn restart_worker_kubelet(&self, worker: &Worker) -> Option<()> {
-        let proxy = self.access.connect(&worker.name, self.plan.source.address);
-        let client = proxy.client.with_proxy_target(worker.address?).with_expected_hostname(&worker.name);
-        self.access.runtime.block_on(client.restart_service("kubelet", send_before(), CALL_TIMEOUT)).ok().map(drop)
+        let mut node = self.access.connect(&worker.name, self.plan.source.address);
+        node.client = node.client.with_proxy_target(worker.address?).with_expected_hostname(&worker.name);
+        restart_kubelet(&node).ok()
     }
 
     fn verify(&self) -> Result<Vec<String>> {
@@ -295,6 +295,20 @@ impl TalosExecution<'_> {
             self.access.runtime.block_on(request).and_then(|response| Ok(response.error_if_unauthorized()?.status))
         })
     }
+}
+
+/// If an interrupted restart is still stopping the kubelet, Talos can report success and leave it stopped.
+fn restart_kubelet(node: &TalosNode<'_>) -> Result<()> {
+    node.call(node.client.restart_service("kubelet", send_before(), CALL_TIMEOUT))?;
+    retry(CALL_TIMEOUT, || {
+        let services = node.call(node.client.services(CALL_TIMEOUT))?.services;
+        let kubelet = services.iter().find(|service| service.role == ServiceRole::Kubelet);
+        if kubelet.is_some_and(|kubelet| !matches!(kubelet.state, ServiceState::Stopping | ServiceState::Stopped)) {
+            return Ok(());
+        }
+        node.call(node.client.start_service("kubelet", send_before(), CALL_TIMEOUT))?;
+        Err(VerificationFailure::KubeletStopped(node.name.to_owned()).into())
+    })
 }
 
 fn send_before() -> Instant {
