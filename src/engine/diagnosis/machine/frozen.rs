@@ -4,10 +4,13 @@
 //! memory looks the same. So every probed process, at least [`MIN_UNRESPONSIVE`], must be unresponsive at the same
 //! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A (see
 //! `docs/incidents`), in which one node froze completely while its address still responded.
+//!
+//! A frozen process accepts no connection, so its accept queue fills, and then the kernel drops new ones. A port on
+//! which connections time out therefore does not rule out a freeze while the kernel answers on another.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeKind};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, TimeoutStage};
 use crate::reason::{join_with_and, reason};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -52,8 +55,9 @@ fn process_name(kind: ProbeKind) -> &'static str {
     }
 }
 
-fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let mut unresponsive = Vec::new();
+    let mut stages = Vec::new();
     let mut unknown = None;
     for &kind in PROCESS_PROBES {
         let lookup = view.lookup_node_probe(node, kind);
@@ -65,18 +69,22 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             continue;
         }
         match lookup.failure() {
-            Some(failure) if failure.is_process_unresponsive() => {
+            Some(ProbeFailure::Timeout(stage)) => {
                 // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.
                 let is_proxied = kind == ProbeKind::EtcdStatus && lookup.is_via_talos();
                 if !is_proxied {
                     unresponsive.push(process_name(kind));
+                    stages.push(*stage);
                 }
             }
-            // A process responds, or the kernel is unreachable too, which is a separate finding.
+            // A process responds, or there is no route to the node, which is a separate finding.
             Some(_) => return RuleVerdict::ConditionAbsent,
             None if lookup.has_target_process_responded() => return RuleVerdict::ConditionAbsent,
             None => unknown = unknown.or(lookup.reason_if_state_unknown(kind)),
         }
+    }
+    if stages.contains(&TimeoutStage::Connect) && !may_be_full_accept_queue(&stages, finding_was_open) {
+        return RuleVerdict::ConditionAbsent;
     }
     match unknown {
         Some(reason) => RuleVerdict::Unknown(reason),
@@ -94,4 +102,13 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             RuleVerdict::Unknown(reason.into())
         }
     }
+}
+
+/// Whether a freeze can explain a connection timeout, given the stages at which the node's probes timed out.
+fn may_be_full_accept_queue(stages: &[TimeoutStage], finding_was_open: bool) -> bool {
+    if finding_was_open {
+        return stages.iter().any(|stage| *stage != TimeoutStage::Connect);
+    }
+    // Requests on established connections also time out when a node has just become unreachable.
+    stages.iter().filter(|stage| **stage == TimeoutStage::Handshake).count() >= MIN_UNRESPONSIVE
 }
