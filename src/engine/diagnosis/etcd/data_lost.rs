@@ -30,28 +30,33 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 /// Returns the nodes whose members have quorum, but have lost data.
 pub(crate) fn nodes_serving_lost_data<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
-    let history = &view.observations.etcd_data_history;
-    let serving = view.etcd_nodes().filter(|node| view.etcd_serves_linearizable_reads(node));
-    let has_missed_writes = |node: &NodeName| history.missed_revision(node).is_some();
-    if !view.is_one_shot_check && !view.serving_etcd_nodes().any(has_missed_writes) {
+    if view.is_one_shot_check { nodes_behind_other_members(view) } else { nodes_missing_observed_writes(view) }
+}
+
+fn nodes_missing_observed_writes<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
+    let has_missed_writes = |node: &NodeName| view.observations.etcd_data_history.missed_revision(node).is_some();
+    if !view.serving_etcd_nodes().any(has_missed_writes) {
         return Vec::new();
     }
     let comparison = compare_last_known_copies(view, &[]);
-    if !view.is_one_shot_check {
-        // defib may first read a member after new writes have passed the old revision.
-        let shares_lost_history = |node: &NodeName| {
-            let peers = comparison.history_of(node).into_iter().flat_map(|own| &own.nodes);
-            peers.filter(|peer| view.etcd_serves_linearizable_reads(peer)).any(has_missed_writes)
-        };
-        return serving.filter(|node| has_missed_writes(node) || shares_lost_history(node)).collect();
-    }
+    // defib may first read a member after new writes have passed the old revision.
+    let shares_lost_history = |node: &NodeName| {
+        let peers = comparison.history_of(node).into_iter().flat_map(|own| &own.nodes);
+        peers.filter(|peer| view.etcd_serves_linearizable_reads(peer)).any(has_missed_writes)
+    };
+    view.serving_etcd_nodes().filter(|node| has_missed_writes(node) || shares_lost_history(node)).collect()
+}
+
+/// A one-shot check has observed no earlier writes, so it can only compare the members.
+fn nodes_behind_other_members<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
+    let comparison = compare_last_known_copies(view, &[]);
     let is_behind = |node: &&NodeName| {
         let revision = comparison.history_of(node).map(|own| own.version.revision);
-        history.last_version(node).is_some()
+        view.observations.etcd_data_history.last_version(node).is_some()
             && (comparison.is_superseded(node)
                 || comparison.candidates.iter().any(|other| Some(other.version.revision) > revision))
     };
-    serving.filter(is_behind).collect()
+    view.serving_etcd_nodes().filter(is_behind).collect()
 }
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
