@@ -14,7 +14,7 @@ use defib_clusters::client::config_file_credential::kubernetes_credential_cache;
 use defib_clusters::client::kubernetes::ApiServerClient;
 use defib_clusters::client::talos::{EtcdDataLocation, TalosActionError};
 use defib_engine::action::RebootMode;
-use defib_engine::observation::{EtcdStatus, LifecycleStage, ServiceRole, ServiceState};
+use defib_engine::observation::{EtcdStatus, LifecycleStage, ServiceState};
 use defib_system::private_files::sync_parent_dir;
 use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
@@ -301,9 +301,9 @@ impl TalosExecution<'_> {
 fn restart_kubelet(node: &TalosNode<'_>) -> Result<()> {
     node.call(node.client.restart_service("kubelet", send_before(), CALL_TIMEOUT))?;
     retry(CALL_TIMEOUT, || {
-        let services = node.call(node.client.services(CALL_TIMEOUT))?.services;
-        let kubelet = services.iter().find(|service| service.role == ServiceRole::Kubelet);
-        if kubelet.is_some_and(|kubelet| !matches!(kubelet.state, ServiceState::Stopping | ServiceState::Stopped)) {
+        let services = node.call(node.client.services(CALL_TIMEOUT))?;
+        let state = services.kubelet().map(|kubelet| kubelet.state);
+        if !matches!(state, None | Some(ServiceState::Stopping | ServiceState::Stopped)) {
             return Ok(());
         }
         node.call(node.client.start_service("kubelet", send_before(), CALL_TIMEOUT))?;

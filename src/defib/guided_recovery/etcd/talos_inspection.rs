@@ -18,7 +18,7 @@ use defib_clusters::guided_recovery::etcd_node_state::{
     DatabaseState, DatabaseSummary, EtcdNodeState, ListedMember, MemberReport, MemberStatus, ResponseHeader,
 };
 use defib_config::{ClusterConfig, NodeConfig};
-use defib_engine::observation::{EtcdStatus, ServiceRole, ServiceState, is_same_hostname};
+use defib_engine::observation::{EtcdStatus, ServiceState, is_same_hostname};
 use defib_system::clock::Clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
@@ -88,11 +88,10 @@ impl TalosNode<'_> {
     }
 
     pub(super) fn member_files(&self) -> Result<MemberFiles> {
-        let services = self.call(self.client.services(CALL_TIMEOUT))?.services;
-        let etcd = services.iter().find(|service| service.role == ServiceRole::Etcd);
+        let services = self.call(self.client.services(CALL_TIMEOUT))?;
         let has_dir = self.list("/var/lib", 1)?.iter().any(|entry| entry.path == DATA_DIR);
         let entries = if has_dir { self.list(DATA_DIR, 3)? } else { Vec::new() };
-        Ok(MemberFiles { service: etcd.map_or(ServiceState::Waiting, |service| service.state), entries })
+        Ok(MemberFiles { service: services.etcd().map_or(ServiceState::Waiting, |service| service.state), entries })
     }
 
     fn list(&self, dir: &str, depth: u8) -> Result<Vec<DirectoryEntry>> {
