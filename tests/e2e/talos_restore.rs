@@ -173,7 +173,7 @@ pub(crate) fn from_survivor(e2e: &E2eContext) {
         kill_during_each_step(STEP_COUNT, |operator| restore.recover("", operator));
         restore.assert_exits("", Confirms, 0, "and accepts writes. defib could not restart the kubelet on gone")
     });
-    assert_eq!(restore.take_stand_in_calls(), ["Reset cp1", "Reset cp2", "Reset cp3"]);
+    assert_eq!(restore.take_stand_in_calls(), ["Reset cp1", "Reset cp2", "Reset cp3", "ServiceStart cp3"]);
     restore.shell("cd .local/state/defib/etcd-recovery/lab; grep -q /load/ *-cp2.db && ! ls temporary-*");
 }
 
@@ -200,7 +200,7 @@ pub(crate) fn from_backup(e2e: &E2eContext) {
         kill_during_each_step(STEP_COUNT, |operator| restore.recover(flags, operator));
         restore.assert_exits(flags, Confirms, 0, "✓ etcd is healthy on cp1, cp2 and cp3")
     });
-    assert_eq!(restore.take_stand_in_calls(), ["Reset cp1", "Reset cp2", "Reset cp3"]);
+    assert_eq!(restore.take_stand_in_calls(), ["Reset cp1", "Reset cp2", "Reset cp3", "ServiceStart cp3"]);
 }
 
 /// Follows the printed commands. Only the last member's node is wiped.
@@ -216,5 +216,5 @@ pub(crate) fn rolls_back_healthy_cluster(e2e: &E2eContext) {
         }
         restore.assert_exits("--snapshot etcd.db", Confirms, 0, "-n 192.0.2.21 service kubelet restart")
     });
-    assert_eq!(restore.take_stand_in_calls(), ["Reboot cp2", "Reboot cp3", "Reset cp1"]);
+    assert_eq!(restore.take_stand_in_calls(), ["Reboot cp2", "Reboot cp3", "Reset cp1", "ServiceStart cp3"]);
 }

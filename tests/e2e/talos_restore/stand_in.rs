@@ -26,10 +26,8 @@ use tower::{BoxError, ServiceExt};
 pub(super) const PORT: u16 = 50_100;
 /// A gRPC frame with `reboot: true`, no `graceful`, and one partition: `{ label: "EPHEMERAL", wipe: true }`.
 const RESET_EPHEMERAL: &[u8] = b"\0\0\0\0\x11\x10\x01\x1a\x0d\x0a\x09EPHEMERAL\x10\x01";
-/// A gRPC frame with `messages: [{}]`.
-const ONE_EMPTY_REPLY: &[u8] = b"\0\0\0\0\x02\x0a\0";
 
-/// Each call that was answered here, such as `Reset cp1`.
+/// Each `Reset` and `Reboot`, such as `Reset cp1`, and each `ServiceStart` on cp3.
 pub(super) type StandInCalls = Arc<Mutex<Vec<String>>>;
 
 /// Listens beside each node's Talos API until the process exits.
@@ -86,8 +84,11 @@ impl StandIn {
     ) -> Result<Response<Body>, BoxError> {
         let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         if method == "ServiceRestart" && self.node == LabNode::Cp3 {
-            let _ = tokio::time::timeout(Duration::from_millis(200), talos.oneshot(request.map(Body::new))).await;
-            return success(ONE_EMPTY_REPLY);
+            self.interrupt_restart(talos, request).await?;
+            return success();
+        }
+        if method == "ServiceStart" && self.node == LabNode::Cp3 {
+            self.calls.lock().unwrap().push(format!("{method} {}", self.node));
         }
         if method != "Reset" && method != "Reboot" {
             return talos.oneshot(request.map(Body::new)).await;
@@ -99,7 +100,24 @@ impl StandIn {
         println!("{method} {}: Talos answers {:?}", self.node, refusal.headers().get("grpc-message"));
         self.calls.lock().unwrap().push(format!("{method} {}", self.node));
         std::thread::spawn(move || self.restart_node(method == "Reset"));
-        success(&[0; 5])
+        success()
+    }
+
+    /// Talos refuses to stop the kubelet, so this cancels restarts, later each time, until one leaves it stopped.
+    async fn interrupt_restart(&self, talos: GrpcChannel, request: Request<Incoming>) -> Result<(), BoxError> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        for milliseconds in [5, 10, 20, 40, 80, 160, 320] {
+            let restart = Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
+            let _ = tokio::time::timeout(Duration::from_millis(milliseconds), talos.clone().oneshot(restart)).await;
+            let (lab, node) = (self.lab.clone(), self.node);
+            let service = tokio::task::spawn_blocking(move || lab.talosctl(node, &["service", "kubelet"])).await??;
+            let state = service.lines().find_map(|line| line.strip_prefix("STATE")).map(str::trim);
+            if matches!(state, Some("Stopping" | "Finished")) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn restart_node(&self, wipes_ephemeral: bool) {
@@ -112,8 +130,8 @@ impl StandIn {
     }
 }
 
-fn success(frame: &'static [u8]) -> Result<Response<Body>, BoxError> {
+fn success() -> Result<Response<Body>, BoxError> {
     let trailers = HeaderMap::from_iter([("grpc-status".parse()?, 0.into())]);
-    let message = Full::new(Bytes::from_static(frame)).with_trailers(async { Some(Ok(trailers)) });
-    Ok(Response::builder().header("content-type", "application/grpc").body(Body::new(message))?)
+    let empty_message = Full::new(Bytes::from_static(&[0; 5])).with_trailers(async { Some(Ok(trailers)) });
+    Ok(Response::builder().header("content-type", "application/grpc").body(Body::new(empty_message))?)
 }
