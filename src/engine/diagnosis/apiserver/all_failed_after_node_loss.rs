@@ -10,7 +10,7 @@ use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::apiserver_failures::ApiserverFailure;
-use crate::state::view::ClusterView;
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
 use crate::time::debounce::DebounceTiming;
 
@@ -59,8 +59,13 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
     };
     let others: Vec<&NodeName> = view.nodes().iter().filter(|node| *node != lost_node).collect();
     let has_failed = |node: &&NodeName| {
-        view.lookup_node_probe(node, ProbeKind::Apiserver).has_machine_responded()
-            && view.observations.apiserver_failures.get(node).is_some_and(failed_after)
+        let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
+        let (ProbeLookup::Fresh(latest), Some(failure)) = (lookup, view.observations.apiserver_failures.get(node))
+        else {
+            return false;
+        };
+        // An old success is no failure: a one-shot check does not probe again while it waits for the lost node.
+        lookup.has_machine_responded() && failure.last_ready_at < Some(latest.finished_at) && failed_after(failure)
     };
     if others.len() < 2 || !others.iter().all(has_failed) {
         return RuleVerdict::ConditionAbsent;
