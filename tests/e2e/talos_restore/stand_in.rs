@@ -110,7 +110,8 @@ impl StandIn {
         for milliseconds in [5, 10, 20, 40, 80, 160, 320] {
             let restart = Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
             let _ = tokio::time::timeout(Duration::from_millis(milliseconds), talos.clone().oneshot(restart)).await;
-            let (lab, node) = (self.lab.clone(), self.node);
+            let lab = self.lab.clone();
+            let node = self.node;
             let service = tokio::task::spawn_blocking(move || lab.talosctl(node, &["service", "kubelet"])).await??;
             let state = service.lines().find_map(|line| line.strip_prefix("STATE")).map(str::trim);
             if matches!(state, Some("Stopping" | "Finished")) {
