@@ -19,9 +19,6 @@ trigger: machine configuration restarted kubelet on cp1
 steady-for: 60s
 within: 30s
 never: ["talosctl [^`]* (reset|bootstrap)", --restore-etcd]
-# In container mode, each start of the kubelet multiplies the node's mounts. That can use up the CPU of the lab's host,
-# and then the etcd leader is starved.
-actions: move-leader
 cleanup:
-  # Removes those mounts.
+  # Each start of the kubelet has multiplied the node's mounts.
   ops: defib-lab reboot cp1
