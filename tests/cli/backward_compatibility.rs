@@ -352,8 +352,9 @@ fn released_interfaces_are_not_removed() {
     if let Some((binary, output_file)) = std::env::var_os("SURFACE_OF").zip(std::env::var_os("SURFACE_TO")) {
         let binary = DefibBinary::new(binary.as_ref());
         // Keeps only the facts of every run, so that the test does not depend on timing.
-        let stable = (0..BASELINE_RECORDING_RUNS)
-            .map(|_| binary.timing_dependent_facts(BASELINE_RECORDING_SPEEDUP))
+        let stable = std::iter::repeat_n(BASELINE_RECORDING_SPEEDUP, BASELINE_RECORDING_RUNS)
+            .chain([BASELINE_CHECK_SPEEDUP])
+            .map(|speedup| binary.timing_dependent_facts(speedup))
             .reduce(|common, run| &common & &run)
             .unwrap();
         let facts: String =

@@ -45,3 +45,18 @@ pub(super) fn write(file: &Path, sessions: &[Session]) -> io::Result<()> {
     let saved = Vec::from_iter(sessions.iter().filter(|session| !session.ends_with_process));
     write_atomic(file, &serde_json::to_string(&saved)?).map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_format_opens() {
+        let journal = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/older/3b99c0c9/journal");
+        let [session] = &read(&journal.join(FILE_NAME))[..] else { panic!("one session was saved") };
+        assert_eq!(
+            (session.id(), session.expires_at_ms, session.ends_with_process),
+            ("de09c767", 1_802_014_500_781, false)
+        );
+    }
+}
