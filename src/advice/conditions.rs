@@ -20,6 +20,8 @@ pub(crate) enum Condition {
     KubectlCredential,
     OnlyNode,
     DefibIsolated,
+    /// Every API server has failed.
+    NoApiserver,
     FindingOpen(&'static str),
     /// Observed on the finding's node.
     OnNode(&'static [Observed]),
@@ -55,6 +57,7 @@ pub(crate) const KEYWORDS: &[(&str, Condition)] = &[
     ("kubectl-credential", Condition::KubectlCredential),
     ("only-node", Condition::OnlyNode),
     ("defib-isolated", Condition::DefibIsolated),
+    ("no-apiserver", Condition::NoApiserver),
     ("member-absent", Condition::FindingOpen(ETCD_VOTER_GONE_FINDING)),
     ("has-cpu-priority", Condition::HasCpuPriority),
     ("repair-failed", Condition::RepairFailed),
@@ -158,6 +161,7 @@ impl Condition {
             Condition::KubectlCredential => environment.uses_kubectl_credential,
             Condition::OnlyNode => context.is_only_node(),
             Condition::DefibIsolated => status.is_own_network_down,
+            Condition::NoApiserver => status.failed_apiserver_nodes().len() == status.apiserver_nodes().count(),
             Condition::FindingOpen(name) => status.findings.iter().any(|finding| finding.key.rule_name == name),
             Condition::OnNode(any) => vars.node.is_some() && is_observed(any),
             Condition::InCluster(any) => is_observed(any),

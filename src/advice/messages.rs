@@ -25,8 +25,37 @@ pub fn classify_log_message(lowercase_message: &str) -> ErrorClass {
 }
 
 fn find_builtin(lowercase_message: &str) -> Option<&'static KnownMessage> {
-    let line = UNRELATED_WORDS.iter().fold(lowercase_message.to_owned(), |text, word| text.replace(word, ""));
-    find_message(&catalog::builtin().messages, &line)
+    let line = UNRELATED_WORDS.iter().fold(without_arguments(lowercase_message), |text, word| text.replace(word, ""));
+    catalog::builtin().messages.iter().find(|message| {
+        let needs_whole_words = message.class.has_destructive_advice();
+        message.phrases.iter().any(|phrase| line.contains(phrase) && (!needs_whole_words || has_words(&line, phrase)))
+    })
+}
+
+/// Removes what users name as they like: etcd keys, the values of flags, and quoted names.
+fn without_arguments(message: &str) -> String {
+    let words = message.split(' ').map(|word| {
+        let flag = word.split_once('=').map(|(name, _)| name).filter(|name| name.starts_with("--"));
+        let word = flag.unwrap_or(word);
+        let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._\\".contains(&byte));
+        match (word.split_once("/registry/"), Vec::from_iter(word.split('"')).as_slice()) {
+            (Some((before, _)), _) if !before.ends_with('/') => before.to_owned(),
+            (_, [before, name, after]) if is_name(name) => format!("{before}\"\"{after}"),
+            _ => word.to_owned(),
+        }
+    });
+    Vec::from_iter(words).join(" ")
+}
+
+/// Whether the line has the phrase outside a longer word, name or path.
+fn has_words(line: &str, phrase: &str) -> bool {
+    let continues_name = |character: char| character.is_alphanumeric() || "-_/".contains(character);
+    line.match_indices(phrase).any(|(start, _)| {
+        let is_joined_before = phrase.starts_with(continues_name) && line[..start].ends_with(continues_name);
+        let is_joined_after =
+            phrase.ends_with(continues_name) && line[start + phrase.len()..].starts_with(continues_name);
+        !is_joined_before && !is_joined_after
+    })
 }
 
 pub(crate) fn find_message<'a>(messages: &'a [KnownMessage], lowercase_line: &str) -> Option<&'a KnownMessage> {
@@ -91,6 +120,28 @@ mod tests {
             ("cannot load /etc/letsencrypt/api.pem", ErrorClass::Other),
             ("lease renewal: context deadline exceeded", ErrorClass::Connection),
             ("dial unix /run/vaultkms.socket: connect: connection refused", ErrorClass::KmsProvider),
+        ] {
+            assert_eq!(classify_log_message(message), class, "{message}");
+        }
+    }
+
+    #[test]
+    fn keys_names_and_arguments_select_no_class() {
+        for message in [
+            r#"cannot list key:"/registry/leases/kube-system/kube-scheduler\x00""#,
+            "cannot sync /registry/secrets/default/corrupted",
+            r#"error syncing configmap "corrupted""#,
+            r#"error syncing secret \"kms\""#,
+            "error syncing load/webhook-corrupted-1",
+            "cannot start with --backend-bbolt-freelist-type=map --tls-cipher=x509",
+            "waiting for *k8s.io/api/admissionregistration/v1.validatingadmissionpolicybinding",
+        ] {
+            assert_eq!(classify_log_message(message), ErrorClass::Other, "{message}");
+        }
+        for (message, class) in [
+            (r"invalid character '\x00' looking for beginning of value", ErrorClass::DamagedData),
+            (r#"checkpoint "cpu" is corrupted"#, ErrorClass::DamagedData),
+            ("validatingadmissionpolicy 'a' with binding 'b' denied request", ErrorClass::Webhook),
         ] {
             assert_eq!(classify_log_message(message), class, "{message}");
         }

@@ -608,7 +608,8 @@ steps:
     actions: [replace-member]
     intro: "Once you have a snapshot, find the corrupt member's ID: `talosctl -n {other} etcd alarm list`."
     text: >-
-      Remove the member: {command}. Then erase its node's data so that it rejoins: `talosctl -n {address} reset
+      Remove the member: {command}. If `talosctl -n {address} get volumestatus` shows ETCD as a partition, use that
+      label instead of EPHEMERAL to erase the node's data, so that it rejoins: `talosctl -n {address} reset
       --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear the alarm: `talosctl -n {other} etcd
       alarm disarm`.
     command: talosctl -n {other} etcd remove-member ID

@@ -1,4 +1,6 @@
-# Known log messages. The first entry with one of its phrases in a line applies. Phrases are lowercase.
+# Known log messages. The first entry with one of its phrases in a line's message or error applies. Phrases are
+# lowercase, and a quoted name reads as "". For a class whose advice erases data or turns off a safeguard, a phrase
+# must consist of whole words.
 #
 # `class` ranks the line among the others and selects the advice under `classes`. An entry may have its own `problem`
 # and step instead.
@@ -38,7 +40,8 @@ messages:
   - class: dns
     phrases: [no such host, server misbehaving, ': lookup ', name resolution, failed looking up]
   - class: webhook
-    phrases: [calling webhook, admission webhook, conversion webhook, admissionpolicy]
+    phrases: [calling webhook, admission webhook, conversion webhook, 'validatingadmissionpolicy ''',
+      'mutatingadmissionpolicy ''']
   - class: certificate-validity
     phrases: [certificate has expired, not yet valid, is expired, expired certificate]
   - class: image-pull
@@ -94,7 +97,7 @@ messages:
       removed from the cluster]
   - class: damaged-data
     phrases: [corrupted, is corrupt, crc mismatch, checksum error, invalid database, failed to recover, freepages,
-      page expected, invalid page, freelist, 'wal: ', walpb, image is malformed, already freed, '\x00',
+      page expected, invalid page, freelist, 'wal: ', walpb, image is malformed, already freed, 'character ''\x00''',
       'snapshot file doesn''t exist', state from checkpoint, machine state is different]
   - class: broken-binary
     phrases: [exec format error, executable file not found, illegal instruction, microarchitecture]
@@ -124,7 +127,7 @@ messages:
   - class: connection
     phrases: [connection refused, connection reset, deadline exceeded, timeout, timed out, canceled, ': eof',
       no route to host, closed network connection, broken pipe, took too long, no leader, lost leader,
-      apiserver not ready, server is not ready, unable to handle the request, 'to be "up"', to become available,
+      apiserver not ready, server is not ready, unable to handle the request, 'to be ""', to become available,
       'exited: exit status']
   # These words also begin the messages above, so they come last.
   - class: invalid-setting
@@ -258,9 +261,12 @@ classes:
   webhook:
     problem: a failing webhook or admission policy
     kind: fix
-    text: >-
-      Restore the webhook's backend, or remove the webhook or policy until the control plane has recovered. If no API
-      server starts, first disable the admission webhook plugins on one API server.
+    text: Restore the webhook's backend, or remove the webhook or policy until the control plane has recovered.
+    variants:
+      - when: [no-apiserver]
+        text: >-
+          Restore the webhook's backend, or remove the webhook or policy until the control plane has recovered. If no
+          API server starts, first disable the admission webhook plugins on one API server.
   certificate-validity:
     problem: that a certificate has expired or is not yet valid
     kind: fix

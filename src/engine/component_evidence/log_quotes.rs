@@ -47,6 +47,7 @@ pub(super) fn select_quotes(
         let Some((read_at, log)) = reports.logs.get(program) else { continue };
         let unit_state = systemd_unit_state(store, node, *program);
         let is_responding = store.latest_node_data::<NodeServices>(node).is_some();
+        let etcd_serves = store.has_etcd_served_last_read(node);
         let is_stopped = unit_state == Some(ServiceState::Stopped);
         for message in log.messages.iter().filter(|message| !is_recovered_crash(message, log, is_stopped)) {
             let is_background = background.contains(&message.fingerprint) && !may_explain_exit(message, log);
@@ -68,7 +69,8 @@ pub(super) fn select_quotes(
                 text: message.text.clone(),
                 class: message.class,
                 needs_troubleshooting_step: is_ongoing(message, log, is_responding)
-                    && needs_troubleshooting_step(message, log, *relevance, fault.failing_nodes.contains(node)),
+                    && needs_troubleshooting_step(message, log, *relevance, fault.failing_nodes.contains(node))
+                    && fails_as_described(message, log, *relevance, etcd_serves),
             };
             candidates.push((score(message, log, *relevance), read_at.earlier_by(message.first_occurrence_age), quote));
         }
@@ -193,6 +195,27 @@ fn needs_troubleshooting_step(
     let is_consequence = matches!(message.class, ErrorClass::LeaseLost | ErrorClass::SlowDatastore)
         && relevance != LogRelevance::RootCause;
     is_lasting && !could_blame_healthy_member && !is_consequence && (message.class != ErrorClass::Other || is_notable)
+}
+
+/// Advice that erases data or turns off a safeguard needs more than a line: the program must fail in that way.
+fn fails_as_described(message: &LogMessage, log: &LogSummary, relevance: LogRelevance, etcd_serves: bool) -> bool {
+    let embeds_etcd = matches!(log.program, NodeProgram::K3s | NodeProgram::Rke2);
+    let is_datastore_log = embeds_etcd || log.program == NodeProgram::Etcd;
+    let has_failed =
+        may_explain_exit(message, log) || message.level >= LogLevel::Error && relevance == LogRelevance::RootCause;
+    match message.class {
+        ErrorClass::DamagedData => has_failed && !(is_datastore_log && etcd_serves),
+        // These do not start while the member list has another address for them, although their member serves.
+        ErrorClass::EtcdMembership if embeds_etcd && is_repeating(message, log) => true,
+        ErrorClass::EtcdMembership | ErrorClass::EtcdDataMissing => {
+            !etcd_serves
+                && (is_node_wide_log(log.program) || may_explain_exit(message, log) || is_repeating(message, log))
+        }
+        // For etcd, this advice includes replacing the member.
+        ErrorClass::Other | ErrorClass::ProcessCrash => log.program != NodeProgram::Etcd || !etcd_serves,
+        ErrorClass::Webhook => has_failed || message.level >= LogLevel::Warning && is_repeating(message, log),
+        _ => true,
+    }
 }
 
 /// Whether the log ends with this error.

@@ -209,6 +209,12 @@ impl ErrorClass {
         matches!(self, ErrorClass::Connection | ErrorClass::ControlPlaneConnection | ErrorClass::LeaseLost)
     }
 
+    /// Whether the advice for the class erases data or turns off a safeguard.
+    pub fn has_destructive_advice(self) -> bool {
+        use ErrorClass::{DamagedData, EtcdDataMissing, EtcdMembership, Webhook};
+        matches!(self, DamagedData | EtcdDataMissing | EtcdMembership | Webhook)
+    }
+
     /// Whether the class says what is wrong, and not only that something failed.
     pub fn identifies_cause(self) -> bool {
         self != ErrorClass::Other && !self.is_dependency_unavailable()

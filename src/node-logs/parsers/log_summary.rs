@@ -14,7 +14,7 @@ use std::time::Duration;
 use defib_advice::classify_log_message;
 use defib_engine::observation::{ErrorClass, LogLevel, LogMessage, LogSummary, NodeProgram};
 
-use self::line_formats::{ParsedLine, parse_line, split_timestamp_prefix};
+use self::line_formats::{LineText, ParsedLine, parse_line, split_timestamp_prefix};
 pub use self::process_exit::ContainerTermination;
 use super::log_time::age_at;
 use super::secrets::mask_secrets_and_shorten;
@@ -52,8 +52,11 @@ const EXIT_NOTICE_PHRASES: &str = "restarting failed container|main process exit
 /// Healthy clusters log these too, often too rarely to be recognized as background.
 const ROUTINE_PHRASES: &str = "nameserver limits|service account token has expired|the object has been modified|\
     rejected connection: eof|invalid capacity 0|garbage collection failed once|may not have completed yet|\
-    system container stats|required revision has been compacted|with oom score|not running in cis mode|\
-    request stats|runtimeconfig from runtime service|no relationship found between node|on inactive stream|cgroup deleted";
+    system container stats|required revision has been compacted|oom score|not running in cis mode|\
+    request stats|runtimeconfig from runtime service|no relationship found between node|on inactive stream|\
+    cgroup deleted|applyoomscoreadj|set rlimit on max file handles";
+/// defib's own probes cause these. They read the certificate of etcd's peer port without presenting one.
+const OWN_PROBE_PHRASES: &str = "peer endpoint: tls: client didn't provide a certificate|endpoint: eof";
 /// HAProxy logs this at its highest level whenever it is stopped.
 const CLEAN_STOP_PHRASE: &str = "exited with code 143 (terminated)";
 /// Talos logs these when a service has exited or could not be started.
@@ -68,11 +71,14 @@ pub struct NodeClock {
 }
 
 /// One line, without those that continue it.
+#[derive(Clone)]
 struct LogEntry {
     age: Duration,
     /// `None` if it does not look like a problem.
     level: Option<LogLevel>,
     text: String,
+    /// The part of `text` that decides the class.
+    statement: String,
     /// The first function of the following stack trace that is not part of the Go runtime.
     panic_frame: Option<String>,
 }
@@ -143,7 +149,7 @@ fn group_by_template(entries: &[LogEntry], are_problems: bool) -> Vec<(&LogEntry
 fn select_problems(entries: &[LogEntry]) -> Vec<(&LogEntry, LogMessage)> {
     let mut messages = Vec::from_iter(group_by_template(entries, true).into_iter().enumerate());
     for (_, (entry, message)) in &mut messages {
-        message.class = classify(&entry.text);
+        message.class = classify(entry);
     }
     // Only the last exit explains the current state. One exit may log several fatal lines.
     let fatal_ages = messages.iter().filter(|(_, (_, message))| message.level == LogLevel::Fatal);
@@ -166,13 +172,13 @@ fn select_other_messages(entries: &[LogEntry]) -> Vec<(&LogEntry, LogMessage)> {
     messages.split_off(messages.len().saturating_sub(MAX_OTHER_MESSAGES))
 }
 
-fn classify(text: &str) -> ErrorClass {
+fn classify(LogEntry { text, statement, .. }: &LogEntry) -> ErrorClass {
     if text.contains("range_response_count:") && number_after(text, " size:") >= Some(MIN_LARGE_READ_BYTES) {
         ErrorClass::LargeRead
     } else if is_slow_datastore_call(text) {
         ErrorClass::SlowDatastore
     } else {
-        classify_log_message(&text.to_lowercase())
+        classify_log_message(&statement.to_lowercase())
     }
 }
 
@@ -197,7 +203,6 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<LogEntr
     use NodeProgram::{Haproxy, Keepalived, Kernel, OtherService, Talos};
     let usually_logs_plain_text = matches!(program, Kernel | Talos | Keepalived | Haproxy | OtherService);
     let mut entries = Vec::<(Option<i64>, LogEntry)>::new();
-    let entry = |level, text| LogEntry { age: Duration::ZERO, level, text, panic_frame: None };
     let mut at_ms = None;
     let mut unfinished_task = None;
     let mut follows_plain_text = false;
@@ -205,7 +210,7 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<LogEntr
     let last_lines = log.lines().skip(log.lines().count().saturating_sub(MAX_LINES));
     for line in last_lines.filter(|line| !line.is_empty() && line.len() <= MAX_LINE_BYTES) {
         let (prefix_ms, content) = split_timestamp_prefix(line);
-        let ParsedLine { at_ms: line_ms, level, text } = parse_line(content, clock);
+        let ParsedLine { at_ms: line_ms, level, text: LineText { full: text, statement } } = parse_line(content, clock);
         at_ms = prefix_ms.or(line_ms).or(at_ms);
         // The other programs bypass their logger only if they cannot start or continue.
         // In a crash loop, the same error follows the usage text of the previous run.
@@ -237,11 +242,12 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<LogEntr
             Some(LogLevel::Error) if is_exit_with_cause(&text) => Some(LogLevel::Fatal),
             level => level,
         };
-        if program == NodeProgram::Talos && (text.starts_with("task ") || text.contains(" sequence: ")) {
-            unfinished_task =
-                text.ends_with(": starting").then(|| (at_ms, entry(Some(LogLevel::Warning), text.clone())));
+        let entry = LogEntry { age: Duration::ZERO, level, text, statement, panic_frame: None };
+        if program == NodeProgram::Talos && (entry.text.starts_with("task ") || entry.text.contains(" sequence: ")) {
+            let warning = || (at_ms, LogEntry { level: Some(LogLevel::Warning), ..entry.clone() });
+            unfinished_task = entry.text.ends_with(": starting").then(warning);
         }
-        entries.push((at_ms, entry(level, text)));
+        entries.push((at_ms, entry));
     }
     // A boot task that hangs logs only its start.
     let has_hung = |at_ms: i64| age_at(at_ms, clock.now_ms) >= MIN_HUNG_TASK_AGE;
@@ -283,8 +289,14 @@ fn is_continuation(line: &str) -> bool {
 fn new_message(entry: &LogEntry) -> Option<LogMessage> {
     let level = entry.level.unwrap_or(LogLevel::Info);
     let lowercase = entry.text.to_lowercase();
-    let is_uninformative = contains_any(&lowercase, EXIT_NOTICE_PHRASES) || contains_any(&lowercase, ROUTINE_PHRASES);
-    if level != LogLevel::Fatal && is_uninformative || lowercase.contains(CLEAN_STOP_PHRASE) {
+    let is_uninformative = [EXIT_NOTICE_PHRASES, ROUTINE_PHRASES, OWN_PROBE_PHRASES]
+        .iter()
+        .any(|phrases| contains_any(&lowercase, phrases));
+    // The kubelet begins to watch a pod's cgroup after it has gone.
+    let is_cgroup_race = lowercase.contains("watch")
+        && lowercase.contains("/kubepods")
+        && lowercase.ends_with("no such file or directory");
+    if level != LogLevel::Fatal && (is_uninformative || is_cgroup_race) || lowercase.contains(CLEAN_STOP_PHRASE) {
         return None;
     }
     let mut hasher = DefaultHasher::new();

@@ -18,7 +18,20 @@ pub(super) struct ParsedLine {
     pub(super) at_ms: Option<i64>,
     /// `None` for plain text.
     pub(super) level: Option<LogLevel>,
-    pub(super) text: String,
+    pub(super) text: LineText,
+}
+
+pub(super) struct LineText {
+    /// What a quote shows.
+    pub(super) full: String,
+    /// The message and the error. The other fields hold keys, names and arguments, which can contain any word.
+    pub(super) statement: String,
+}
+
+impl LineText {
+    fn without_fields(text: String) -> LineText {
+        LineText { statement: text.clone(), full: text }
+    }
 }
 
 /// Removes the prefix of the container runtime, the journal or Talos's `Dmesg`, and returns its time.
@@ -45,7 +58,7 @@ pub(super) fn parse_line(line: &str, clock: NodeClock) -> ParsedLine {
     let parsed = parse_klog(line, clock).or_else(|| parse_logfmt(line)).unwrap_or_else(|| parse_text(line));
     match parse_any_fatal_error(line) {
         Some(text) if parsed.level != Some(LogLevel::Fatal) => {
-            let text = if parsed.level.is_none() { parsed.text } else { text };
+            let text = if parsed.level.is_none() { parsed.text } else { LineText::without_fields(text) };
             ParsedLine { at_ms: parsed.at_ms, level: Some(LogLevel::Fatal), text }
         }
         _ => parsed,
@@ -80,15 +93,18 @@ fn parse_json(line: &str) -> Option<ParsedLine> {
 }
 
 /// Returns the message with its error, or with its other fields if it has no error.
-fn join_fields(message: &str, fields: &Map<String, Value>) -> String {
+fn join_fields(message: &str, fields: &Map<String, Value>) -> LineText {
     let format_value = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     if let Some(error) = fields.get("error").or(fields.get("err")) {
         let subject = ["controller", "path", "volume"].into_iter().find_map(|key| fields.get(key)?.as_str());
         let subject = subject.map(|subject| format!(" ({subject})")).unwrap_or_default();
-        return format!("{message}{subject}: {}", format_value(error));
+        let error = format_value(error);
+        return LineText { full: format!("{message}{subject}: {error}"), statement: format!("{message}: {error}") };
     }
     let details = fields.iter().filter(|(key, _)| !OMITTED_FIELDS.split(' ').any(|omitted| omitted == *key));
-    details.fold(message.to_owned(), |text, (key, value)| format!("{text} {key}={}", format_value(value)))
+    let full = details.fold(message.to_owned(), |text, (key, value)| format!("{text} {key}={}", format_value(value)));
+    let reason = fields.get("reason").map(|reason| format!(": {}", format_value(reason))).unwrap_or_default();
+    LineText { full, statement: format!("{message}{reason}") }
 }
 
 fn parse_klog(line: &str, clock: NodeClock) -> Option<ParsedLine> {
@@ -105,12 +121,17 @@ fn parse_logfmt(line: &str) -> Option<ParsedLine> {
 }
 
 /// Turns `"MESSAGE" err="ERROR" …` into `MESSAGE: ERROR`.
-fn unquote_message(text: &str) -> String {
-    let Some((message, fields)) = split_leading_quoted_string(text) else { return text.to_owned() };
-    match [" err=", " error="].into_iter().find_map(|key| split_leading_quoted_string(fields.split_once(key)?.1)) {
-        Some((error, _)) => format!("{message}: {error}"),
-        None => message + fields,
+fn unquote_message(text: &str) -> LineText {
+    let Some((message, fields)) = split_leading_quoted_string(text) else {
+        return LineText::without_fields(text.to_owned());
+    };
+    let value_of = |key| Some(split_leading_quoted_string(fields.split_once(key)?.1)?.0);
+    if let Some(error) = value_of(" err=").or_else(|| value_of(" error=")) {
+        return LineText::without_fields(format!("{message}: {error}"));
     }
+    // The kubelet has these names for the error of an event or a probe.
+    let errors = [" reason=", " message=", " output="].into_iter().filter_map(value_of);
+    LineText { full: format!("{message}{fields}"), statement: errors.fold(message, |text, error| text + ": " + &error) }
 }
 
 /// Parses `[DATE] [TIME] [LEVEL] MESSAGE [JSON]`, as written by Talos, kube-vip, HAProxy and etcd before 3.5.
@@ -131,5 +152,5 @@ fn parse_text(line: &str) -> ParsedLine {
         let (message, fields) = rest.split_at(start);
         Some(join_fields(message.trim_end(), &serde_json::from_str(fields).ok()?))
     });
-    ParsedLine { at_ms: None, level, text: with_fields.unwrap_or_else(|| rest.to_owned()) }
+    ParsedLine { at_ms: None, level, text: with_fields.unwrap_or_else(|| LineText::without_fields(rest.to_owned())) }
 }

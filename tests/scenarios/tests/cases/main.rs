@@ -14,6 +14,7 @@ mod causal_chains;
 mod confidence_calibration;
 mod diagnosis;
 mod explanation_violations;
+mod healthy_logs;
 mod monotonicity;
 mod repair_coverage;
 mod score;
