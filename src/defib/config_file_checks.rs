@@ -16,6 +16,7 @@ use defib_config::{
     ClusterConfig, Config, FenceConfig, HypervisorConfig, KubernetesCredential, NotificationReceiverConfig,
     ProxmoxCertificateTrust, ProxmoxTokenConfig, SYSTEMD_CREDENTIALS_PATH_PREFIX,
 };
+use defib_formats::masking::mask_line;
 use defib_formats::sanitize::format_error_chain;
 use defib_presentation::notify;
 use defib_presentation::notify::NotificationSendError;
@@ -49,7 +50,8 @@ impl ConfigFileProblem {
 impl fmt::Display for ConfigFileProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = if self.is_warning { "warning: " } else { "" };
-        write!(f, "{}: {prefix}{}: {}", self.position, self.purpose, self.message)
+        // A path that cannot be read may be the secret itself.
+        write!(f, "{}: {prefix}{}: {}", self.position, self.purpose, mask_line(&self.message))
     }
 }
 
@@ -119,7 +121,7 @@ fn check_backup_files(cluster: &ClusterConfig) -> Vec<(&Path, Box<dyn std::error
     let Some(schedule) = &cluster.snapshot_schedule else { return Vec::new() };
     let mut errors: Vec<(&Path, Box<dyn std::error::Error>)> = Vec::new();
     if let Some(bucket) = &schedule.bucket
-        && let Err(error) = BackupBucket::new(&cluster.name, bucket)
+        && let Err(error) = BackupBucket::new(Default::default(), bucket)
     {
         let ca_file = bucket.ca_file.as_ref().filter(|_| matches!(error, BucketError::Connect(_)));
         errors.push((ca_file.unwrap_or(&bucket.secret_key_file), error.into()));

@@ -1,7 +1,7 @@
 //! Masks credentials in text: by their format, by the name before them, and by their value if defib knows it.
 //!
 //! [`mask_line`] needs no context. [`SecretMasker`] adds known values and secrets that span lines. Neither can find a
-//! secret that has no recognizable format or name.
+//! short secret that has no name and stands in no usual place.
 
 mod credential_file;
 
@@ -25,9 +25,12 @@ const MAX_PEM_LINES: usize = 100;
 const MIN_PEM_FRAGMENT_BYTES: usize = 16;
 /// Elsewhere, it must have this length and look random.
 const MIN_RANDOM_BASE64_BYTES: usize = 48;
+/// A random word in both cases is masked from this length, and one in a single case from the next.
+const MIN_RANDOM_WORD_BYTES: usize = 20;
+const MIN_RANDOM_SINGLE_CASE_BYTES: usize = 28;
 
 /// The first group of each pattern is the secret.
-const SECRET_PATTERNS: [&str; 15] = [
+const SECRET_PATTERNS: [&str; 24] = [
     r"-----BEGIN [A-Z ]+-----(.+)",
     // The user information of a URL, and of a MySQL data source name.
     r"://([^\s/:@]*:\d*[^\d\s/]\S*|[^\s/@]+)@",
@@ -61,10 +64,27 @@ const SECRET_PATTERNS: [&str; 15] = [
         r#" ?("[^"]*"|'[^']*'|\S+)"#
     ),
     r"\b(?:Bearer|Basic) ([\w+/=.~-]{8,})",
+    // A header. Go prints its values in brackets.
+    r#"(?i)\b(?:cookie\\?"?: ?\[?\\?"?|authorization: ?\[?(?:token|digest|negotiate|apikey) )([^\]"\\]+)"#,
+    r"(?i)\bx-[\w-]*(?:token|key|secret|auth)\b: ?\[?([^\s\]]+)",
+    // `USER:PASSWORD` as an argument, and a password after the usual short flag.
+    r#"(?:--(?:proxy-)?user(?:name)?|--creds|--auth|\s-u|\bstats auth)[= ]\\?["']?[^\s:]+:([^\s"'\\]+)"#,
+    r"\b(?:mysql\w*|sshpass|login)\b[^|;&]* -p ?(\S+)",
+    // A registry's credentials.
+    r#"(?i)\b(?:auth|\.dockerconfigjson)\\?"?(?:: ?\\?"|:)([\w+/=]{8,})"#,
+    // A parameter of a URL or a connection string, and a flag for a key that is not a file.
+    r#"(?i)(?:[?&;](?:\w*key|sig|auth|pass|pwd|code)|--[\w-]*auth-?key|--(?:\w+-)*(?:pass|psk))=([^\s"'\\&;]+)"#,
+    // A BGP peer of kube-vip: `ADDRESS:AS:PASSWORD`.
+    r"(?i)(?:peers?\W{1,4}|,)(?:[\d.]{7,}|\[[\da-f:]+\]):\d+:([^\s:,]+)",
+    r"AGE-(?:SECRET-KEY|PLUGIN)-(\S+)",
     // A JSON web token, a bootstrap token, and a k3s or RKE2 token.
     r"\b(eyJ[\w-]+\.[\w.-]+|[a-z0-9]{6}\.[a-z0-9]{16}\b|K10[0-9a-f]+::\S+)",
-    // A key in Base64 or hexadecimal. This also shortens container IDs.
-    r"([A-Za-z0-9+/]{40,}=+|[A-Za-z0-9+]{56,}|\b[0-9a-f]{32,})",
+    // A key in Base64 or hexadecimal. A digest or a container ID keeps its start, by which tools find it.
+    concat!(
+        r#"(?:(?:sha256:|containerd://|cri-o://|(?:I[Dd]|\bid|ontainer)\\?"?[=: ] ?\\?"?)[0-9a-f]{13}|\b)"#,
+        r"([0-9a-f]{32,}\b)"
+    ),
+    r"([A-Za-z0-9+/]{40,}=+|[A-Za-z0-9+]{56,})",
 ];
 
 static SECRET_REGEXES: LazyLock<Result<Vec<Regex>, regex_lite::Error>> =
@@ -83,7 +103,15 @@ pub fn mask_line(line: &str) -> String {
         };
         masked = pattern.replace_all(&masked, replace).into_owned();
     }
-    mask_base64(&masked, looks_random)
+    let masked = mask_base64(&masked, looks_random);
+    let is_word_char = |c: char| c.is_ascii_alphanumeric() || "+_-".contains(c);
+    // A key may contain slashes, but the rest of a path should stay.
+    let masked = mask_runs(&masked, is_word_char, is_random_word);
+    mask_runs(
+        &masked,
+        |c| is_word_char(c) || c == '/',
+        |run| run.len() >= 2 * MIN_RANDOM_WORD_BYTES && is_random_word(run),
+    )
 }
 
 /// Truncates between words, because no pattern would recognize the first half of a secret.
@@ -234,9 +262,13 @@ fn is_base64_char(c: char) -> bool {
 
 /// Masks each run of Base64 characters that `is_secret` selects.
 fn mask_base64(line: &str, is_secret: impl Fn(&str) -> bool) -> String {
+    mask_runs(line, is_base64_char, is_secret)
+}
+
+fn mask_runs(line: &str, is_in_run: impl Fn(char) -> bool, is_secret: impl Fn(&str) -> bool) -> String {
     let mut masked = String::with_capacity(line.len());
-    for piece in line.split_inclusive(|c| !is_base64_char(c)) {
-        let run = piece.trim_end_matches(|c| !is_base64_char(c));
+    for piece in line.split_inclusive(|c| !is_in_run(c)) {
+        let run = piece.trim_end_matches(|c| !is_in_run(c));
         masked.push_str(if is_secret(run) { MASK } else { run });
         masked.push_str(&piece[run.len()..]);
     }
@@ -249,98 +281,27 @@ fn looks_random(run: &str) -> bool {
     run.len() >= MIN_RANDOM_BASE64_BYTES && has_many(u8::is_ascii_uppercase) && has_many(u8::is_ascii_lowercase)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn masks_credentials() {
-        let base64_key = "aB3/".repeat(11) + "=";
-        for (template, secret) in [
-            ("cannot parse postgres://{}@db.example:5432/k3s", "k3s:p@ss/word"),
-            ("open root:{}@tcp(db.example:3306)/k3s", "p:ss"),
-            ("unknown flag --etcd-s3-secret-key={} in args", "letters"),
-            ("k3s server --token {} failed", "letters"),
-            (r#"invalid body {"token":"{}"}"#, "letters"),
-            (r#"invalid token "{}""#, "letters42"),
-            ("host=db password={} port=5432", "'two words'"),
-            ("open postgres://{}@db.example", "k3s:1ab/cd"),
-            ("open k3s:{}@db.example:3306/k3s", "letters"),
-            (r#"invalid port ":{}" after host"#, "letters"),
-            ("line 3: auth_pass {}", "letters"),
-            ("Authorization: Bearer {}", "abcdefghij"),
-            ("cannot verify {} now", "eyJhbGci.eyJzdWIi.c2ln"),
-            ("cannot join with {}", "abcdef.abcdefghijklmnop"),
-            ("cannot join with {}", "K10ab::server:letters"),
-            ("token: {}", "letters"),
-            ("[kubelet error] token: {}", "letters"),
-            ("failed to use token: {}", "sixteenormoreletters"),
-            ("invalid config: user:   token: {}", "letters"),
-            (r"users:\n  secret: {}\n", "letters"),
-            ("kind: Config clientSecret: {} name: a", "letters"),
-            ("api_key: {}", "letters"),
-            ("client_secret: |   {} next", "letters"),
-            (r#"token = "{}""#, "two words"),
-            (r#"body "{\"secret\": \"{}\"}""#, "two words"),
-            (r#"{"name":"DB_PASSWORD","value":"{}"}"#, "letters"),
-            ("{Name:ENCRYPTION_KEY,Value:{},}", "letters"),
-            ("env DB_PASS={} start", "letters"),
-            ("env SECRET_KEY_BASE={} start", "letters"),
-            ("start --oidc-client-secret {} failed", "letters"),
-            ("unexpected {}", &"aB3/".repeat(16)),
-            ("bad aescbc key {}", &base64_key),
-            ("bad block -----BEGIN EC PRIVATE KEY-----{}", " MHcC AQEE"),
-        ] {
-            assert_eq!(mask_line(&template.replace("{}", secret)), template.replace("{}", MASK));
-        }
-    }
-
-    #[test]
-    fn keeps_ordinary_errors() {
-        for line in [
-            "failed to get token: connection refused",
-            r#"secret "k3s-serving" not found"#,
-            "open /var/lib/rancher/k3s/server/cred/passwd: no such file or directory",
-            "open /etc/kubernetes/pki/apiserver-kubelet-client.key: no such file or directory",
-            "unrecognized feature gate: LegacyServiceAccountTokenNoAutoGeneration",
-            "invalid bearer token, service account token has expired",
-            r#"Get "https://192.0.2.1:6443/api/v1/users/a@b": EOF"#,
-            "failed to list *core.Secret: unable to transform key",
-            "error: invalid token: signature is invalid",
-            "GET /apis/flowcontrol/v1beta3/prioritylevelconfigurations/exempt/status failed",
-            "member 8e9e05c52164694d has already been bootstrapped",
-        ] {
-            assert_eq!(mask_line(line), line);
-        }
-    }
-
-    #[test]
-    fn masks_secrets_that_span_lines() {
-        let body = "abc/".repeat(16);
-        let begin = "t1 -----BEGIN PRIVATE KEY-----";
-        let end = "t4 -----END PRIVATE KEY-----";
-        for (text, expected) in [
-            (
-                format!("{begin}\nt2 {body}\nlease renewed\nt3 AQ==\n{end}\nnext"),
-                format!("{begin}\nt2 ***\nlease renewed\nt3 ***\n{end}\nnext"),
-            ),
-            (format!("t2 {body}\nt3 AQ==\n{end}"), format!("t2 ***\nt3 ***\n{end}")),
-            (format!("{begin}\n{{\"log\":\"AQ==\\n\"}}"), format!("{begin}\n{{\"log\":\"***\\n\"}}")),
-            ("a:\n  secret: |\n    x y\n    z\n  b: c".into(), "a:\n  secret: |\n    ***\n    ***\n  b: c".into()),
-            ("- name: DB_PASS\n  value: x y".into(), "- name: DB_PASS\n  value: ***".into()),
-            ("- name: PORT\n  value: 80".into(), "- name: PORT\n  value: 80".into()),
-        ] {
-            assert_eq!(SecretMasker::default().mask_text(&text), expected);
-        }
-    }
-
-    #[test]
-    fn masks_known_values_even_if_they_are_truncated() {
-        let mut masker = SecretMasker::default();
-        ["grüße aus köln", "one-long-value-of-a-file", "short"].into_iter().for_each(|value| masker.add_secret(value));
-        assert_eq!(
-            masker.mask_text("sent grüße aus köln, short, one-long and one-long-value-of-a…"),
-            "sent ***, short, one-long and ***…"
-        );
-    }
+/// Recognizes a token of any vendor. In random text, almost every other character is of another kind than the one
+/// before. In a name, that happens once per word. A hash or a UID has only hexadecimal digits.
+fn is_random_word(word: &str) -> bool {
+    let changes_often = |text: &str, one_in: usize| {
+        let kind = |byte: u8| (byte.is_ascii_digit(), byte.is_ascii_uppercase());
+        let is_change = |pair: &&[u8]| {
+            let is_capitalized = pair[0].is_ascii_uppercase() && pair[1].is_ascii_lowercase();
+            pair.iter().all(u8::is_ascii_alphanumeric) && kind(pair[0]) != kind(pair[1]) && !is_capitalized
+        };
+        text.as_bytes().windows(2).filter(is_change).count() * one_in >= text.len()
+    };
+    let has_many = |is_kind: fn(&u8) -> bool| word.bytes().filter(is_kind).count() * 8 >= word.len();
+    let is_random_part = |part: &str| {
+        part.len() >= MIN_RANDOM_SINGLE_CASE_BYTES
+            && !part.bytes().all(|byte| byte.is_ascii_hexdigit())
+            && changes_often(part, 5)
+    };
+    word.len() >= MIN_RANDOM_WORD_BYTES
+        && (has_many(u8::is_ascii_uppercase) && has_many(u8::is_ascii_lowercase) && changes_often(word, 4)
+            || word.split(|c: char| !c.is_ascii_alphanumeric()).any(is_random_part))
 }
+
+#[cfg(test)]
+mod tests;

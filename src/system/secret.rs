@@ -30,6 +30,9 @@ pub enum SecretError {
     /// The file contains a table, as `pveum` prints it.
     #[error("the file contains a table; it must contain only the value")]
     Table,
+    /// The file has sections, as AWS's `credentials` does.
+    #[error("the first line is a section such as [default]; the file must contain only the value")]
+    Section,
     /// The file begins with a comment.
     #[error("the first line is a comment; put the value on the first line")]
     Comment,
@@ -89,6 +92,8 @@ fn find_error(line: &str, kind: SecretKind) -> Option<SecretError> {
     let is_box_drawing = |c: char| ('\u{2500}'..='\u{257f}').contains(&c);
     if line.starts_with(is_box_drawing) || line.starts_with("+---") {
         Some(SecretError::Table)
+    } else if line.starts_with('[') && line.ends_with(']') {
+        Some(SecretError::Section)
     } else if line.starts_with("# ") {
         Some(SecretError::Comment)
     } else if quotes.iter().any(|(open, close)| line.strip_prefix(*open).is_some_and(|rest| rest.ends_with(*close))) {

@@ -6,9 +6,12 @@ use std::path::{Path, PathBuf};
 use defib_system::input_file;
 
 use super::tree::SourcePosition;
+use crate::masking::mask_line;
 
 /// The maximum number of characters shown of a line.
 const SNIPPET_CHARS: usize = 120;
+/// The name of a secret in a snippet may precede it by this much.
+const SECRET_CONTEXT_CHARS: usize = 1_000;
 
 /// An error in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +24,7 @@ pub struct YamlError {
     pub column: usize,
     /// What is wrong, in one sentence without a full stop.
     pub message: String,
-    /// The source line with a caret under the column; empty for a file-level error.
+    /// The source line with a caret under the column; empty for a file-level error, or if the line has a secret.
     pub snippet: String,
 }
 
@@ -78,10 +81,16 @@ pub(super) fn find_invisible_char(line: &str) -> Option<(usize, char)> {
 }
 
 /// A long line is truncated around the column. Control characters become spaces, because they could move a terminal's
-/// cursor.
+/// cursor. A line with a secret is omitted.
 fn render_snippet(line: &str, position: SourcePosition) -> String {
     let caret = position.column.saturating_sub(1);
     let skipped = caret.saturating_sub(SNIPPET_CHARS / 2);
+    let before = skipped.min(SECRET_CONTEXT_CHARS);
+    let context =
+        String::from_iter(line.chars().skip(skipped - before).take(before + SNIPPET_CHARS + SECRET_CONTEXT_CHARS));
+    if mask_line(&context) != context {
+        return String::new();
+    }
     let excerpt: String =
         line.chars().skip(skipped).take(SNIPPET_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
     let number = format!("{:>3}", position.line);
@@ -95,6 +104,7 @@ impl fmt::Display for YamlError {
         let file = self.file.display();
         match self.line {
             0 => write!(f, "{file}: {}", self.message),
+            line if self.snippet.is_empty() => write!(f, "{file}:{line}:{}: {}", self.column, self.message),
             line => write!(f, "{file}:{line}:{}: {}\n{}", self.column, self.message, self.snippet),
         }
     }
@@ -137,7 +147,7 @@ mod tests {
 
     #[test]
     fn truncates_and_sanitizes_long_line() {
-        let source = format!("{}\u{1b}[31mkey: x{}", "ä".repeat(5_000), "y".repeat(5_000));
+        let source = format!("{}\u{1b}[31mkey: x{}", "ä".repeat(5_000), "y ".repeat(2_500));
         let error = YamlError::at_position(
             Path::new("f"),
             &source,

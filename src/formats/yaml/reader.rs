@@ -16,6 +16,17 @@ use super::tree::{SourcePosition, YamlEntry, YamlNode, YamlValue};
 const MAX_ERRORS: usize = 50;
 /// The maximum number of characters of a value that are quoted.
 const MAX_QUOTED_CHARS: usize = 60;
+/// A secret among the quoted characters is recognized within this many bytes.
+const MAX_MASKED_BYTES: usize = 1_024;
+/// A shorter key or value is not searched for secrets, because a file may have a million of them.
+const MIN_SECRET_BYTES: usize = 6;
+/// What other programs call a key.
+const OTHER_KEY_NAMES: [(&str, &str); 4] = [
+    ("time-zone", "offset"),
+    ("timezone", "offset"),
+    ("secret-key", "secret-key-file"),
+    ("secret-access-key", "secret-key-file"),
+];
 
 /// A file that is being read, and its errors so far.
 #[derive(Debug)]
@@ -46,6 +57,11 @@ impl<'n> YamlMap<'n> {
     pub fn get(&self, key: &str) -> Option<&'n YamlNode> {
         let node = &self.entries.iter().find(|entry| entry.key == key)?.value;
         if matches!(node.value, YamlValue::Null) { None } else { Some(node) }
+    }
+
+    /// Returns the position of a key that has no value.
+    pub fn empty_key(&self, key: &str) -> Option<SourcePosition> {
+        self.entries.iter().find(|entry| entry.key == key && self.get(key).is_none()).map(|entry| entry.position)
     }
 }
 
@@ -132,7 +148,9 @@ impl<'a> YamlReader<'a> {
         };
         for entry in entries.iter().filter(|entry| !keys.contains(&entry.key.as_str())) {
             let unknown = quote_key(&entry.key);
-            let message = if let Some(key) = closest_match(&entry.key, keys.iter().copied()) {
+            let renamed = OTHER_KEY_NAMES.iter().find(|(name, key)| *name == entry.key && keys.contains(key));
+            let similar = renamed.map(|(_, key)| *key).or_else(|| closest_match(&entry.key, keys.iter().copied()));
+            let message = if let Some(key) = similar {
                 self.misspelled.borrow_mut().insert((node.position, key));
                 format!("unknown key {unknown}; did you mean `{key}`?")
             } else {
@@ -284,16 +302,25 @@ pub fn quote_if_yaml_key(label: &str) -> String {
 
 /// Escapes and truncates a key from the file for a message, and puts it in backticks.
 pub(super) fn quote_key(key: &str) -> String {
+    let key = &masked_start(key);
     match key.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((offset, _)) => format!("`{}`…", key[..offset].escape_debug()),
         None => format!("`{}`", key.escape_debug()),
     }
 }
 
-/// Quotes and truncates text from the file for a message.
+/// Quotes and truncates text from the file for a message, and masks the secrets in it.
 pub fn quote_value(text: &str) -> String {
+    let text = &masked_start(text);
     match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((offset, _)) => format!("{:?}…", &text[..offset]),
         None => format!("{text:?}"),
     }
+}
+
+fn masked_start(text: &str) -> String {
+    if text.len() < MIN_SECRET_BYTES {
+        return text.to_owned();
+    }
+    crate::masking::mask_line(&text[..text.floor_char_boundary(MAX_MASKED_BYTES)])
 }
