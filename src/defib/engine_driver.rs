@@ -14,6 +14,7 @@ use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, EtcdDataVersion, ProbeKind, ProbeTarget};
+use defib_engine::safety::blocking_evidence::BlockingFact;
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 
@@ -29,6 +30,10 @@ pub trait EngineIo {
     fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute);
     /// Shows the new status of a cluster; called when it changed.
     fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus);
+    /// Replaces the cluster's entry in [`SavedState::blocking_evidence`], if there will be a next process.
+    fn save_blocking_evidence(&mut self, cluster: &ClusterId, facts: Vec<BlockingFact>) {
+        let _ = (cluster, facts);
+    }
     /// Called with each event before the engine handles it.
     fn before_event(&mut self, event: &EngineEvent) {
         let _ = event;
@@ -100,8 +105,12 @@ impl<Io: EngineIo> EngineDriver<Io> {
             steps_to_start,
             command_replies,
             changed_api_route,
+            changed_blocking_evidence,
             has_status_changed,
         } = output;
+        if let Some(facts) = changed_blocking_evidence {
+            self.io.save_blocking_evidence(&cluster, facts);
+        }
         if let Some(journal_batch) = journal_batch {
             self.io.write_journal_batch(journal_batch);
         }

@@ -40,6 +40,7 @@ mod rule_applicability;
 mod run_phases;
 mod run_proposals;
 mod run_verification;
+mod saved_evidence;
 mod status_snapshot;
 mod steady_state;
 mod tracked_finding;
@@ -80,6 +81,7 @@ use crate::observation::{ClusterId, EtcdDataVersion, Observation, ProbeKind, Pro
 use crate::playbook::Playbook;
 use crate::safety::action_ledger::{ActionLedger, TimestampedJournalRow};
 use crate::safety::blocker::UnblockCondition;
+use crate::safety::blocking_evidence::BlockingFact;
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::safety_check::EnabledSafetyChecks;
@@ -105,6 +107,8 @@ pub(crate) struct ClusterEngine {
     operator_commands: CommandQueue,
     route_selector: RouteSelector,
     journal_outbox: JournalOutbox,
+    /// `None` until this engine has saved any.
+    saved_blocking_facts: Option<Vec<BlockingFact>>,
     poll_schedule: PollSchedule,
     outages: OutageTracker,
     status: ClusterStatus,
@@ -204,6 +208,7 @@ pub(crate) struct RestoredClusterState {
     pub(crate) last_run_number: u64,
     pub(crate) pause: Option<TimestampedJournalRow<ClusterPause>>,
     pub(crate) etcd_data_version: Option<EtcdDataVersion>,
+    pub(crate) blocking_evidence: Option<TimestampedJournalRow<Vec<BlockingFact>>>,
     pub(crate) api_route: ApiRoute,
     pub(crate) now: ClockReading,
 }
@@ -214,7 +219,7 @@ impl ClusterEngine {
             .into_iter()
             .map(|(key, rule)| (key, TrackedFinding::new(rule)));
         let playbooks = reconfigure::available_playbooks(&restored.settings, &restored.playbooks);
-        ClusterEngine {
+        let mut engine = ClusterEngine {
             tracked_findings: FindingTable::new(tracked.collect()),
             route_selector: RouteSelector::from_saved_route(&restored.api_route, &restored.settings.nodes),
             id: restored.id,
@@ -237,10 +242,13 @@ impl ClusterEngine {
             },
             operator_commands: CommandQueue::from_saved_pause(restored.pause.as_ref(), restored.now),
             journal_outbox: JournalOutbox::default(),
+            saved_blocking_facts: None,
             poll_schedule: PollSchedule { has_new_event: true, ..PollSchedule::default() },
             outages: OutageTracker::default(),
             status: ClusterStatus::default(),
-        }
+        };
+        restored.blocking_evidence.iter().for_each(|saved| engine.restore_saved_facts(saved, restored.now));
+        engine
     }
 
     pub(crate) fn id(&self) -> &ClusterId {
@@ -411,6 +419,7 @@ impl ClusterEngine {
         self.status.evaluated_at = status.evaluated_at;
         output.has_status_changed = status != self.status;
         self.status = status;
+        output.changed_blocking_evidence = self.take_changed_blocking_facts(now.monotonic);
         output.journal_batch = self.journal_outbox.mark_sent_unless_empty(batch, now.monotonic);
         self.poll_schedule.can_defer_insignificant_results &= self.run_state.active_run.is_none()
             && self.observation_state.probe_bursts.next_probe_round_at().is_none()

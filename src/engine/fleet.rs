@@ -371,6 +371,7 @@ fn restore_cluster_state(
         last_run_number: saved.last_run_number.get(id).copied().unwrap_or(0),
         pause: saved.per_cluster_pauses.get(id).cloned(),
         etcd_data_version: saved.etcd_data_versions.get(id).copied(),
+        blocking_evidence: saved.blocking_evidence.get(id).cloned(),
         api_route: saved.api_routes.get(id).cloned().unwrap_or_default(),
         now,
     }

@@ -2,6 +2,7 @@
 
 pub mod action_ledger;
 pub mod blocker;
+pub mod blocking_evidence;
 pub mod maintenance_window;
 pub mod pause;
 pub mod playbook_test_evidence;

@@ -42,9 +42,14 @@ impl Sub<Duration> for MonotonicTime {
 
 /// A [`MonotonicTime`] that may precede the clock's epoch, such as the time of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SignedMonotonicTime(i64);
+pub struct SignedMonotonicTime(pub i64);
 
 impl SignedMonotonicTime {
+    /// Zero for a time in the future.
+    pub(crate) fn age_at(self, now: MonotonicTime) -> Duration {
+        self.min(now.into()).abs_diff(now.into())
+    }
+
     pub(crate) fn earlier_by(self, duration: Duration) -> SignedMonotonicTime {
         SignedMonotonicTime(self.0.saturating_sub_unsigned(millis(duration)))
     }

@@ -61,6 +61,13 @@ impl ClusterRenames {
         }
     }
 
+    /// The earlier names of a cluster, each with the time of its rename in Unix milliseconds.
+    pub fn former_names(&self, cluster: &str) -> Vec<(String, i64)> {
+        let renamed_at = |seq| self.0.iter().find(|rename| rename.seq == seq).map(|rename| rename.at_ms);
+        let names = self.name_history(cluster).into_iter();
+        names.filter_map(|stored| Some((stored.name, renamed_at(stored.before_seq)?))).collect()
+    }
+
     /// The names under which the rows of a cluster are stored, the newest first.
     pub fn name_history(&self, cluster: &str) -> Vec<StoredClusterName> {
         let mut names = Vec::new();

@@ -15,6 +15,7 @@
 //!
 //! The journal does not interpret records and reads no clock: every timestamp comes from the caller.
 
+mod blocking_evidence;
 mod checksum;
 mod cluster_change;
 mod cluster_renames;

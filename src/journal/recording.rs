@@ -29,7 +29,8 @@ mod tests;
 
 use std::path::PathBuf;
 
-use codec::{DecodeError, RecordingCodec, decode_field, fields};
+pub(crate) use codec::RecordingCodec;
+use codec::{DecodeError, decode_field, fields};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;

@@ -74,8 +74,13 @@ pub(super) fn saved_state_from_rows(
     for record in &startup_state.records_to_replay {
         apply_record(&mut saved, record, current_uptime);
     }
-    // The table already reflects the commands and renames.
+    // These tables already reflect the commands and renames.
     saved.etcd_data_versions.clone_from(&startup_state.etcd_data_versions);
+    let evidence = startup_state.blocking_evidence.iter().map(|row| {
+        let age = age_between(row.written_at_uptime.as_ref(), current_uptime);
+        (row.cluster.clone(), TimestampedJournalRow { value: row.facts.clone(), written_at: row.written_at, age })
+    });
+    saved.blocking_evidence = evidence.collect();
     saved
 }
 
@@ -356,6 +361,7 @@ pub fn ages_with_timestamps_mut(saved: &mut SavedState) -> impl Iterator<Item = 
         .iter_mut()
         .map(|reservation| (&mut reservation.age_at_journal_load, reservation.reserved_at));
     let ages = ages.chain(pauses.map(|pause| (&mut pause.age, pause.written_at)));
+    let ages = ages.chain(saved.blocking_evidence.values_mut().map(|row| (&mut row.age, row.written_at)));
     ages.chain(saved.exhausted_playbook_acks.iter_mut().map(|ack| (&mut ack.age, ack.written_at)))
 }
 

@@ -166,6 +166,7 @@ pub struct WriteBatch {
     pub uptime_increments: Vec<DailyUptime>,
     /// Replaces the saved identity and revision of every cluster.
     pub etcd_data_versions: Option<BTreeMap<ClusterId, EtcdDataVersion>>,
+    pub blocking_evidence: Vec<super::blocking_evidence::EvidenceRow>,
 }
 
 impl WriteBatch {

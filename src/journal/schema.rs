@@ -125,6 +125,7 @@ pub(super) fn migrate(connection: &mut Connection, file: &Path) -> Result<(), Jo
     }
     add_machine_uuids_column(connection).map_err(JournalError::sqlite("migrate", file))?;
     super::etcd_data_versions::create_table(connection).map_err(JournalError::sqlite("migrate", file))?;
+    super::blocking_evidence::create_table(connection).map_err(JournalError::sqlite("migrate", file))?;
     create_rename_records_index(connection).map_err(JournalError::sqlite("migrate", file))
 }
 

@@ -57,6 +57,7 @@ pub struct JournalStartupState {
     pub latest_api_routes: BTreeMap<String, ApiRouteRecordBody>,
     /// The identity and the highest etcd revision of each cluster.
     pub etcd_data_versions: BTreeMap<String, EtcdDataVersion>,
+    pub blocking_evidence: Vec<super::blocking_evidence::EvidenceRow>,
     /// The nodes that are or were monitored.
     pub known_nodes: Vec<KnownNode>,
     /// Every regression, command and rename record, and the newest 10,000 other rows that show which incidents are open
@@ -96,6 +97,7 @@ impl JournalStartupState {
             last_incident_numbers: highest_id_numbers(connection, INCIDENT_IDS_QUERY)?,
             latest_api_routes: load_routes(connection)?,
             etcd_data_versions: super::etcd_data_versions::load(connection)?,
+            blocking_evidence: super::blocking_evidence::load(connection)?,
             known_nodes: state_transfer_on_rename::machine_table::load_known_nodes(connection)?,
             records_to_replay: load_records_to_replay(connection)?,
             damaged_step_intents,

@@ -181,6 +181,9 @@ impl JournalWriter {
             if let Some(versions) = &batch.etcd_data_versions {
                 super::etcd_data_versions::replace_all(&transaction, versions).map_err(&to_error)?;
             }
+            for row in &batch.blocking_evidence {
+                super::blocking_evidence::replace(&transaction, row).map_err(&to_error)?;
+            }
             insert_batch(&transaction, batch, &to_error)?;
         }
         let new_mark = if batches.iter().any(|batch| batch.has_safety_records()) {

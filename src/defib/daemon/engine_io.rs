@@ -16,6 +16,7 @@ use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, RunOutcome};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::safety::blocking_evidence::BlockingFact;
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
@@ -262,6 +263,11 @@ impl<Backend> DaemonEngineIo<Backend> {
 }
 
 impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
+    fn save_blocking_evidence(&mut self, cluster: &ClusterId, facts: Vec<BlockingFact>) {
+        let batch = self.pauses_and_limits.replace_blocking_evidence(cluster, facts);
+        self.append_to_journal(batch);
+    }
+
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.journal_batches_sent += 1;
         self.pauses_and_limits.apply_journal_batch(&batch);

@@ -1,5 +1,5 @@
 //! Decides when the clusters' etcd revisions are written to the journal. They rise all the time, so one write a minute
-//! covers all clusters.
+//! covers all clusters. The blocking evidence is written again as often, in case the journal has rejected a change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +21,7 @@ type Versions = BTreeMap<ClusterId, EtcdDataVersion>;
 pub(super) struct EtcdDataSaver {
     next_check_at: MonotonicTime,
     next_save_at: MonotonicTime,
+    next_evidence_save_at: MonotonicTime,
 }
 
 impl EtcdDataSaver {
@@ -44,6 +45,11 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
         if saver.is_save_due(now.monotonic, self.io.pauses_and_limits.etcd_data_versions(), &current) {
             saver.next_save_at = now.monotonic + SAVE_INTERVAL;
             self.save_etcd_data_versions();
+        }
+        if now.monotonic >= self.io.etcd_data_saver.next_evidence_save_at {
+            self.io.etcd_data_saver.next_evidence_save_at = now.monotonic + SAVE_INTERVAL;
+            let batch = self.io.pauses_and_limits.all_blocking_evidence(now);
+            self.io.append_to_journal(batch);
         }
     }
 

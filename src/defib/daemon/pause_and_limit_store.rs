@@ -8,21 +8,25 @@ mod host_names;
 mod machine_uuids;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::time::Duration;
 
-use defib_config::{ClusterConfig, Config, NodeConfig};
+use defib_config::Config;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::{ClusterId, EtcdDataVersion};
+use defib_engine::safety::action_ledger::TimestampedJournalRow;
+use defib_engine::safety::blocking_evidence::BlockingFact;
 use defib_engine::time::ClockReading;
 use defib_journal::state_transfer_on_rename::{ClusterRenameMapping, KnownNode, RenamesRecordBody};
 use defib_journal::{RecordBody, WriteBatch, engine_output_to_rows, restore, state_transfer_on_rename};
+use defib_system::clock::boot_id_and_uptime;
 
 pub use self::host_names::map_host_names_to_nodes;
 use super::ClusterBackend;
 use super::engine_io::DaemonEngineIo;
 use crate::engine_driver::EngineDriver;
+use crate::engine_settings_from_config::configured_nodes_of;
 
 /// The pauses, rate limits and disabled repairs of all clusters, and the machines to which they belong.
 pub(super) struct PauseAndLimitStore {
@@ -64,6 +68,21 @@ impl PauseAndLimitStore {
 
     pub(super) fn etcd_data_versions(&mut self) -> &mut BTreeMap<ClusterId, EtcdDataVersion> {
         &mut self.saved.etcd_data_versions
+    }
+
+    /// Returns the journal batch.
+    pub(super) fn replace_blocking_evidence(&mut self, cluster: &ClusterId, facts: Vec<BlockingFact>) -> WriteBatch {
+        let now = self.iteration_started_at;
+        self.saved_state_at(now);
+        let row = TimestampedJournalRow { value: facts, written_at: now.wall, age: Some(Duration::ZERO) };
+        self.saved.blocking_evidence.insert(cluster.clone(), row.clone());
+        WriteBatch::for_blocking_evidence([(cluster.clone(), row)], boot_id_and_uptime().as_ref())
+    }
+
+    /// Returns a batch with the blocking evidence of all clusters.
+    pub(super) fn all_blocking_evidence(&mut self, now: ClockReading) -> WriteBatch {
+        let rows = self.saved_state_at(now).blocking_evidence.clone();
+        WriteBatch::for_blocking_evidence(rows, boot_id_and_uptime().as_ref())
     }
 
     /// Applies a batch of the current engine iteration. As in the engine, it takes effect even if the journal rejects
@@ -108,7 +127,7 @@ impl PauseAndLimitStore {
                 }
             }
         }
-        WriteBatch { known_nodes_update: Some(self.known_nodes_update(now)), ..WriteBatch::default() }
+        WriteBatch { known_nodes_update: Some(self.known_nodes_update(now)), ..self.all_blocking_evidence(now) }
     }
 
     /// Returns the Unix time in milliseconds and the configured nodes, if any has reported a host name or UUID that
@@ -124,17 +143,6 @@ impl PauseAndLimitStore {
     fn known_nodes_update(&self, now: ClockReading) -> (i64, Vec<KnownNode>) {
         (now.wall.0, self.known_nodes.iter().filter(|node| node.is_in_current_config).cloned().collect())
     }
-}
-
-fn configured_nodes_of(cluster: &ClusterConfig) -> impl Iterator<Item = KnownNode> {
-    let machine = |node: &NodeConfig| KnownNode {
-        cluster: cluster.name.clone(),
-        node_name: node.name.clone(),
-        apiserver_address: Some(SocketAddr::new(node.address, cluster.ports.apiserver).to_string()),
-        is_in_current_config: true,
-        ..KnownNode::default()
-    };
-    cluster.nodes.iter().map(machine)
 }
 
 impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {

@@ -9,7 +9,6 @@
 //!
 //! A *run* is one execution of a repair playbook, and a *step* is one of its actions.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::action::{Action, ActionRiskLevel};
@@ -17,12 +16,16 @@ use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses
 use crate::observation::{
     LifecycleStage, NodeName, ProbeData, ProbeFailure, ProbeKind, TlsFault, VirtualMachine, VmStopInitiator,
 };
-use crate::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
+use crate::safety::blocking_evidence::{BlockingFact, FactKind};
+use crate::safety::post_repair_regression::{ExemptVoters, PostRepairRegression, RegressionKind, WatchedStep};
 use crate::state::view::{ClusterView, ProbeLookup};
-use crate::time::MonotonicTime;
+use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// How long after a run ends a loss is still attributed to it.
 const REGRESSION_WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
+
+/// A run that ends with the process counts as in progress for this long, which lets its node finish a reboot.
+const INTERRUPTED_RUN_DURATION: Duration = Duration::from_secs(5 * 60);
 
 /// A loss must last this long, so that an etcd election does not count: one takes up to 1.3 s, and defib's reads time
 /// out after 2.5 s and repeat every 2 s. defib must be connected at the start and at the end of this time.
@@ -38,22 +41,10 @@ pub(crate) struct CircuitBreaker {
 
 #[derive(Debug)]
 struct RegressionWatch {
-    /// What is reported if something gets worse. Its `kind` is a placeholder until then.
-    regression_template: PostRepairRegression,
-    /// The nodes whose etcd served before the step.
-    etcd_serving_before_step: Vec<NodeName>,
-    /// The nodes whose API server was ready before the step.
-    apiserver_ready_before_step: Vec<NodeName>,
-    api_was_up: bool,
-    /// The step renews certificates. It may restart the only API server, and other nodes' certificates may expire
-    /// before their turn.
-    renews_certificates: bool,
-    /// The nodes that someone else has taken down on purpose since the step.
-    shut_down_by_others: BTreeSet<NodeName>,
-    /// The voters that the step takes down by design while the run is in progress.
-    exempt: ExemptVoters,
-    /// `None` while the run is in progress.
-    run_ended_at: Option<MonotonicTime>,
+    node: NodeName,
+    step: WatchedStep,
+    /// `None` while this process executes the run.
+    run_ends_at: Option<SignedMonotonicTime>,
     /// A loss that the step does not cause by design.
     unexpected_loss: LossState,
     /// Any loss, including one by design. Used once the run has ended.
@@ -80,14 +71,6 @@ impl LossState {
             unchanged => unchanged,
         };
     }
-}
-
-/// The voters that may be down while a run is in progress.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ExemptVoters {
-    NoNodes,
-    TargetNode,
-    AllNodes,
 }
 
 impl CircuitBreaker {
@@ -120,27 +103,38 @@ impl CircuitBreaker {
         } else {
             ExemptVoters::NoNodes
         };
-        let run_id = run_id.to_owned();
-        let playbook = playbook.to_owned();
-        let node = node.clone();
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
-        self.watches.push(RegressionWatch {
-            regression_template: PostRepairRegression {
-                run_id,
-                playbook,
-                node,
-                kind: RegressionKind::ApiAvailabilityLost,
-            },
-            etcd_serving_before_step: view.serving_etcd_nodes().cloned().collect(),
-            apiserver_ready_before_step: view.nodes().iter().filter(is_ready).cloned().collect(),
-            shut_down_by_others: BTreeSet::new(),
+        let step = WatchedStep {
+            run_id: run_id.to_owned(),
+            playbook: playbook.to_owned(),
+            nodes_with_serving_etcd: view.serving_etcd_nodes().cloned().collect(),
+            nodes_with_ready_apiserver: view.nodes().iter().filter(is_ready).cloned().collect(),
+            shut_down_by_others: Vec::new(),
             api_was_up: is_api_up(view) == Some(true),
             renews_certificates: matches!(action, Action::RenewCertificates { .. }),
             exempt,
-            run_ended_at: None,
-            unexpected_loss: LossState::Absent,
-            any_loss: LossState::Absent,
-        });
+        };
+        self.watches.push(RegressionWatch::new(node.clone(), step, None));
+    }
+
+    /// Returns the watches, as the next process must continue them if this one ends at `now`.
+    pub(crate) fn blocking_facts(&self, now: MonotonicTime) -> impl Iterator<Item = BlockingFact> {
+        self.watches.iter().map(move |watch| {
+            let kind = FactKind::RegressionCheck(watch.step.clone());
+            match watch.run_ends_at {
+                Some(at) => BlockingFact { node: Some(watch.node.clone()), kind, at },
+                None => BlockingFact::expiring(&watch.node, kind, (now + INTERRUPTED_RUN_DURATION).into()),
+            }
+        })
+    }
+
+    /// Continues a watch, unless a member that it counts is no longer one of `nodes`.
+    pub(crate) fn restore_fact(&mut self, fact: &BlockingFact, nodes: &[NodeName]) {
+        if let (Some(node), FactKind::RegressionCheck(step)) = (&fact.node, &fact.kind)
+            && step.nodes_with_serving_etcd.iter().all(|member| nodes.contains(member))
+        {
+            self.watches.push(RegressionWatch::new(node.clone(), step.clone(), Some(fact.at)));
+        }
     }
 
     /// Returns the new regression if anything got worse. `current_run` is the ID of the run in progress.
@@ -151,31 +145,29 @@ impl CircuitBreaker {
     ) -> Option<PostRepairRegression> {
         let now = view.now;
         for watch in &mut self.watches {
-            if current_run != Some(watch.regression_template.run_id.as_str()) {
-                watch.run_ended_at.get_or_insert(now);
+            if current_run != Some(watch.step.run_id.as_str()) {
+                watch.run_ends_at.get_or_insert(now.into());
             }
         }
-        self.watches.retain(|watch| {
-            watch.run_ended_at.is_none_or(|ended| now.duration_since(ended) <= REGRESSION_WATCH_PERIOD)
-        });
+        self.watches.retain(|watch| watch.run_ends_at.is_none_or(|end| end.age_at(now) <= REGRESSION_WATCH_PERIOD));
         if self.regression.is_some() || self.watches.is_empty() {
             return None;
         }
         // `fleet` is the state that all monitored clusters share.
         let is_defib_connected = view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0;
         for watch in &mut self.watches {
-            let is_step_target =
-                |node: &NodeName| *node == watch.regression_template.node && watch.exempt != ExemptVoters::NoNodes;
-            let taken_down = watch
-                .etcd_serving_before_step
-                .iter()
-                .filter(|node| !is_step_target(node) && is_shut_down_on_request(view, node));
-            watch.shut_down_by_others.extend(taken_down.cloned());
-            let unexpected_loss = watch.current_loss(view, watch.exempt);
+            let step = &mut watch.step;
+            for node in &step.nodes_with_serving_etcd {
+                let is_step_target = *node == watch.node && step.exempt != ExemptVoters::NoNodes;
+                if !is_step_target && !step.shut_down_by_others.contains(node) && is_shut_down_on_request(view, node) {
+                    step.shut_down_by_others.push(node.clone());
+                }
+            }
+            let unexpected_loss = watch.current_loss(view, watch.step.exempt);
             let any_loss = watch.current_loss(view, ExemptVoters::NoNodes);
             watch.unexpected_loss.update(is_defib_connected && unexpected_loss.is_some(), view);
             watch.any_loss.update(is_defib_connected && any_loss.is_some(), view);
-            let (state, loss) = if watch.run_ended_at.is_some() {
+            let (state, loss) = if watch.has_run_ended(now) {
                 (watch.any_loss, any_loss)
             } else {
                 (watch.unexpected_loss, unexpected_loss)
@@ -183,7 +175,8 @@ impl CircuitBreaker {
             if let (LossState::ConfirmedSince(since), Some(loss)) = (state, loss)
                 && view.fleet.last_answered_probe_sent_at.duration_since(since) >= MIN_LOSS_DURATION
             {
-                let regression = PostRepairRegression { kind: loss, ..watch.regression_template.clone() };
+                let WatchedStep { run_id, playbook, .. } = watch.step.clone();
+                let regression = PostRepairRegression { run_id, playbook, node: watch.node.clone(), kind: loss };
                 self.watches.clear();
                 self.regression = Some(regression.clone());
                 return Some(regression);
@@ -199,46 +192,54 @@ impl CircuitBreaker {
 }
 
 impl RegressionWatch {
+    fn new(node: NodeName, step: WatchedStep, run_ends_at: Option<SignedMonotonicTime>) -> RegressionWatch {
+        RegressionWatch { node, step, run_ends_at, unexpected_loss: LossState::Absent, any_loss: LossState::Absent }
+    }
+
+    fn has_run_ended(&self, now: MonotonicTime) -> bool {
+        self.run_ends_at.is_some_and(|end| end <= now.into())
+    }
+
     /// Whether a renewal is restarting the only API server, or the certificate of another one has expired.
     fn expects_api_loss(&self, view: &ClusterView<'_>) -> bool {
-        let peers = || view.apiserver_nodes().filter(|node| **node != self.regression_template.node);
-        let restarts_only_apiserver = self.run_ended_at.is_none() && peers().count() == 0;
+        let peers = || view.apiserver_nodes().filter(|node| **node != self.node);
+        let restarts_only_apiserver = !self.has_run_ended(view.now) && peers().count() == 0;
         let has_expired = |peer| has_expired_certificate(view.lookup_node_probe(peer, ProbeKind::Apiserver));
-        self.renews_certificates && (restarts_only_apiserver || peers().any(has_expired))
+        self.step.renews_certificates && (restarts_only_apiserver || peers().any(has_expired))
     }
 
     fn current_loss(&self, view: &ClusterView<'_>, exempt: ExemptVoters) -> Option<RegressionKind> {
         // If others shut down so many voters that no quorum is left, every loss follows from that.
-        if !self.shut_down_by_others.is_empty()
-            && self.etcd_serving_before_step.len() - self.shut_down_by_others.len() < view.quorum_size()
+        if !self.step.shut_down_by_others.is_empty()
+            && self.step.nodes_with_serving_etcd.len() < self.step.shut_down_by_others.len() + view.quorum_size()
         {
             return None;
         }
-        let all_taken_down = !self.apiserver_ready_before_step.is_empty()
-            && self.apiserver_ready_before_step.iter().all(|node| self.shut_down_by_others.contains(node));
-        if self.api_was_up && !all_taken_down && !self.expects_api_loss(view) && is_api_up(view) == Some(false) {
+        let all_taken_down = !self.step.nodes_with_ready_apiserver.is_empty()
+            && self.step.nodes_with_ready_apiserver.iter().all(|node| self.step.shut_down_by_others.contains(node));
+        if self.step.api_was_up && !all_taken_down && !self.expects_api_loss(view) && is_api_up(view) == Some(false) {
             return Some(RegressionKind::ApiAvailabilityLost);
         }
         let is_exempt = |node: &NodeName| match exempt {
             ExemptVoters::NoNodes => false,
-            ExemptVoters::TargetNode => *node == self.regression_template.node,
+            ExemptVoters::TargetNode => *node == self.node,
             ExemptVoters::AllNodes => true,
         };
         let fails_reads = |node: &&NodeName| {
             let read = view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable);
-            read.failure().is_some() && !(self.renews_certificates && has_expired_certificate(read))
+            read.failure().is_some() && !(self.step.renews_certificates && has_expired_certificate(read))
         };
         let failed = view
             .nodes()
             .iter()
             .filter(fails_reads)
-            .filter(|node| !is_exempt(node) && !self.shut_down_by_others.contains(*node))
+            .filter(|node| !is_exempt(node) && !self.step.shut_down_by_others.contains(*node))
             .count();
         let serving_now = view.etcd_nodes().count() - failed;
-        if serving_now >= self.etcd_serving_before_step.len() {
+        if serving_now >= self.step.nodes_with_serving_etcd.len() {
             return None;
         }
-        Some(RegressionKind::EtcdVotersLost { serving_before: self.etcd_serving_before_step.len(), serving_now })
+        Some(RegressionKind::EtcdVotersLost { serving_before: self.step.nodes_with_serving_etcd.len(), serving_now })
     }
 }
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
 use crate::playbook::Playbook;
-use crate::time::MonotonicTime;
+use crate::safety::blocking_evidence::{BlockingFact, FactKind};
+use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A finding that recurs within this time of a run's end was not repaired.
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(10 * 60);
@@ -25,7 +26,7 @@ struct RecentRepair {
     run_id: String,
     playbook: Arc<Playbook>,
     node: NodeName,
-    run_ended_at: MonotonicTime,
+    run_ended_at: SignedMonotonicTime,
 }
 
 /// A repair that did not last.
@@ -50,8 +51,27 @@ impl RecentRepairs {
             run_id: run_id.to_owned(),
             playbook: Arc::clone(playbook),
             node: node.clone(),
-            run_ended_at: now,
+            run_ended_at: now.into(),
         });
+    }
+
+    pub(crate) fn blocking_facts(&self) -> impl Iterator<Item = BlockingFact> {
+        self.0.iter().map(|repair| BlockingFact {
+            node: Some(repair.node.clone()),
+            kind: FactKind::Repaired { run_id: repair.run_id.clone(), playbook: repair.playbook.name.clone() },
+            at: repair.run_ended_at,
+        })
+    }
+
+    /// Continues to watch a repair, unless its playbook is no longer one of `playbooks`.
+    pub(crate) fn restore_fact(&mut self, fact: &BlockingFact, playbooks: &[Arc<Playbook>]) {
+        if let (Some(node), FactKind::Repaired { run_id, playbook: name }) = (&fact.node, &fact.kind)
+            && self.0.iter().all(|repair| repair.run_id != *run_id)
+            && let Some(playbook) = playbooks.iter().find(|playbook| playbook.name == *name)
+        {
+            let playbook = Arc::clone(playbook);
+            self.0.push(RecentRepair { run_id: run_id.clone(), playbook, node: node.clone(), run_ended_at: fact.at });
+        }
     }
 
     /// Forgets the repairs on nodes that are being taken down on purpose, where a failure says nothing about the
@@ -82,7 +102,7 @@ impl RecentRepairs {
         open_since: impl Fn(&FindingKey) -> Option<MonotonicTime>,
         now: MonotonicTime,
     ) -> Vec<Recurrence> {
-        self.0.retain(|repair| now.duration_since(repair.run_ended_at) <= RECURRENCE_WINDOW);
+        self.0.retain(|repair| repair.run_ended_at.age_at(now) <= RECURRENCE_WINDOW);
         let mut recurrences = Vec::new();
         self.0.retain(|repair| {
             let recurred =
@@ -91,7 +111,7 @@ impl RecentRepairs {
             recurrences.push(Recurrence {
                 run_id: repair.run_id.clone(),
                 finding,
-                time_after_run: now.duration_since(repair.run_ended_at),
+                time_after_run: repair.run_ended_at.age_at(now),
             });
             false
         });

@@ -185,6 +185,9 @@ impl ClusterEngine {
             self.past_runs.action_ledger.note_operator_may_be_working();
         }
         self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(inherited.unacknowledged_regression);
+        if let Some(saved) = &inherited.blocking_evidence {
+            self.restore_saved_facts(saved, inherited.now);
+        }
         self.past_runs.escalations = EscalationTracker::from_unresolved_findings(inherited.unresolved_findings);
         self.run_state.last_run_number = self.run_state.last_run_number.max(inherited.last_run_number);
         self.incidents.inherit_from_renamed_cluster(inherited.last_incident_number, inherited.open_incidents);

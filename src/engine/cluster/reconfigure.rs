@@ -2,8 +2,8 @@
 //! If a probe is removed, its observations are discarded and the findings that need it are closed.
 //!
 //! If the cluster's machines or their addresses have changed, all observations are discarded. The cluster then starts
-//! as after a restart of defib: rate limits and pauses stay in force, as do escalations (moving on from a playbook
-//! that failed) and the circuit breaker (no repairs after one has made the cluster worse).
+//! as after a restart of defib: rate limits, pauses and blocking evidence stay in force, as do escalations (moving on
+//! from a playbook that failed) and the circuit breaker (no repairs after one has made the cluster worse).
 //!
 //! A playbook run whose step has started finishes with the old settings. One that has not started is evaluated with the
 //! new settings. The daemon decides whether settings may change now.
@@ -120,7 +120,9 @@ impl ClusterEngine {
     ) {
         let playbooks = available_playbooks(&settings, playbooks);
         let mut previous: BTreeMap<_, _> = std::mem::take(&mut self.tracked_findings).into_entries().collect();
+        let mut facts = Vec::new();
         if have_nodes_changed {
+            facts = self.blocking_facts(now);
             previous.clear();
             self.run_state.active_run = None;
             // New machines may continue the same cluster.
@@ -154,6 +156,7 @@ impl ClusterEngine {
             self.incidents.mark_unmonitored(key);
         }
         self.settings = settings;
+        self.restore_facts(facts, now);
         self.action_policy.mode = mode;
         self.action_policy.playbooks = playbooks;
         self.withdraw_proposed_run_if_disallowed();

@@ -6,6 +6,7 @@ use crate::action::Action;
 use crate::interface::command::{CommandReply, OperatorCommand};
 use crate::interface::record::{JournalBatch, PlaybookStepId, StepOutcome};
 use crate::observation::{ClusterId, NodeName, Observation, ProbeKind, ProbeTarget};
+use crate::safety::blocking_evidence::BlockingFact;
 use crate::state::apiserver_route::ApiRoute;
 use crate::time::MonotonicTime;
 
@@ -63,6 +64,8 @@ pub struct PollOutput {
     pub command_replies: Vec<(u64, CommandReply)>,
     /// The new route to the API servers; `None` if unchanged.
     pub changed_api_route: Option<ApiRoute>,
+    /// Replaces the saved evidence, before the batch is written and the steps start; `None` if unchanged.
+    pub changed_blocking_evidence: Option<Vec<BlockingFact>>,
     /// The status differs from the last one.
     pub has_status_changed: bool,
 }
@@ -72,7 +75,9 @@ impl PollOutput {
     pub fn is_empty(&self) -> bool {
         let nothing_to_do =
             self.journal_batch.is_none() && self.probes_to_send.is_empty() && self.steps_to_start.is_empty();
-        nothing_to_do && self.command_replies.is_empty() && self.changed_api_route.is_none() && !self.has_status_changed
+        let is_unchanged =
+            self.changed_api_route.is_none() && self.changed_blocking_evidence.is_none() && !self.has_status_changed;
+        nothing_to_do && self.command_replies.is_empty() && is_unchanged
     }
 }
 

@@ -8,6 +8,7 @@ use crate::finding::FindingKey;
 use crate::interface::record::{Explanation, FindingsLeftOpenByPlaybook};
 use crate::observation::{ClusterId, EtcdDataVersion};
 use crate::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedJournalRow};
+use crate::safety::blocking_evidence::BlockingFact;
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::state::apiserver_route::ApiRoute;
@@ -38,6 +39,8 @@ pub struct SavedState {
     pub unacknowledged_regressions: BTreeMap<ClusterId, PostRepairRegression>,
     /// The identity and the highest etcd revision, by cluster.
     pub etcd_data_versions: BTreeMap<ClusterId, EtcdDataVersion>,
+    /// What blocked repairs, by cluster.
+    pub blocking_evidence: BTreeMap<ClusterId, TimestampedJournalRow<Vec<BlockingFact>>>,
 }
 
 /// An incident that an earlier process left open.

@@ -18,6 +18,39 @@ pub struct PostRepairRegression {
     pub kind: RegressionKind,
 }
 
+/// A step after which nothing may get worse, and what worked before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchedStep {
+    pub run_id: String,
+    pub playbook: String,
+    pub nodes_with_serving_etcd: Vec<NodeName>,
+    pub nodes_with_ready_apiserver: Vec<NodeName>,
+    pub api_was_up: bool,
+    /// The step renews certificates. It may restart the only API server, and other nodes' certificates may expire
+    /// before their turn.
+    pub renews_certificates: bool,
+    /// The nodes that someone else has taken down on purpose since the step.
+    pub shut_down_by_others: Vec<NodeName>,
+    /// The voters that the step takes down by design while the run is in progress.
+    pub exempt: ExemptVoters,
+}
+
+/// The voters that may be down while a run is in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExemptVoters {
+    NoNodes,
+    TargetNode,
+    AllNodes,
+}
+
+impl WatchedStep {
+    pub(crate) fn nodes_mut(&mut self) -> impl Iterator<Item = &mut NodeName> {
+        let lists =
+            [&mut self.nodes_with_serving_etcd, &mut self.nodes_with_ready_apiserver, &mut self.shut_down_by_others];
+        lists.into_iter().flatten()
+    }
+}
+
 /// What can be lost after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegressionKind {

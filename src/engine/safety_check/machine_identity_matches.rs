@@ -166,7 +166,7 @@ fn check_identity_matches(ctx: &SafetyCheckContext<'_>, identity: &MachineIdenti
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     }
     if let Some((other_machine, at)) = view.observations.last_unexpected_hostname_by_node.get(target_node) {
-        let ago = view.now.duration_since(*at);
+        let ago = at.age_at(view.now);
         if ago < IDENTITY_MISMATCH_WINDOW {
             let reason = reason!(
                 "{other} responded at {patient}'s address {ago} ago. The address may be a load balancer or a \

@@ -198,8 +198,8 @@ fn check_cluster_settled(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
                 .fail_with_blocker(reason, UnblockCondition::AtTime(ctx.now.monotonic + (BOOT_GRACE_PERIOD - uptime)));
         }
     }
-    let Some(changed_at) = view.observations.etcd_membership.member_list_changed_at() else { return Ok(()) };
-    let age = view.now.duration_since(changed_at);
+    let Some(changed_at) = view.observations.etcd_membership.changed_at else { return Ok(()) };
+    let age = changed_at.age_at(view.now);
     if age < MEMBERSHIP_GRACE_PERIOD {
         let reason = reason!(
             "the etcd member list changed {age} ago, and defib waits {wait} after a change",

@@ -41,10 +41,10 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if powers_on == state.is_on {
         return not_applicable(report);
     }
-    let booted_at = view.observations.probe_history.powered_off_at.get(node).map(|at| *at + BOOT_TIME);
-    if let Some(booted_at) = booted_at.filter(|at| !powers_on && view.now < *at) {
+    let time_on = view.observations.probe_history.powered_off_at.get(node).map(|at| at.age_at(view.now));
+    if let Some(time_on) = time_on.filter(|time_on| !powers_on && *time_on < BOOT_TIME) {
         let reason = reason!("{node} was switched on recently, and may still be booting", node);
-        return CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(booted_at));
+        return CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(view.now + (BOOT_TIME - time_on)));
     }
     if !view.settings.enabled_probes.contains(&ProbeKind::MachineMetrics) {
         let reason = reason!("defib could not verify that {node} has booted", node);

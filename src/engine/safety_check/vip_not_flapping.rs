@@ -18,8 +18,9 @@ fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let moves = flapping::recent_vip_move_times(&ctx.view);
     let move_window = ctx.view.threshold_duration(&flapping::VIP_MOVE_WINDOW);
+    let ages = ctx.view.observations.probe_history.known_vip_moves().into_iter().map(|at| at.age_at(ctx.view.now));
+    let moves = Vec::from_iter(ages.filter(|age| *age <= move_window));
     let limit =
         usize::try_from(ctx.view.threshold_as_integer(&flapping::VIP_MOVE_OPEN_THRESHOLD)).unwrap_or(usize::MAX);
     let count = moves.len();
@@ -30,13 +31,13 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             count,
             within = move_window
         )),
-        Some(at) => {
+        Some(age) => {
             let reason = reason!(
                 "the VIP moved {count} times in the last {within}, and this repair would move it again",
                 count,
                 within = move_window
             );
-            CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(*at + move_window))
+            CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(ctx.view.now + (move_window - *age)))
         }
     }
 }

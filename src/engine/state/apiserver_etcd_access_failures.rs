@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::observation::{ApiserverStatus, NodeName, Observation, ProbeData};
 use crate::state::node_map::NodeMap;
-use crate::time::MonotonicTime;
+use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A failure counts when it has lasted this long.
 pub(crate) const MIN_ETCD_ACCESS_FAILURE_DURATION: Duration = Duration::from_secs(30);
@@ -19,7 +19,7 @@ const RETENTION: Duration = Duration::from_secs(3_600);
 
 /// For each node: since when, and until when, its API server failed to use etcd while etcd worked.
 #[derive(Clone, Debug, Default)]
-pub struct EtcdAccessFailures(NodeMap<(MonotonicTime, MonotonicTime)>);
+pub struct EtcdAccessFailures(NodeMap<(SignedMonotonicTime, SignedMonotonicTime)>);
 
 impl EtcdAccessFailures {
     /// Updates the failures from one observation. `etcd_serves` tells whether a linearizable read through the same
@@ -30,21 +30,24 @@ impl EtcdAccessFailures {
             self.0.remove(node);
             return;
         }
-        let at = observation.finished_at;
+        let at = observation.finished_at.into();
         let (_, until) = self.0.get_or_insert_with(node, || (at, at));
-        *until = at;
+        *until = at.max(*until);
     }
 
     /// Returns how long ago a node's API server last failed to use a working etcd. `None` if the failure was too short,
     /// or the API server has worked since.
     pub fn last_failure_age(&self, node: &NodeName, now: MonotonicTime) -> Option<Duration> {
-        let (since, until) = self.0.get(node)?;
-        let age = now.duration_since(*until);
-        if until.duration_since(*since) >= MIN_ETCD_ACCESS_FAILURE_DURATION && age < RETENTION {
-            Some(age)
-        } else {
-            None
-        }
+        Some(self.last_lasting_failure_at(node)?.age_at(now)).filter(|age| *age < RETENTION)
+    }
+
+    pub(crate) fn last_lasting_failure_at(&self, node: &NodeName) -> Option<SignedMonotonicTime> {
+        let (since, until) = *self.0.get(node)?;
+        (until.abs_diff(since) >= MIN_ETCD_ACCESS_FAILURE_DURATION).then_some(until)
+    }
+
+    pub(crate) fn restore_failure(&mut self, node: NodeName, at: SignedMonotonicTime) {
+        self.0.insert(node, (at.earlier_by(MIN_ETCD_ACCESS_FAILURE_DURATION), at));
     }
 }
 

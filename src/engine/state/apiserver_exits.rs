@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::observation::{ApiserverStatus, ContainerExit, KubeletLog, NodeName, Observation, ProbeData};
 use crate::state::node_map::NodeMap;
-use crate::time::MonotonicTime;
+use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A kubelet retries at least every 5 minutes, and each attempt writes a new log.
 const RETENTION: Duration = Duration::from_secs(3_600);
@@ -60,6 +60,24 @@ impl ApiserverExits {
     /// Whether a node's API server exited twice in a row with the same message.
     pub(crate) fn is_exit_message_repeated(&self, node: &NodeName) -> bool {
         self.0.get(node).is_some_and(|recorded| recorded.is_repeated)
+    }
+
+    /// Returns the exit that [`Self::is_exit_message_repeated`] refers to, with its time instead of its age.
+    pub(crate) fn repeated_exit(&self, node: &NodeName) -> Option<(ContainerExit, SignedMonotonicTime)> {
+        let RecordedExit { exit, read_at, .. } = self.0.get(node).filter(|recorded| recorded.is_repeated)?;
+        let at = SignedMonotonicTime::from(*read_at).earlier_by(exit.age);
+        Some((ContainerExit { age: Duration::ZERO, ..exit.clone() }, at))
+    }
+
+    pub(crate) fn restore_repeated_exit(
+        &mut self,
+        node: NodeName,
+        exit: ContainerExit,
+        at: SignedMonotonicTime,
+        now: MonotonicTime,
+    ) {
+        let exit = ContainerExit { age: at.age_at(now), ..exit };
+        self.0.insert(node, RecordedExit { exit, read_at: now, is_repeated: true });
     }
 
     /// Returns a node's last API server exit and its age. Ignores the exits of earlier pods.

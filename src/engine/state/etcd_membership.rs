@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observation::{EtcdMembers, NodeName, Observation, ProbeData};
 use crate::state::node_map::NodeMap;
-use crate::time::MonotonicTime;
+use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// What a member last reported about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,8 @@ pub struct EtcdMembership {
     rollbacks: NodeMap<(EtcdMemberReport, MonotonicTime)>,
     /// The members in the last list, as `(id, is_learner)`.
     listed: BTreeSet<(u64, bool)>,
-    changed_at: Option<MonotonicTime>,
+    /// When the member list last changed.
+    pub(crate) changed_at: Option<SignedMonotonicTime>,
     /// For each learner, its applied index if it has reported one, and since when that is unchanged.
     learner_progress: BTreeMap<u64, (Option<u64>, MonotonicTime)>,
     /// The last list that each node's member returned.
@@ -85,7 +86,7 @@ impl EtcdMembership {
             ProbeData::EtcdMembers(list) if !list.members.is_empty() => {
                 let listed = list.members.iter().map(|member| (member.id, member.is_learner)).collect();
                 if !self.listed.is_empty() && self.listed != listed {
-                    self.changed_at = Some(observation.finished_at);
+                    self.changed_at = Some(observation.finished_at.into());
                 }
                 self.listed = listed;
                 self.learner_progress.retain(|id, _| self.listed.contains(&(*id, true)));
@@ -176,10 +177,5 @@ impl EtcdMembership {
     /// When defib last saw this learner apply an entry, or else when it first saw the learner.
     pub(crate) fn learner_last_progress_at(&self, member_id: u64) -> Option<MonotonicTime> {
         self.learner_progress.get(&member_id).map(|(_, since)| *since)
-    }
-
-    /// When the member list last changed, as far as defib saw it.
-    pub fn member_list_changed_at(&self) -> Option<MonotonicTime> {
-        self.changed_at
     }
 }

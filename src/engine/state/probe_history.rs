@@ -17,7 +17,7 @@ use crate::observation::{
 use crate::state::endpoint_history::EndpointHistory;
 use crate::state::node_map::NodeMap;
 use crate::state::quantile::histogram_quantile;
-use crate::time::MonotonicTime;
+use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// How far a window reaches back: long enough for a few hundred syncs of an idle etcd, short enough to show a recovery
 /// soon.
@@ -53,6 +53,9 @@ pub struct ProbeHistory {
     clock_jumps: NodeMap<MonotonicTime>,
     pod_starts: NodeMap<[PodStarts; TRACKED_PODS.len()]>,
     vip_certificates: VecDeque<(MonotonicTime, String)>,
+    /// The last holder that an earlier process knew. The VIP may have moved since, so this can only block a repair.
+    pub(super) restored_vip_holder: Option<NodeName>,
+    pub(super) restored_vip_moves: Vec<SignedMonotonicTime>,
     apiserver_certificate_fingerprints: NodeMap<String>,
     apiserver_ready_since: NodeMap<MonotonicTime>,
     /// Whether each API server was ready at its last probe, and when that last changed.
@@ -61,7 +64,7 @@ pub struct ProbeHistory {
     /// When the hypervisor last reported CPU usage for a running VM.
     vm_active_at: NodeMap<MonotonicTime>,
     /// When each node's fence agent last reported that the power is off.
-    pub(crate) powered_off_at: NodeMap<MonotonicTime>,
+    pub(crate) powered_off_at: NodeMap<SignedMonotonicTime>,
 }
 
 /// Samples of one process, the oldest first.
@@ -204,6 +207,7 @@ impl ProbeHistory {
         if is_via_load_balancer {
             // The certificate shows which backend answered, not which node holds the address.
             self.vip_certificates.clear();
+            self.restored_vip_holder = None;
         }
         self.control_plane_endpoint.observe(observation);
         self.observe_readiness(observation);
@@ -218,7 +222,7 @@ impl ProbeHistory {
             (ProbeTarget::Node(_, node), ProbeData::MachineMetrics(machine)) => self.observe_machine(node, machine, at),
             (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
             (ProbeTarget::Node(_, node), ProbeData::Power(power)) if !power.is_on => {
-                self.powered_off_at.insert(node.clone(), at);
+                self.powered_off_at.insert(node.clone(), at.into());
             }
             (ProbeTarget::Node(_, node), ProbeData::CertificateFiles(files)) => {
                 self.observe_certificate_files(node, at, files);
@@ -430,6 +434,17 @@ impl ProbeHistory {
     /// share a certificate.
     pub fn last_vip_holder_by_certificate(&self) -> Option<&NodeName> {
         self.certificate_owner(&self.vip_certificates.back()?.1)
+    }
+
+    /// Like [`Self::last_vip_holder_by_certificate`], or else the last holder before defib's start.
+    pub(crate) fn last_known_vip_holder(&self) -> Option<&NodeName> {
+        let restored = self.restored_vip_holder.as_ref().filter(|_| self.vip_certificates.is_empty());
+        restored.or_else(|| self.last_vip_holder_by_certificate())
+    }
+
+    /// Returns all moves of the VIP in order, including those before defib's start.
+    pub(crate) fn known_vip_moves(&self) -> Vec<SignedMonotonicTime> {
+        self.restored_vip_moves.iter().copied().chain(self.vip_moves_since(MonotonicTime(0)).map(Into::into)).collect()
     }
 
     /// Whether the certificate that the VIP last presented belongs to none of these nodes' API servers, although all of

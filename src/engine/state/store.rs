@@ -4,6 +4,7 @@
 //! Memory is bounded by the configuration: one entry per target and kind, and one history per node. Freshness is
 //! checked in `view`.
 
+mod blocking_facts;
 mod change_tracker;
 mod host_history;
 mod latest_results;
@@ -15,8 +16,9 @@ use std::time::Duration;
 use self::change_tracker::ChangeTracker;
 use self::latest_results::LatestResults;
 use crate::observation::{
-    APISERVER_POD_NAME, ClusterApiState, FromProbeData, LifecycleStage, MachineReplacement, NodeName, NodeProgram,
-    Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
+    APISERVER_POD_NAME, ClusterApiState, DiskError, FromProbeData, LifecycleStage, MachineReplacement, NodeName,
+    NodeProgram, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState,
+    VmStopInitiator,
 };
 use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
@@ -30,7 +32,7 @@ use crate::state::node_baselines::NodeBaselines;
 use crate::state::node_map::NodeMap;
 use crate::state::pod_start_failures::PodStartFailures;
 use crate::state::probe_history::{CLOCK_JUMP_THRESHOLD, ProbeHistory};
-use crate::time::{ClockReading, MonotonicTime};
+use crate::time::{ClockReading, MonotonicTime, SignedMonotonicTime};
 
 /// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is
 /// down.
@@ -45,7 +47,7 @@ pub struct ObservationStore {
     pub(crate) latest_for_cluster: LatestResults,
     pub(crate) apiserver_pods: NodeMap<ApiserverPodState>,
     /// The last known Cluster API state of each node, and when it was reported.
-    cluster_api: NodeMap<(ClusterApiState, MonotonicTime)>,
+    cluster_api: NodeMap<(ClusterApiState, SignedMonotonicTime)>,
     /// Detects recent changes to the cluster, such as upgrades, that may explain an outage.
     pub(crate) change_tracker: ChangeTracker,
     /// The last known boot stage of each machine. A machine that is off cannot report how it shut down.
@@ -78,8 +80,10 @@ pub struct ObservationStore {
     pub(crate) local_clock_jump_detector: ClockJumpDetector,
     /// Each node's last readable kernel log from before a failed read.
     pub(crate) last_readable_kernel_logs: NodeMap<Observation>,
+    /// The disk errors that an earlier process knew, and when they occurred. A readable kernel log replaces them.
+    restored_disk_errors: NodeMap<Vec<(DiskError, SignedMonotonicTime)>>,
     /// The foreign machine that last responded at a node's address, and when.
-    pub(crate) last_unexpected_hostname_by_node: NodeMap<(String, MonotonicTime)>,
+    pub(crate) last_unexpected_hostname_by_node: NodeMap<(String, SignedMonotonicTime)>,
     /// Recent metric samples, for rates and percentiles.
     pub probe_history: ProbeHistory,
     pub etcd_membership: EtcdMembership,
@@ -190,6 +194,12 @@ impl ObservationStore {
         }
     }
 
+    /// Whether the last linearizable read through the node's member succeeded.
+    pub(crate) fn has_etcd_served_last_read(&self, node: &NodeName) -> bool {
+        let read = self.latest_by_node.get(node).and_then(|latest| latest.get(&ProbeKind::EtcdReadLinearizable));
+        read.is_some_and(|read| matches!(read.outcome, ProbeOutcome::Succeeded(_)))
+    }
+
     /// Stores the observation as the latest of its kind. If it is a failed kernel log read, keeps the previous log.
     fn replace_latest(&mut self, observation: Observation) {
         let kinds = match &observation.target {
@@ -224,7 +234,10 @@ impl ObservationStore {
             ProbeKind::ClusterApi => self.cluster_api.clear(),
             ProbeKind::ControlPlaneObjects => self.cordoned_nodes.clear(),
             ProbeKind::HypervisorVm => self.nodes_with_destroyed_vm.clear(),
-            ProbeKind::KernelLog => self.last_readable_kernel_logs.clear(),
+            ProbeKind::KernelLog => {
+                self.last_readable_kernel_logs.clear();
+                self.restored_disk_errors.clear();
+            }
             ProbeKind::KubeletLog => self.pod_start_failures = PodStartFailures::default(),
             ProbeKind::LifecycleStage => self.last_lifecycle_stages.clear(),
             ProbeKind::NodeServices => self.nodes_forcing_new_etcd_cluster.clear(),
@@ -240,8 +253,16 @@ impl ObservationStore {
         now: MonotonicTime,
     ) -> Option<(&ClusterApiState, Duration)> {
         let (state, reported_at) = self.cluster_api.get(node)?;
-        let age = now.duration_since(*reported_at);
+        let age = reported_at.age_at(now);
         if age < CLUSTER_API_STATE_TTL { Some((state, age)) } else { None }
+    }
+
+    /// Returns the disk errors in a node's last readable kernel log, however old that is, and when each occurred.
+    pub(crate) fn disk_errors(&self, node: &NodeName) -> Vec<(&DiskError, SignedMonotonicTime)> {
+        let latest = self.latest_by_node.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
+        let mut logs = latest.into_iter().chain(self.last_readable_kernel_logs.get(node));
+        let restored = || self.restored_disk_errors.get(node).into_iter().flatten().map(|(error, at)| (error, *at));
+        logs.find_map(disk_errors_in).unwrap_or_else(|| restored().collect())
     }
 
     /// Stores the facts that remain relevant after the node stops reporting them.
@@ -285,12 +306,12 @@ impl ObservationStore {
                 let deleted = state.has_no_matching_machine
                     && self.cluster_api.get(node).is_some_and(|(known, _)| known.is_node_being_removed());
                 let replacement = if deleted { Some(MachineReplacement::Deleted) } else { state.replacement_reason };
-                self.cluster_api
-                    .insert(node.clone(), (ClusterApiState { replacement_reason: replacement, ..state.clone() }, at));
+                let state = ClusterApiState { replacement_reason: replacement, ..state.clone() };
+                self.cluster_api.insert(node.clone(), (state, at.into()));
             }
             ProbeData::ApiserverVersion(version) => self.platform_from_version = Platform::from_version(version),
             ProbeData::MachineIdentity(identity) if !identity.has_hostname_of_node(node) => {
-                self.last_unexpected_hostname_by_node.insert(node.clone(), (identity.host_name.clone(), at));
+                self.last_unexpected_hostname_by_node.insert(node.clone(), (identity.host_name.clone(), at.into()));
             }
             _ => {}
         }
@@ -350,4 +371,11 @@ impl ObservationStore {
             .chain([&self.latest_for_vip, &self.latest_for_cluster])
             .flat_map(LatestResults::values)
     }
+}
+
+/// `None` unless the observation is a kernel log that could be read.
+pub(crate) fn disk_errors_in(observation: &Observation) -> Option<Vec<(&DiskError, SignedMonotonicTime)>> {
+    let ProbeOutcome::Succeeded(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
+    let read_at = SignedMonotonicTime::from(observation.sent_at);
+    Some(log.disk_errors.iter().map(|error| (error, read_at.earlier_by(error.age))).collect())
 }

@@ -29,7 +29,7 @@ use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
 use crate::safety::rate_limit::DisruptiveRepairLimits;
 use crate::state::probe_history::EtcdMetricsWindow;
 pub use crate::state::probe_lookup::ProbeLookup;
-use crate::state::store::{ApiserverPodState, ObservationStore};
+use crate::state::store::{ApiserverPodState, ObservationStore, disk_errors_in};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
 
 /// A kubelet in back-off logs this at every sync: every 14 s up to 1.34, and every 60 to 90 s from 1.35 on. If it has
@@ -300,15 +300,9 @@ impl<'a> ClusterView<'a> {
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the
     /// last readable log regardless of its age, because a disk does not repair itself.
     pub fn disk_error(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
-        let latest = self.observations.latest_by_node.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
-        let last_readable = match latest {
-            Some(Observation { outcome: ProbeOutcome::Succeeded(_), .. }) => latest,
-            _ => self.observations.last_readable_kernel_logs.get(node),
-        };
-        let observation = self.unauthenticated_kernel_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
-        let ProbeOutcome::Succeeded(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
-        let elapsed = self.now.duration_since(observation.sent_at);
-        let errors = log.disk_errors.iter().map(|error| (error, error.age + elapsed));
+        let forwarded = self.unauthenticated_kernel_log_for(node, ProbeKind::KernelLog).and_then(disk_errors_in);
+        let errors = forwarded.unwrap_or_else(|| self.observations.disk_errors(node));
+        let errors = errors.into_iter().map(|(error, at)| (error, at.age_at(self.now)));
         let relevant = errors.filter(|(error, ago)| error.is_persistent || *ago < DISK_ERROR_TTL);
         relevant.min_by_key(|(error, ago)| (!error.is_persistent, *ago))
     }

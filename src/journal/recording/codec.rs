@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
+use defib_engine::time::{ClockReading, MonotonicTime, SignedMonotonicTime, UnixMs};
 use serde_json::{Map, Value};
 
 /// A value that cannot be decoded, and its path.
@@ -299,6 +299,16 @@ impl RecordingCodec for MonotonicTime {
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         u64::decode(value).map(MonotonicTime)
+    }
+}
+
+impl RecordingCodec for SignedMonotonicTime {
+    fn encode(&self) -> Value {
+        self.0.encode()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        i64::decode(value).map(SignedMonotonicTime)
     }
 }
 

@@ -9,14 +9,15 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{
-    BackupVerdict, ClusterUid, ConsumedResource, CounterKind, DefibLocation, ErrorClass, ExitCause, KernelLogFaultKind,
-    LogLevel, MachineReplacement, NodeAccessLevel, NodeProgram, OomScope, PodStartFailureKind, ProbeAccessRoute,
-    ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ProcessEnd, SettingName, TimeoutStage, TlsFault,
-    TlsServer, UnknownStateCause, VmPermissions, VmState,
+    BackupVerdict, ClusterUid, ConsumedResource, CountedObjects, CounterKind, DefibLocation, ErrorClass, ExitCause,
+    KernelLogFaultKind, LogLevel, MachineReplacement, NodeAccessLevel, NodeProgram, OomScope, PodStartFailureKind,
+    ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ProcessEnd, SettingName,
+    TimeoutStage, TlsFault, TlsServer, UnknownStateCause, VmPermissions, VmState,
 };
 use defib_engine::platform::Platform;
+use defib_engine::safety::blocking_evidence::FactKind;
 use defib_engine::safety::pause::PauseKind;
-use defib_engine::safety::post_repair_regression::RegressionKind;
+use defib_engine::safety::post_repair_regression::{ExemptVoters, RegressionKind};
 use serde_json::Value;
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, encode_variant, split_variant, variants};
@@ -212,12 +213,31 @@ variants! {
         Haproxy: "Haproxy",
         OtherService: "OtherService",
     }
+    FactKind {
+        Stage(stage: "stage"): "stage",
+        Cordoned: "cordoned",
+        ForcesNewEtcdCluster: "forces-new-cluster",
+        HeldVip: "held-vip",
+        RejectedSetting(program: "program", error: "error"): "rejected-setting",
+        DiskError(error: "error"): "disk-error",
+        ClusterApi(state: "state"): "cluster-api",
+        EtcdAccessFailure: "etcd-access-failure",
+        RepeatedExit(exit: "exit"): "repeated-exit",
+        OtherHost(name: "name"): "other-host",
+        PoweredOff: "powered-off",
+        MemberListChanged: "member-list-changed",
+        VipMoved: "vip-moved",
+        RegressionCheck(step: "step"): "regression-check",
+        Repaired { run_id: "run", playbook: "playbook" }: "repaired",
+    }
+    ExemptVoters { NoNodes: "none", TargetNode: "target", AllNodes: "all" }
     BackupVerdict {
         Good: "good",
         Empty: "empty",
         OtherCluster: "other-cluster",
-        LostObjects { before: "before", after: "after" }: "lost-objects",
+        LostObjects { before: "before", after: "after", kind: "kind" or CountedObjects::All }: "lost-objects",
     }
+    CountedObjects { All: "all", Secrets: "secrets", Namespaces: "namespaces", Nodes: "nodes" }
     SettingName {
         Swap: "Swap",
         Selinux: "Selinux",

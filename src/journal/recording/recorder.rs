@@ -267,6 +267,8 @@ impl RingBuffer {
     fn evict_lines(&mut self, max_bytes: usize, now: ClockReading) {
         while let Some(block) = self.lines.evict_block(max_bytes, BUFFER_DURATION, now.monotonic) {
             self.begins_at_process_start = false;
+            // The evicted observations may have replaced it.
+            self.initial_state.blocking_evidence.clear();
             for (at, batch) in &block.batches {
                 let elapsed = self.advance_initial_state_to(*at);
                 restore::apply_batch(&mut self.initial_state, batch, elapsed);
@@ -387,6 +389,7 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
         last_incident_number: only_cluster(&saved.last_incident_number, id),
         last_run_number: only_cluster(&saved.last_run_number, id),
         etcd_data_versions: only_cluster(&saved.etcd_data_versions, id),
+        blocking_evidence: only_cluster(&saved.blocking_evidence, id),
         api_routes: only_cluster(&saved.api_routes, id),
         per_cluster_pauses: only_cluster(&saved.per_cluster_pauses, id),
         global_pauses: only_cluster(&saved.global_pauses, id),

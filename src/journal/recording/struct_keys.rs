@@ -24,9 +24,10 @@ use defib_engine::observation::{
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
+use defib_engine::safety::blocking_evidence::BlockingFact;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_engine::safety::pause::ClusterPause;
-use defib_engine::safety::post_repair_regression::PostRepairRegression;
+use defib_engine::safety::post_repair_regression::{PostRepairRegression, WatchedStep};
 use defib_engine::state::apiserver_route::ApiRoute;
 use serde_json::Value;
 
@@ -399,7 +400,13 @@ fields! {
         apiserver_manifest_changed_at: "apiserver_manifest_changed_at",
         boot_problems: "boot_problems",
     }
-    BootProblems { swap: "swap", services: "services", configuration: "configuration", images: "images" }
+    BootProblems {
+        swap: "swap",
+        services: "services",
+        configuration: "configuration",
+        images: "images",
+        always_pulled_images: "always_pulled" or Vec::new(),
+    }
     ResourceUsage { name: "name", used: "used", limit: "limit" }
     SnapshotStatus {
         interval: "every",
@@ -408,6 +415,9 @@ fields! {
         newest_verdict: "verdict",
         last_good_at: "last_good_at",
         upload_error: "upload_error",
+        damaged_files: "damaged" or Vec::new(),
+        future_files: "future" or Vec::new(),
+        is_upload_withheld: "upload_withheld" or false,
     }
     SnapshotInfo { taken_at: "at", size_bytes: "bytes" }
     DefibSubsystemHealth { problems: "broken" }
@@ -466,6 +476,18 @@ fields! {
         findings_unresolved_by_runs: "left",
         unacknowledged_regressions: "harm",
         etcd_data_versions: "etcd_data" or Default::default(),
+        blocking_evidence: "evidence" or Default::default(),
+    }
+    BlockingFact { node: "node", kind: "fact", at: "at" }
+    WatchedStep {
+        run_id: "run",
+        playbook: "playbook",
+        nodes_with_serving_etcd: "serving",
+        nodes_with_ready_apiserver: "ready",
+        api_was_up: "api_was_up",
+        renews_certificates: "renews",
+        shut_down_by_others: "shut_down",
+        exempt: "exempt",
     }
     OpenIncident { id: "id", root_cause: "root", findings: "findings", explanation: "explanation" or None }
     FindingsLeftOpenByPlaybook { playbook: "playbook", node: "node", findings: "findings" }

@@ -142,9 +142,16 @@ fn optional_probe_events() -> [EngineEvent; 10] {
         interval: std::time::Duration::from_secs(3_600),
         newest_snapshot,
         last_error: Some("the disk is full".to_owned()),
-        newest_verdict: Some(defib_engine::observation::BackupVerdict::LostObjects { before: 900, after: 300 }),
+        newest_verdict: Some(defib_engine::observation::BackupVerdict::LostObjects {
+            before: 900,
+            after: 300,
+            kind: defib_engine::observation::CountedObjects::Secrets,
+        }),
         last_good_at: Some(UnixMs(1_771_282_800_000)),
         upload_error: Some("HTTP status 403".to_owned()),
+        damaged_files: vec!["a.db".to_owned()],
+        future_files: vec!["b.db".to_owned()],
+        is_upload_withheld: true,
     };
     let last_line_age = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
     let unauthenticated_kernel_logs = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();

@@ -51,6 +51,7 @@ pub fn apply_renames_to_saved_state(saved: &mut SavedState, renames: &RenamesRec
             let version = before.etcd_data_versions.get(&successor.old_cluster);
             saved.etcd_data_versions.extend(version.map(|version| (successor.new_cluster.clone(), *version)));
         }
+        inherit_blocking_evidence(saved, &before, renames);
         // A cluster's own runs keep their ids, and its own regression stays the one that is shown.
         let (same_name, renamed_successors): (Vec<&ClusterRenameMapping>, Vec<&ClusterRenameMapping>) =
             renames.successors.iter().partition(|successor| successor.old_cluster == successor.new_cluster);
@@ -75,6 +76,20 @@ pub fn apply_renames_to_saved_state(saved: &mut SavedState, renames: &RenamesRec
     for cluster in renames.added_clusters.iter().filter(|new_cluster| !was_only_renamed(new_cluster)) {
         extend_pause(&mut saved.per_cluster_pauses, cluster, pause);
         extend_pause(&mut saved.global_pauses, cluster, pause);
+    }
+}
+
+/// The entry of a former name stays without facts, so that its row is deleted.
+fn inherit_blocking_evidence(saved: &mut SavedState, before: &SavedState, renames: &RenamesRecordBody) {
+    let renamed = || renames.successors.iter().filter(|successor| successor.is_confirmed_rename);
+    for successor in renamed() {
+        saved.blocking_evidence.entry(successor.old_cluster.clone()).and_modify(|row| row.value.clear());
+    }
+    for successor in renamed() {
+        let Some(row) = before.blocking_evidence.get(&successor.old_cluster) else { continue };
+        let new_name = |node: &String| successor.successor_node_names(node).first().unwrap_or(node).clone();
+        let value = row.value.iter().map(|fact| fact.with_renamed_nodes(new_name)).collect();
+        saved.blocking_evidence.insert(successor.new_cluster.clone(), TimestampedJournalRow { value, ..*row });
     }
 }
 

@@ -7,6 +7,7 @@
 //! against the playbook's rate limit.
 
 mod commands;
+mod journal;
 mod reload;
 mod setup;
 mod status_screen;
@@ -19,9 +20,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::command::CommandReply;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, PollOutput, StepExecutionPermit};
-use defib_engine::interface::record::{
-    JournalBatch, JournalRecord, PlaybookStepId, RunOutcome, StepIntent, StepOutcome,
-};
+use defib_engine::interface::record::{JournalBatch, PlaybookStepId, StepIntent, StepOutcome};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
@@ -30,15 +29,14 @@ use defib_engine::observation::{
     ProbeTarget,
 };
 use defib_engine::playbook::Playbook;
+use defib_engine::safety::action_ledger::TimestampedJournalRow;
 use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
-use defib_journal::{NewRecord, engine_output_to_rows, restore};
+use defib_journal::NewRecord;
 
 use self::setup::ClusterSetup;
 use super::world::{START_UNIX_MS, ScenarioWorld, parse_duration};
 use super::{credentials, render};
 
-/// Time until a batch is durable.
-const JOURNAL_WRITE_LATENCY: Duration = Duration::from_millis(5);
 /// A step's duration, unless the scenario says otherwise.
 const STEP_DURATION: Duration = Duration::from_millis(300);
 /// More polls than this at one instant mean that the engine never becomes idle.
@@ -77,6 +75,8 @@ pub struct ScenarioRunner {
     unfinished_step_intents: BTreeMap<PlaybookStepId, StepIntent>,
     /// When each reservation of the journal was made.
     reserved_at: Vec<MonotonicTime>,
+    /// When the blocking evidence was last saved.
+    evidence_saved_at: MonotonicTime,
     started_mutating_steps: Vec<StepIntent>,
     verified_run_count: usize,
     /// Identifies the plans of the last repair preview.
@@ -94,7 +94,7 @@ pub struct ScenarioRunner {
 
 enum ScheduledEvent {
     ProbeDue(ProbeTarget, ProbeKind),
-    Deliver(EngineEvent),
+    Deliver(Box<EngineEvent>),
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -156,6 +156,7 @@ impl ScenarioRunner {
             journal_records: Vec::new(),
             unfinished_step_intents: BTreeMap::new(),
             reserved_at: Vec::new(),
+            evidence_saved_at: MonotonicTime(0),
             started_mutating_steps: Vec::new(),
             verified_run_count: 0,
             previewed_plan_fingerprints: Vec::new(),
@@ -272,10 +273,13 @@ impl ScenarioRunner {
                 for (row, at) in self.saved_state.rate_limit_reservations.iter_mut().zip(&self.reserved_at) {
                     row.age_at_journal_load = Some(self.now.duration_since(*at));
                 }
+                let evidence = self.saved_state.blocking_evidence.values_mut();
+                evidence.for_each(|row| row.age = Some(self.now.duration_since(self.evidence_saved_at)));
                 self.restart();
             }
             "defib's machine reboots" => {
                 self.saved_state.rate_limit_reservations.iter_mut().for_each(|row| row.age_at_journal_load = None);
+                self.saved_state.blocking_evidence.values_mut().for_each(|row| row.age = None);
                 self.restart();
             }
             _ => return self.apply_subject_line(text),
@@ -360,7 +364,7 @@ impl ScenarioRunner {
                         let latency = self.send_probe(target.clone(), kind);
                         self.schedule_in(kind.interval().max(latency), ScheduledEvent::ProbeDue(target, kind));
                     }
-                    ScheduledEvent::Deliver(event) => self.fleet_engine.handle_event(event, self.clock_reading()),
+                    ScheduledEvent::Deliver(event) => self.fleet_engine.handle_event(*event, self.clock_reading()),
                 }
             }
             self.poll_engine_until_idle()?;
@@ -397,6 +401,11 @@ impl ScenarioRunner {
     }
 
     fn apply_output(&mut self, output: PollOutput) {
+        if let Some(value) = output.changed_blocking_evidence {
+            let row = TimestampedJournalRow { value, written_at: self.clock_reading().wall, age: None };
+            self.saved_state.blocking_evidence.insert(output.cluster, row);
+            self.evidence_saved_at = self.now;
+        }
         if let Some(batch) = output.journal_batch {
             self.output_lines.extend(render::batch_lines(&batch, self.now, &self.verbose_findings_and_checks));
             self.has_new_reservation |= !batch.step_intents.is_empty();
@@ -441,7 +450,7 @@ impl ScenarioRunner {
         };
         let observation =
             Observation { target, access_route, kind, sent_at: self.now, finished_at: self.now + latency, outcome };
-        self.schedule_in(latency, ScheduledEvent::Deliver(EngineEvent::ProbeCompleted(observation)));
+        self.schedule_in(latency, ScheduledEvent::Deliver(EngineEvent::ProbeCompleted(observation).into()));
         latency
     }
 
@@ -466,81 +475,7 @@ impl ScenarioRunner {
             Some(ScriptedStepResult::NeverReports) => return,
         };
         let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome };
-        self.schedule_in(after, ScheduledEvent::Deliver(event));
-    }
-
-    fn store_batch(&mut self, batch: JournalBatch) {
-        match self.journal_state {
-            JournalStoreState::Unresponsive => self.unacknowledged_batches.push_back(batch),
-            JournalStoreState::RejectsWrites => self.acknowledge_batch(&batch, Err("the disk is full".to_owned())),
-            JournalStoreState::Healthy => {
-                self.persist(&batch);
-                self.acknowledge_batch(&batch, Ok(()));
-            }
-        }
-    }
-
-    fn set_journal_state(&mut self, journal_state: JournalStoreState) {
-        self.journal_state = journal_state;
-        if journal_state != JournalStoreState::Unresponsive {
-            std::mem::take(&mut self.unacknowledged_batches).into_iter().for_each(|batch| self.store_batch(batch));
-        }
-    }
-
-    fn acknowledge_batch(&mut self, batch: &JournalBatch, result: Result<(), String>) {
-        let event = EngineEvent::JournalBatchStored { cluster: batch.cluster.clone(), batch_id: batch.id, result };
-        self.schedule_in(JOURNAL_WRITE_LATENCY, ScheduledEvent::Deliver(event));
-    }
-
-    /// Stores what the journal keeps for the next process.
-    fn persist(&mut self, batch: &JournalBatch) {
-        let number = |id: &str| id.split('-').nth(1).and_then(|number| number.parse().ok()).unwrap_or(0);
-        for record in &batch.records {
-            let row = engine_output_to_rows::to_row(record, &batch.cluster, batch.timestamp, None);
-            restore::apply_record(&mut self.saved_state, &row, None);
-            self.journal_records.push(row);
-            match record {
-                JournalRecord::IncidentChanged { incident_id, .. } => {
-                    raise_counter(&mut self.saved_state.last_incident_number, batch, number(incident_id))
-                }
-                JournalRecord::RunStarting { run_id, .. } | JournalRecord::RunScheduled { run_id, .. } => {
-                    raise_counter(&mut self.saved_state.last_run_number, batch, number(run_id))
-                }
-                JournalRecord::RunEnded { outcome: RunOutcome::Recovered, .. } => self.verified_run_count += 1,
-                JournalRecord::RouteChanged { route, .. } => {
-                    drop(self.saved_state.api_routes.insert(batch.cluster.clone(), route.clone()))
-                }
-                _ => {}
-            }
-        }
-        for intent in &batch.step_intents {
-            self.unfinished_step_intents.insert(intent.step_id.clone(), intent.clone());
-            self.reserved_at.push(self.now);
-            self.saved_state.rate_limit_reservations.push(restore::to_reservation(intent, None));
-        }
-        restore::apply_outcomes(&mut self.saved_state, batch);
-        for (step, _) in &batch.step_outcomes {
-            self.unfinished_step_intents.remove(step);
-        }
-    }
-
-    /// Kills the process, dropping everything in flight to it, and starts a new one on the same journal.
-    fn restart(&mut self) {
-        self.schedule.clear();
-        self.unacknowledged_batches.clear();
-        self.reported_would_run_playbooks.clear();
-        self.output_lines.push(render::format_line(
-            self.now,
-            "restart",
-            "defib is another process, on the same journal",
-        ));
-        for intent in std::mem::take(&mut self.unfinished_step_intents).into_values() {
-            let text = format!("{}: outcome unknown; counts against the rate limit", render::intent_text(&intent));
-            self.output_lines.push(render::format_line(self.now, "journal", &text));
-        }
-        self.saved_state.etcd_data_versions = self.fleet_engine.etcd_data_versions();
-        self.fleet_engine = FleetEngine::restore(&self.settings, &self.saved_state, self.clock_reading());
-        self.begin_probing();
+        self.schedule_in(after, ScheduledEvent::Deliver(event.into()));
     }
 
     fn begin_probing(&mut self) {
@@ -573,11 +508,6 @@ impl ScenarioRunner {
         }
         self.reported_would_run_playbooks = would_run;
     }
-}
-
-fn raise_counter(numbers: &mut BTreeMap<ClusterId, u64>, batch: &JournalBatch, number: u64) {
-    let known = numbers.entry(batch.cluster.clone()).or_default();
-    *known = number.max(*known);
 }
 
 /// Returns every configured probe with its target.

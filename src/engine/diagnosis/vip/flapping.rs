@@ -62,7 +62,7 @@ pub(crate) static VIP_MOVE_WINDOW: Threshold = Threshold {
 };
 
 /// Returns the times at which the VIP recently moved between nodes.
-pub(crate) fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
+fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
     view.observations.probe_history.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
 }
 

@@ -40,7 +40,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
 pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
-    let holder = view.observations.probe_history.last_vip_holder_by_certificate()?;
+    let holder = view.observations.probe_history.last_known_vip_holder()?;
     let since = view.observations.etcd_member_liveness.get(holder).machine_unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
     let vip = view.lookup_vip_probe();

@@ -122,6 +122,9 @@ pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
         Trial::test("regret::limits_for_new_seeds", regret_rule::check_limits),
         Trial::test("playbooks::fixed_seeds", playbooks::check_fixed_seeds),
         Trial::test("playbooks::violations_are_detected", playbooks::check_violations_are_detected),
+        Trial::test("restarts::lift_no_block", move || crate::restarts::check_seeds(first_seed)),
+        Trial::test("restarts::lifted_blocks_are_detected", crate::restarts::check_lifted_blocks_are_detected),
+        Trial::test("restarts::hasten_no_playbook", move || playbooks::check_restarts(first_seed)),
         Trial::test("quiet_month", crate::quiet_month::check_quiet_month),
         Trial::test("root_causes::match_injected_fault", crate::root_causes::check_root_cause_accuracy),
     ];

@@ -28,6 +28,7 @@ mod regret_counterfactuals;
 mod regret_detection;
 mod regret_rule;
 mod rejected_writes;
+mod restarts;
 mod root_causes;
 mod script;
 mod simulated_daemon;

@@ -15,11 +15,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use defib_engine::platform::Platform;
 use defib_scenarios::{ScenarioRunner, continue_scenario, map_in_parallel, run_scenario_with_extra_cluster_options};
+use defib_simulator::rng::SplitMix64;
 use libtest_mimic::Failed;
 
 use self::cluster::{Cluster, Topology};
 use self::invariants::{Invariant, Step, violated_invariants};
 use self::plan::{FaultPlan, OUTAGE_START_S, OUTAGES};
+use crate::restarts::acts_sooner;
 
 /// In most of these, a complication blocks the playbook at first. Changing the random draws requires new seeds.
 const FIXED_SEEDS: &[u64] = &[
@@ -112,8 +114,33 @@ fn play_seeds(seeds: &[u64], options: PlayOptions) -> Result<BTreeMap<String, u6
 }
 
 fn play_seed(seed: u64, options: PlayOptions) -> Result<Vec<StartedStep>, String> {
-    let plan = FaultPlan::from_seed(seed);
-    let mut play = SeedSimulation::new(&plan, options)?;
+    play_plan(&FaultPlan::from_seed(seed), options).map(|(steps, _)| steps)
+}
+
+/// Plays each seed with and without a restart of defib at a random moment. The restart must not hasten the next step.
+pub(crate) fn check_restarts(first_seed: u64) -> Result<(), Failed> {
+    let seeds = Vec::from_iter(first_seed..first_seed + OUTAGES.len() as u64);
+    map_in_parallel(&seeds, |seed| {
+        let mut plan = FaultPlan::from_seed(*seed);
+        plan.defib_restarts_at_s = None;
+        let (control, end_s) = play_plan(&plan, PlayOptions::default())?;
+        let restart_s = SplitMix64::new(*seed).next_in_range(OUTAGE_START_S, end_s);
+        plan.defib_restarts_at_s = Some(restart_s);
+        let (restarted, _) = play_plan(&plan, PlayOptions::default())?;
+        let next_step_s = |steps: &[StartedStep]| steps.iter().map(|step| step.at_s).find(|at_s| *at_s >= restart_s);
+        if acts_sooner(next_step_s(&restarted), next_step_s(&control), end_s) {
+            return Err(format!(
+                "seed {seed}: a restart at {restart_s} s leads to {restarted:?} instead of {control:?}"
+            ));
+        }
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// Returns the steps, and the last second that was played.
+fn play_plan(plan: &FaultPlan, options: PlayOptions) -> Result<(Vec<StartedStep>, u64), String> {
+    let mut play = SeedSimulation::new(plan, options)?;
     let mut outage_seen_at_s = OUTAGE_START_S;
     for now_s in 0..plan.end_s {
         play.advance_cluster(now_s)?;
@@ -122,10 +149,10 @@ fn play_seed(seed: u64, options: PlayOptions) -> Result<Vec<StartedStep>, String
         if plan.outage.is_active(&play.cluster) {
             outage_seen_at_s = now_s;
         } else if now_s > outage_seen_at_s + SETTLE_SECS {
-            break;
+            return Ok((play.steps, now_s));
         }
     }
-    Ok(play.steps)
+    Ok((play.steps, plan.end_s))
 }
 
 struct SeedSimulation<'a> {

@@ -154,7 +154,7 @@ impl Month {
         if !self.thread.is_idle(HealthLevel::from_status(status)) {
             self.notifications.extend(self.thread.take_due_notification(&state(), now, &[]));
         }
-        self.notifications.extend(self.thread.risk_warnings.take_due(status, state));
+        self.notifications.extend(self.thread.risk_warnings.take_due(status, true, state));
     }
 
     /// Restarts each node as soon as the previous one has booted and the gate allows it. A node is down for

@@ -20,6 +20,8 @@ use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
+use defib_engine::safety::action_ledger::TimestampedJournalRow;
+use defib_engine::safety::blocking_evidence::BlockingFact;
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
@@ -89,6 +91,7 @@ struct BufferedEngineIo {
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepExecutionPermit>,
     route: Option<ApiRoute>,
+    evidence: Option<(ClusterId, Vec<BlockingFact>)>,
     replies: Vec<(u64, CommandReply)>,
     recorder: Option<FlightRecorder>,
 }
@@ -107,6 +110,10 @@ impl EngineIo for BufferedEngineIo {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.recorder.iter_mut().for_each(|recorder| recorder.record_batch(&batch));
         self.batches.push(batch);
+    }
+
+    fn save_blocking_evidence(&mut self, cluster: &ClusterId, facts: Vec<BlockingFact>) {
+        self.evidence = Some((cluster.clone(), facts));
     }
 
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
@@ -143,6 +150,7 @@ pub(crate) struct SimulatedDaemon {
     now: MonotonicTime,
     wall_clock_offset_ms: i64,
     stored_batches: Vec<(MonotonicTime, JournalBatch)>,
+    stored_evidence: Option<(MonotonicTime, (ClusterId, Vec<BlockingFact>))>,
     /// The time by which all submitted batches are acknowledged. The journal has one writer and acknowledges in order.
     all_batches_acked_at: MonotonicTime,
     next_engine_wakeup_at: Option<MonotonicTime>,
@@ -174,6 +182,7 @@ impl SimulatedDaemon {
             now: MonotonicTime(0),
             wall_clock_offset_ms: 0,
             stored_batches: Vec::new(),
+            stored_evidence: None,
             all_batches_acked_at: MonotonicTime(0),
             next_engine_wakeup_at: None,
             pending_commands: BTreeMap::new(),
@@ -256,7 +265,13 @@ impl SimulatedDaemon {
         if self.is_running() {
             return;
         }
-        let saved = restore_state(&self.stored_batches, self.now);
+        let mut saved = restore_state(&self.stored_batches, self.now);
+        saved.blocking_evidence.extend(self.stored_evidence.clone().map(|(at, (cluster, value))| {
+            (
+                cluster,
+                TimestampedJournalRow { value, written_at: self.now().wall, age: Some(self.now.duration_since(at)) },
+            )
+        }));
         let recorder = self.recordings_dir.as_ref().and_then(|dir| RecordingWriter::start(dir).ok());
         let recorder = recorder.map(|writer| FlightRecorder::new(&self.settings, &saved, self.now(), true, writer));
         let io = BufferedEngineIo { recorder, ..BufferedEngineIo::default() };
@@ -303,6 +318,9 @@ impl SimulatedDaemon {
         }
         for (target, kind) in output.probe_requests {
             self.world.request_probe(&target, kind);
+        }
+        if let Some(evidence) = output.evidence {
+            self.stored_evidence = Some((self.now, evidence));
         }
         for batch in output.batches {
             if self.write_batch(batch) {
