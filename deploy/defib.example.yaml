@@ -274,6 +274,8 @@ clusters:
         # The access key. The first line of `secret-key-file` is its secret.
         access-key-id: defib
         secret-key-file: s3-secret
+        # Without `encrypt-to`, defib uploads nothing unless this is `allow`. Default: refuse.
+        unencrypted: refuse
         # The number of backups to keep in the bucket, or `all`. Default: as in the directory.
         keep: 60
 
@@ -347,3 +349,5 @@ clusters:
           options: { ip: 192.0.2.51, lanplus: 1, username: defib }
           # Secret parameters, each with a file that has the value on its first line.
           secret-files: { password: secrets/etcd1-bmc }
+          # How long the agent may take to report the power state, up to 2m. Default: 30s.
+          timeout: 30s

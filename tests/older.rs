@@ -45,7 +45,7 @@ struct ReleaseFixture {
     last_incident_number: u64,
 }
 
-const RELEASES: [ReleaseFixture; 4] = [
+const RELEASES: [ReleaseFixture; 5] = [
     ReleaseFixture {
         commit: "360212b",
         reopened_at: UnixMs(1_797_543_700_000),
@@ -69,6 +69,12 @@ const RELEASES: [ReleaseFixture; 4] = [
         reopened_at: UnixMs(1_798_994_284_000),
         last_run_number: 1,
         last_incident_number: 2,
+    },
+    ReleaseFixture {
+        commit: "3b99c0c9",
+        reopened_at: UnixMs(1_799_421_950_000),
+        last_run_number: 1,
+        last_incident_number: 1,
     },
 ];
 
@@ -243,8 +249,12 @@ fn old_config_loads_and_warns_about_disallowed_playbooks() {
 
 #[test]
 fn the_example_configuration_and_the_shipped_playbooks_still_load() {
-    for (commit, playbook_count) in [("d08f6dbb", 19), ("861a9884", 38)] {
-        let config = defib_config::load_config(&fixture_dir(commit).join("defib.example.yaml")).unwrap();
+    for (commit, playbook_count) in [("d08f6dbb", 19), ("861a9884", 38), ("3b99c0c9", 43)] {
+        let dir = copy_of_fixture(commit);
+        let file = dir.path().join("defib.example.yaml");
+        let public_key = "age14c5ld09cxw2pmcvvj3xeyu7t8qpl7us8cjkyl3hcr3hqze8mhucqy80rrg";
+        std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("age1...", public_key)).unwrap();
+        let config = defib_config::load_config(&file).unwrap();
         assert!(!config.clusters.is_empty());
         let playbooks = playbook::load_playbooks(&[], Some(&fixture_dir(commit).join("shipped-playbooks"))).unwrap();
         assert_eq!(playbooks.len(), playbook_count);
@@ -341,4 +351,51 @@ fn an_export_adds_its_pause_and_reservation_to_another_journal() {
         saved.rate_limit_reservations.iter().find(|reservation| reservation.reserved_at == UnixMs(1_798_994_178_903));
     let imported = imported.unwrap();
     assert_eq!((imported.playbook.as_str(), imported.node.as_str()), ("restart-apiserver", "cp2"));
+}
+
+/// Runs defib in a copy of the fixture, and returns all that it prints.
+fn run_in(dir: &Path, arguments: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_defib"));
+    let output = command.args(arguments).current_dir(dir).env("XDG_STATE_HOME", dir.join("home")).output().unwrap();
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+#[test]
+fn backups_keep_their_records_and_an_unencrypted_one_is_checked_without_a_checksum() {
+    let dir = copy_of_fixture("3b99c0c9");
+    let config = std::fs::read_to_string(dir.path().join("defib.yaml")).unwrap();
+    std::fs::write(dir.path().join("defib.yaml"), config + "    snapshots: { every: 6h, folder: snapshots }\n")
+        .unwrap();
+    let list = || {
+        let listing = run_in(dir.path(), &["snapshot", "--list", "--output", "json"]);
+        // Warnings about the missing credentials follow it.
+        let listing: serde_json::Value =
+            serde_json::Deserializer::from_str(&listing).into_iter().next().unwrap().unwrap();
+        let summarize = |backup: &serde_json::Value| {
+            assert!(backup["record"]["verdict"] == "good" && backup["other_cluster"] == false, "{backup}");
+            (backup["record"]["counts"]["objects"].as_u64().unwrap(), backup["damaged_in_directory"] == true)
+        };
+        Vec::from_iter(listing["backups"].as_array().unwrap().iter().map(summarize))
+    };
+    assert_eq!(list(), [(4, false), (4, false), (13, false)], "the second was accepted");
+    let oldest = dir.path().join("snapshots/lab-2027-01-08T01-35-00Z.db");
+    let mut bytes = std::fs::read(&oldest).unwrap();
+    bytes[20_000] ^= 1;
+    std::fs::write(oldest, bytes).unwrap();
+    assert_eq!(list(), [(4, false), (4, false), (13, true)]);
+}
+
+#[test]
+fn an_unfinished_restore_resumes() {
+    let dir = copy_of_fixture("3b99c0c9");
+    let state = dir.path().join("home/defib/etcd-recovery/lab");
+    std::fs::create_dir_all(&state).unwrap();
+    std::fs::rename(dir.path().join("state/unfinished.json"), state.join("unfinished.json")).unwrap();
+    std::fs::write(dir.path().join("etcd.db"), "").unwrap();
+    // No connection leaves this host.
+    std::fs::write(dir.path().join("ssh-config"), "ProxyCommand false\n").unwrap();
+    let restore = ["recover", "--restore-etcd", "--snapshot", "etcd.db", "--dry-run", "--ssh-config", "ssh-config"];
+    let screen = run_in(dir.path(), &restore);
+    assert!(screen.contains("Resuming the recovery that began at 20270108T152501Z"), "{screen}");
+    assert!(screen.contains("revision 1839") && screen.contains("Start etcd on cp1 as a new cluster"), "{screen}");
 }

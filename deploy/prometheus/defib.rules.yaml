@@ -710,7 +710,7 @@ groups:
             On Talos:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
             Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role. Or repair it manually.
-            Once you have a snapshot, find the corrupt member's ID: `talosctl -n OTHER etcd alarm list`. Remove the member: `talosctl -n OTHER etcd remove-member ID`. Then erase its node's data so that it rejoins: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear the alarm: `talosctl -n OTHER etcd alarm disarm`.
+            Once you have a snapshot, find the corrupt member's ID: `talosctl -n OTHER etcd alarm list`. Remove the member: `talosctl -n OTHER etcd remove-member ID`. If `talosctl -n ADDRESS get volumestatus` shows ETCD as a partition, use that label instead of EPHEMERAL to erase the node's data, so that it rejoins: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear the alarm: `talosctl -n OTHER etcd alarm disarm`.
             On kubeadm:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
             Replace the etcd member as described in docs/recovery.md.

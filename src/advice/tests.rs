@@ -32,6 +32,7 @@ const PORTABLE_COMMANDS: &[&str] = &[
     "defib ",
     "sudo systemctl restart defib",
     "etcdctl ",
+    "age-keygen ",
     "ip ",
     "nc ",
     "ping ",

@@ -10,29 +10,36 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use defib_config::BucketConfig;
+use defib_engine::observation::ClusterUid;
 use defib_engine::time::UnixMs;
 use defib_system::input_file::read_with_size_limit;
 use defib_system::private_files;
 
 use crate::directory::BackupDirectory;
-use crate::names::{FileIndex, FileKind, file_name};
+use crate::inventory::{Backup, Inventory};
+use crate::names::{BackupId, ClusterNames, FileIndex, FileKind};
 use crate::partial_file::remove_if_present;
-use crate::record::{Backup, BackupRecord, MAX_RECORD_BYTES};
+use crate::record::{BackupRecord, MAX_RECORD_BYTES};
 use crate::run_blocking;
 pub use crate::s3::BucketError;
 use crate::s3::{PART_BYTES, Payload, S3Client};
 
-/// Each record costs a request, so no more are read for one listing, or for one round of retention.
+/// Each record costs a request, so no more are read for a person who waits.
 pub const MAX_RECORDS_READ: usize = 100;
+/// The same for one round of retention: several clusters of one name, each with the largest `keep`.
+const MAX_RECORDS_FOR_RETENTION: usize = 5_000;
+/// How long a listing or a record may take while a person waits.
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A failed part or range is sent again, so that a short interruption does not restart a transfer of gigabytes.
 const ATTEMPTS_PER_PART: usize = 3;
 
 type Result<T> = std::result::Result<T, BucketError>;
 
 pub struct BackupBucket {
-    cluster: String,
+    names: ClusterNames,
     client: S3Client,
     retention_count: Option<usize>,
 }
@@ -51,30 +58,33 @@ impl Listing {
 
 impl BackupBucket {
     /// Reads the secret key and the CAs, and sends no request.
-    pub fn new(cluster: &str, config: &BucketConfig) -> Result<BackupBucket> {
-        let client = S3Client::new(config)?;
-        Ok(BackupBucket { cluster: cluster.to_owned(), client, retention_count: config.retention_count })
+    pub fn new(names: ClusterNames, config: &BucketConfig) -> Result<BackupBucket> {
+        Ok(BackupBucket { names, client: S3Client::new(config)?, retention_count: config.retention_count })
     }
 
-    /// Returns the newest [`MAX_RECORDS_READ`] backups, newest first. The list ends early with the first that
-    /// `is_last`.
-    pub async fn backups(&self, is_last: fn(&Backup) -> bool) -> Result<Vec<Backup>> {
-        let listing = self.list().await?;
+    /// Gives up on each request of [`Self::backups`] after this time.
+    pub fn with_timeout(mut self, timeout: Duration) -> BackupBucket {
+        self.client.timeout = timeout;
+        self
+    }
+
+    /// Returns the newest [`MAX_RECORDS_READ`] backups, newest first, or fewer as soon as they are `enough`.
+    pub async fn backups(&self, enough: impl Fn(&[Backup]) -> bool) -> Result<Vec<Backup>> {
+        self.read_backups(&self.list().await?, |read| read.len() == MAX_RECORDS_READ || enough(read)).await
+    }
+
+    async fn read_backups(&self, listing: &Listing, enough: impl Fn(&[Backup]) -> bool) -> Result<Vec<Backup>> {
         let mut backups = Vec::new();
-        for (taken_at, kind) in Vec::from_iter(listing.index.snapshots().take(MAX_RECORDS_READ)) {
-            let file = file_name(&self.cluster, taken_at, kind);
-            let record = self.read_record(&listing, taken_at).await?;
-            let record = record.filter(|record| record.file == file && listing.has_snapshot_of(record));
-            backups.push(Backup { taken_at, file, record });
-            if backups.last().is_some_and(is_last) {
+        for (id, kind) in Vec::from_iter(listing.index.snapshots()) {
+            let file = id.file_name(kind);
+            let record = self.read_record(listing, id).await?.filter(|record| record.file == file);
+            let is_damaged = record.as_ref().is_some_and(|record| !listing.has_snapshot_of(record));
+            backups.push(Backup { id: id.clone(), file, record, is_damaged });
+            if enough(&backups) {
                 break;
             }
         }
         Ok(backups)
-    }
-
-    pub async fn last_good(&self) -> Result<Option<Backup>> {
-        Ok(self.backups(Backup::is_good).await?.pop().filter(Backup::is_good))
     }
 
     /// Blocks while it writes.
@@ -86,39 +96,43 @@ impl BackupBucket {
         Ok(())
     }
 
-    /// Uploads the directory's last good backup and its newest, unless the bucket has them, and applies the retention.
-    pub async fn update_from(&self, directory: &Arc<BackupDirectory>) -> Result<()> {
+    /// Uploads the directory's backups that the bucket lacks and would keep, and applies the retention. Returns whether
+    /// it has seen backups of another cluster with the same name.
+    pub async fn update_from(&self, directory: &Arc<BackupDirectory>, now: UnixMs) -> Result<bool> {
         let local = Arc::clone(directory);
-        let (last_good, newest) =
-            run_blocking(move || io::Result::Ok((local.last_good()?, local.backups()?.next()))).await?;
+        let inventory = run_blocking(move || local.verify_last_good(now).and_then(|()| local.inventory(now))).await?;
         let mut listing = self.list().await?;
-        for backup in last_good.iter().chain(&newest) {
-            // A snapshot from before `encrypt-to` was set stays on this host.
-            let may_leave =
-                |record: &&BackupRecord| directory.schedule.recipients.is_none() || !record.recipients.is_empty();
-            if let Some(record) = backup.record.as_ref().filter(may_leave)
-                && !listing.has_snapshot_of(record)
-            {
-                self.upload(&directory.schedule.dir, backup.taken_at, record).await?;
-                listing = self.list().await?;
-                if !listing.has_snapshot_of(record) {
-                    return Err(BucketError::InvalidResponse);
-                }
+        let newest = inventory.counted().take(self.retention_count.unwrap_or(usize::MAX));
+        for backup in Vec::from_iter(inventory.last_good().into_iter().chain(newest)) {
+            let Some(record) = &backup.record else { continue };
+            let may_leave = !record.recipients.is_empty() || directory.schedule.uploads_unencrypted();
+            if !may_leave || listing.has_snapshot_of(record) || !is_intact(directory, backup).await? {
+                continue;
+            }
+            // Another cluster of this name may have taken a backup in the same second.
+            let stored = self.read_record(&listing, &backup.id).await?;
+            if stored.is_some_and(|stored| stored.cluster_uid().conflicts_with(record.cluster_uid())) {
+                continue;
+            }
+            self.upload(&directory.schedule.dir, &backup.id, record).await?;
+            listing = self.list().await?;
+            if !listing.has_snapshot_of(record) {
+                return Err(BucketError::InvalidResponse);
             }
         }
-        match last_good.and_then(|backup| backup.record) {
-            Some(last_good) if listing.has_snapshot_of(&last_good) => self.prune(&listing, &last_good).await,
-            _ => Ok(()),
+        match inventory.last_good().and_then(|backup| backup.record.as_ref()) {
+            Some(last_good) if listing.has_snapshot_of(last_good) => self.prune(&listing, last_good, now).await,
+            _ => Ok(false),
         }
     }
 
-    async fn upload(&self, dir: &Path, taken_at: UnixMs, record: &BackupRecord) -> Result<()> {
+    async fn upload(&self, dir: &Path, backup: &BackupId, record: &BackupRecord) -> Result<()> {
         // The service keeps the parts of an unfinished upload, and charges for them, until it is aborted by its ID.
-        let unfinished_file = dir.join(format!(".{}.upload", self.cluster));
+        let unfinished_file = dir.join(format!(".{}.upload", self.names.current));
         self.abort_unfinished_upload(&unfinished_file).await?;
         let path = dir.join(&record.file);
         let file = Arc::new(run_blocking(move || File::open(path)).await?);
-        let record_name = file_name(&self.cluster, taken_at, FileKind::Record);
+        let record_name = backup.file_name(FileKind::Record);
         self.client.put(&record_name, Payload::new(record.to_json()?.into())).await?;
         let id = self.client.create_upload(&record.file).await?;
         let path = unfinished_file.clone();
@@ -151,18 +165,27 @@ impl BackupBucket {
         }
     }
 
-    async fn prune(&self, listing: &Listing, last_good: &BackupRecord) -> Result<()> {
-        let oldest_kept = self.retention_count.and_then(|count| listing.index.snapshots().nth(count.checked_sub(1)?));
-        let Some((oldest_kept, _)) = oldest_kept else { return Ok(()) };
-        let expired = listing.index.0.range(..oldest_kept).rev().map(|(taken_at, _)| *taken_at);
-        for taken_at in Vec::from_iter(expired.take(MAX_RECORDS_READ)) {
-            let Some(record) = self.read_record(listing, taken_at).await? else { continue };
-            // An earlier cluster of the same name may have left its only backups here.
-            let is_this_cluster = record.cluster_uid() == last_good.cluster_uid() || record.counts.namespaces == 0;
-            let was_replaced = listing.sizes.contains_key(&record.file) && !listing.has_snapshot_of(&record);
-            if is_this_cluster && !was_replaced && record.file != last_good.file {
-                self.client.delete(&record.file).await?;
-                self.client.delete(&file_name(&self.cluster, taken_at, FileKind::Record)).await?;
+    /// Returns whether the bucket has backups of another cluster.
+    async fn prune(&self, listing: &Listing, last_good: &BackupRecord, now: UnixMs) -> Result<bool> {
+        let Some(keep) = self.retention_count.filter(|keep| listing.index.0.len() > *keep) else { return Ok(false) };
+        let uid = last_good.cluster_uid();
+        let backups = self.read_backups(listing, |read| read.len() == MAX_RECORDS_FOR_RETENTION).await?;
+        let inventory = Inventory::new(backups, uid, now);
+        // The bucket's record of a backup does not show that it was accepted later.
+        for backup in Vec::from_iter(inventory.expired(uid, keep).filter(|backup| backup.file != last_good.file)) {
+            self.client.delete(&backup.file).await?;
+            self.client.delete(&backup.id.file_name(FileKind::Record)).await?;
+        }
+        self.delete_records_without_snapshot(listing, uid).await?;
+        Ok(inventory.backups.iter().any(|backup| backup.cluster_uid().conflicts_with(uid)))
+    }
+
+    /// An upload or a deletion that was interrupted leaves these.
+    async fn delete_records_without_snapshot(&self, listing: &Listing, uid: ClusterUid) -> Result<()> {
+        let ids = listing.index.0.iter().filter(|(_, kinds)| *kinds == &[FileKind::Record]).map(|(id, _)| id);
+        for id in Vec::from_iter(ids.take(MAX_RECORDS_READ)) {
+            if self.read_record(listing, id).await?.is_some_and(|record| record.cluster_uid() == uid) {
+                self.client.delete(&id.file_name(FileKind::Record)).await?;
             }
         }
         Ok(())
@@ -170,19 +193,31 @@ impl BackupBucket {
 
     async fn list(&self) -> Result<Listing> {
         let mut listing = Listing::default();
-        let add = |name: &str, size| {
-            if listing.index.add(&self.cluster, name) {
-                listing.sizes.insert(name.to_owned(), size);
-            }
-        };
-        self.client.list(&format!("{}-", self.cluster), add).await?;
+        for cluster in self.names.all() {
+            let add = |name: &str, size| {
+                if !listing.sizes.contains_key(name) && listing.index.add(&self.names, name) {
+                    listing.sizes.insert(name.to_owned(), size);
+                }
+            };
+            self.client.list(&format!("{cluster}-"), add).await?;
+        }
         Ok(listing)
     }
 
-    async fn read_record(&self, listing: &Listing, taken_at: UnixMs) -> Result<Option<BackupRecord>> {
-        let name = file_name(&self.cluster, taken_at, FileKind::Record);
+    async fn read_record(&self, listing: &Listing, id: &BackupId) -> Result<Option<BackupRecord>> {
+        let name = id.file_name(FileKind::Record);
         let Some(size @ 1..=MAX_RECORD_BYTES) = listing.sizes.get(&name).copied() else { return Ok(None) };
-        Ok(BackupRecord::parse(&self.client.get(&name, 0..size).await?, &self.cluster, taken_at))
+        Ok(BackupRecord::parse(&self.client.get(&name, 0..size).await?, id))
+    }
+}
+
+/// Reads the file now. One that the retention has deleted in the meantime is not intact.
+async fn is_intact(directory: &Arc<BackupDirectory>, backup: &Backup) -> io::Result<bool> {
+    let directory = Arc::clone(directory);
+    let backup = backup.clone();
+    match run_blocking(move || directory.verify(&backup, Duration::ZERO)).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        result => result,
     }
 }
 

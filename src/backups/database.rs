@@ -27,6 +27,7 @@ const MAX_MEMBERS: usize = 64;
 const MAX_ENCRYPTION_KEYS: usize = 16;
 /// Any prefix may precede it, because the API server's `--etcd-prefix` is configurable.
 const KUBE_SYSTEM_KEY: &str = "/namespaces/kube-system";
+const JOIN_SECRET_KEYS: [&str; 2] = ["/secrets/kube-system/bootstrap-token-", "/secrets/kube-system/kubeadm-certs"];
 /// The API server writes `k8s:enc:PROVIDER:VERSION:KEY:` before an encrypted value.
 const ENCRYPTED_VALUE_PREFIX: &[u8] = b"k8s:enc:";
 /// A record's key is its revision, `_`, its number within the revision, and this mark if it is a deletion.
@@ -45,6 +46,8 @@ pub struct DatabaseContent {
     /// The keys with which the API server has encrypted values, each as `PROVIDER:NAME`.
     pub encryption_keys: BTreeSet<String>,
     pub members: Vec<StoredMember>,
+    /// The version that the members had agreed on, such as `3.5.0`.
+    pub cluster_version: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +58,9 @@ pub struct ObjectCounts {
     pub namespaces: u64,
     pub nodes: u64,
     pub secrets: u64,
+    /// The Secrets with which nodes join, which kubeadm lets expire. `None` in the records of older versions.
+    #[serde(default)]
+    pub join_secrets: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -92,6 +98,7 @@ enum Resource {
     Namespace,
     Node,
     Secret,
+    JoinSecret,
     Other,
 }
 
@@ -121,6 +128,10 @@ fn inspect_in_passes(file: &File, keys_per_pass: usize) -> Result<DatabaseConten
             // A compaction removes the newest record if that is a deletion.
             b"meta" if key.ends_with(b"CompactRev") => {
                 content.revision = content.revision.max(parse_revision(value).unwrap_or_default());
+                Ok(())
+            }
+            b"cluster" if key == b"clusterVersion" => {
+                content.cluster_version = Some(sanitize_server_text(&String::from_utf8_lossy(value)));
                 Ok(())
             }
             b"members" if content.members.len() < MAX_MEMBERS => {
@@ -199,7 +210,8 @@ fn count_keys(file: &File, prefix: &str, keys_per_pass: usize) -> Result<ObjectC
             counts.objects += u64::from(!matches!(resource, Resource::Event));
             counts.namespaces += u64::from(matches!(resource, Resource::Namespace));
             counts.nodes += u64::from(matches!(resource, Resource::Node));
-            counts.secrets += u64::from(matches!(resource, Resource::Secret));
+            counts.secrets += u64::from(matches!(resource, Resource::Secret | Resource::JoinSecret));
+            *counts.join_secrets.get_or_insert(0) += u64::from(matches!(resource, Resource::JoinSecret));
         }
         next_range_start = end.checked_add(1);
     }
@@ -211,6 +223,7 @@ fn resource_of(key: &str, prefix: &str) -> Resource {
         Some("events") => Resource::Event,
         Some("namespaces") => Resource::Namespace,
         Some("minions") => Resource::Node,
+        Some("secrets") if JOIN_SECRET_KEYS.iter().any(|name| key.contains(name)) => Resource::JoinSecret,
         Some("secrets") => Resource::Secret,
         _ => Resource::Other,
     }
@@ -260,7 +273,10 @@ mod tests {
         let file = temp_file_with(&database.snapshot());
         for keys_per_pass in [1, 50, MAX_KEYS_PER_PASS] {
             let content = inspect_in_passes(&file, keys_per_pass).unwrap();
-            assert_eq!(content.counts, ObjectCounts { keys: 303, objects: 302, namespaces: 1, nodes: 1, secrets: 299 });
+            assert_eq!(
+                content.counts,
+                ObjectCounts { keys: 303, objects: 302, namespaces: 1, nodes: 1, secrets: 299, join_secrets: Some(0) }
+            );
             assert_eq!((content.revision, content.cluster_uid, content.has_hash), (307, ClusterUid::Known(7), true));
             assert_eq!(Vec::from_iter(content.encryption_keys), ["aescbc:key2"]);
         }

@@ -1,176 +1,259 @@
 //! The backups of one cluster in a directory on defib's host.
 //!
 //! The record is written first and deleted last, so a crash leaves no snapshot of unknown origin. An old backup is
-//! deleted only after a new one is complete.
+//! deleted only after a new one is complete, and only a file that matches its record is ever deleted.
 
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use defib_config::SnapshotSchedule;
-use defib_engine::observation::{BackupVerdict, SnapshotInfo, SnapshotStatus};
+use defib_engine::observation::{BackupVerdict, ClusterUid, SnapshotInfo, SnapshotStatus};
 use defib_engine::time::UnixMs;
 use defib_system::input_file::read_with_size_limit;
 use defib_system::private_files;
 
-use crate::database::{self, DatabaseError};
+use crate::checksum::sha256_of;
+use crate::database::{self, DatabaseContent, DatabaseError};
 use crate::encryption;
-use crate::names::{FileIndex, FileKind, MAX_ENTRIES, file_name, parse_file_name};
+use crate::inventory::{Backup, Inventory};
+use crate::names::{BackupId, ClusterNames, FileIndex, FileKind, MAX_ENTRIES};
 use crate::partial_file::{PARTIAL_SUFFIX, PartialFile, remove_if_present};
-use crate::record::{Backup, BackupRecord, MAX_RECORD_BYTES};
+use crate::record::{BackupRecord, MAX_RECORD_BYTES};
+
+/// A file that was not modified is read again after this time, because a disk damages it silently.
+pub const RECHECK_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// A finding names no more files.
+const MAX_REPORTED_FILES: usize = 3;
 
 #[derive(Debug)]
 pub struct BackupDirectory {
     pub cluster: String,
     pub schedule: SnapshotSchedule,
-    errors: Mutex<LastErrors>,
+    state: Mutex<DirectoryState>,
 }
 
-/// Why the daemon's last attempts failed. `None` after a success.
-#[derive(Clone, Debug, Default)]
-pub struct LastErrors {
-    pub snapshot: Option<String>,
-    pub upload: Option<String>,
+/// What this process has learned.
+#[derive(Debug, Default)]
+pub struct DirectoryState {
+    /// See [`ClusterNames::former`].
+    pub former_names: Vec<(String, UnixMs)>,
+    /// The identity that etcd last served.
+    pub served_uid: ClusterUid,
+    /// Why the daemon's last attempt failed. `None` after a success.
+    pub snapshot_error: Option<String>,
+    pub upload_error: Option<String>,
+    /// By the name of the file.
+    checks: BTreeMap<String, FileCheck>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct FileCheck {
+    checked_at: Instant,
+    modified_at: SystemTime,
+    is_intact: bool,
 }
 
 /// A snapshot that is being received.
 #[derive(Debug)]
 pub struct PendingBackup {
-    taken_at: UnixMs,
+    id: BackupId,
     pub snapshot: PartialFile,
+}
+
+impl PendingBackup {
+    /// Checks the received snapshot.
+    pub fn inspect(&self) -> Result<DatabaseContent, DatabaseError> {
+        Some(database::inspect(&self.snapshot.file)?).filter(|content| content.has_hash).ok_or(DatabaseError::Truncated)
+    }
 }
 
 impl BackupDirectory {
     /// Does not access the disk.
     pub fn new(cluster: &str, schedule: &SnapshotSchedule) -> BackupDirectory {
-        BackupDirectory { cluster: cluster.to_owned(), schedule: schedule.clone(), errors: Mutex::default() }
+        BackupDirectory { cluster: cluster.to_owned(), schedule: schedule.clone(), state: Mutex::default() }
     }
 
-    pub fn last_errors(&self) -> MutexGuard<'_, LastErrors> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn state(&self) -> MutexGuard<'_, DirectoryState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the identity in a snapshot. An empty etcd has none, and is still the cluster that it was.
+    pub fn note_served(&self, uid: ClusterUid) {
+        if uid != ClusterUid::Missing {
+            self.state().served_uid = uid;
+        }
+    }
+
+    pub fn names(&self) -> ClusterNames {
+        ClusterNames { current: self.cluster.clone(), former: self.state().former_names.clone() }
     }
 
     pub fn path_of(&self, backup: &Backup) -> PathBuf {
         self.schedule.dir.join(&backup.file)
     }
 
-    fn path(&self, taken_at: UnixMs, kind: FileKind) -> PathBuf {
-        self.schedule.dir.join(file_name(&self.cluster, taken_at, kind))
+    fn path(&self, id: &BackupId, kind: FileKind) -> PathBuf {
+        self.schedule.dir.join(id.file_name(kind))
     }
 
-    /// Returns the backups, newest first. Each record is read when its turn comes. A missing directory counts as empty.
-    pub fn backups(&self) -> io::Result<impl Iterator<Item = Backup>> {
+    /// Reads the records, but no snapshot. A missing directory counts as empty.
+    pub fn inventory(&self, now: UnixMs) -> io::Result<Inventory> {
         let index = self.index()?;
-        Ok(Vec::from_iter(index.snapshots()).into_iter().map(move |(taken_at, kind)| {
-            let file = file_name(&self.cluster, taken_at, kind);
-            let size_bytes = self.path(taken_at, kind).metadata().ok().map(|metadata| metadata.len());
-            let record = self.read_record(taken_at);
-            let mut record = record.filter(|record| record.file == file && Some(record.size_bytes) == size_bytes);
-            if let Some(record) = record.as_mut().filter(|_| index.has(taken_at, FileKind::Acceptance)) {
+        let backups = index.snapshots().map(|(id, kind)| {
+            let file = id.file_name(kind);
+            let mut record = self.read_record(id).filter(|record| record.file == file);
+            if let Some(record) = record.as_mut().filter(|_| index.has(id, FileKind::Acceptance)) {
                 record.verdict = BackupVerdict::Good;
             }
-            Backup { taken_at, file, record }
-        }))
+            let metadata = self.path(id, kind).metadata().ok();
+            let is_damaged = record.as_ref().zip(metadata).is_some_and(|(record, metadata)| {
+                let check = self.last_check(&file, metadata.modified().ok());
+                metadata.len() != record.size_bytes || check.is_some_and(|check| !check.is_intact)
+            });
+            Backup { id: id.clone(), file, record, is_damaged }
+        });
+        let backups = backups.collect();
+        Ok(Inventory::new(backups, self.state().served_uid, now))
     }
 
-    pub fn last_good(&self) -> io::Result<Option<Backup>> {
-        Ok(self.backups()?.find(Backup::is_good))
+    fn last_check(&self, file: &str, modified_at: Option<SystemTime>) -> Option<FileCheck> {
+        self.state().checks.get(file).copied().filter(|check| Some(check.modified_at) == modified_at)
     }
 
-    pub fn read_status(&self) -> io::Result<SnapshotStatus> {
-        let mut backups = self.backups()?.peekable();
-        let size_of = |backup: &Backup| self.path_of(backup).metadata().map_or(0, |metadata| metadata.len());
-        let newest = backups.peek();
-        let errors = self.last_errors().clone();
+    /// Compares the file with its record, unless it has passed that within `max_age`. Returns whether it is intact.
+    pub fn verify(&self, backup: &Backup, max_age: Duration) -> io::Result<bool> {
+        let Some(record) = &backup.record else { return Ok(false) };
+        let file = File::open(self.path_of(backup))?;
+        let modified_at = file.metadata()?.modified()?;
+        let recent = self.last_check(&backup.file, Some(modified_at));
+        if let Some(check) = recent.filter(|check| check.checked_at.elapsed() < max_age) {
+            return Ok(check.is_intact);
+        }
+        let is_intact = record.matches(&file);
+        let check = FileCheck { checked_at: Instant::now(), modified_at, is_intact };
+        self.state().checks.insert(backup.file.clone(), check);
+        Ok(is_intact)
+    }
+
+    /// Like [`Self::inventory`], after [verifying](Self::verify) each of the cluster's backups.
+    pub fn verified_inventory(&self, now: UnixMs) -> io::Result<Inventory> {
+        let inventory = self.inventory(now)?;
+        self.state().checks.retain(|file, _| inventory.backups.iter().any(|backup| backup.file == *file));
+        for backup in inventory.own() {
+            self.verify(backup, RECHECK_INTERVAL)?;
+        }
+        self.inventory(now)
+    }
+
+    /// Verifies the backups from the newest on, until a good one is intact.
+    pub fn verify_last_good(&self, now: UnixMs) -> io::Result<()> {
+        for backup in self.inventory(now)?.counted() {
+            if self.verify(backup, RECHECK_INTERVAL)? && backup.has_passed_checks() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn read_status(&self, now: UnixMs) -> io::Result<SnapshotStatus> {
+        let inventory = self.inventory(now)?;
+        let newest = inventory.counted().next();
+        let paths_of = |is_reported: &dyn Fn(&Backup) -> bool| {
+            let backups = inventory.own().filter(|backup| is_reported(backup)).take(MAX_REPORTED_FILES);
+            backups.map(|backup| self.path_of(backup).display().to_string()).collect()
+        };
+        let state = self.state();
         Ok(SnapshotStatus {
             interval: self.schedule.interval,
-            newest_snapshot: newest
-                .map(|backup| SnapshotInfo { taken_at: backup.taken_at, size_bytes: size_of(backup) }),
+            newest_snapshot: newest.and_then(|backup| {
+                Some(SnapshotInfo { taken_at: backup.id.taken_at, size_bytes: backup.record.as_ref()?.size_bytes })
+            }),
             newest_verdict: newest.and_then(Backup::verdict),
-            last_good_at: backups.find(Backup::is_good).map(|backup| backup.taken_at),
-            last_error: errors.snapshot,
-            upload_error: errors.upload,
+            last_good_at: inventory.last_good().map(|backup| backup.id.taken_at),
+            last_error: state.snapshot_error.clone(),
+            upload_error: state.upload_error.clone(),
+            damaged_files: paths_of(&|backup| backup.is_damaged),
+            future_files: paths_of(&|backup| backup.is_dated_after(now)),
+            is_upload_withheld: self.schedule.withholds_uploads(),
         })
     }
 
     /// Creates the directory, deletes the partial files of interrupted attempts, and opens the next snapshot's file.
     pub fn begin_backup(&self, taken_at: UnixMs) -> io::Result<PendingBackup> {
         private_files::create_private_dir_all(&self.schedule.dir)?;
+        let names = self.names();
         for name in self.file_names()? {
-            if name.strip_suffix(PARTIAL_SUFFIX).and_then(|name| parse_file_name(&self.cluster, name)).is_some() {
+            if name.strip_suffix(PARTIAL_SUFFIX).and_then(|name| names.parse(name)).is_some() {
                 remove_if_present(&self.schedule.dir.join(name))?;
             }
         }
-        let snapshot = PartialFile::new(&self.path(taken_at, FileKind::Snapshot))?;
+        let id = BackupId { taken_at, cluster: names.current };
+        let snapshot = PartialFile::new(&self.path(&id, FileKind::Snapshot))?;
         if self.schedule.recipients.is_some() {
             snapshot.unlink()?;
         }
-        Ok(PendingBackup { taken_at, snapshot })
+        Ok(PendingBackup { id, snapshot })
     }
 
-    /// Checks the received snapshot, encrypts it if there are keys, and stores it. A damaged snapshot is not stored.
+    /// Judges the [inspected](PendingBackup::inspect) snapshot, encrypts it if there are keys, and stores it.
     pub fn finish_backup(
         &self,
-        PendingBackup { taken_at, mut snapshot }: PendingBackup,
+        PendingBackup { id, mut snapshot }: PendingBackup,
+        content: DatabaseContent,
         node: &str,
-        last_good: Option<&BackupRecord>,
-    ) -> Result<BackupRecord, DatabaseError> {
-        let content = database::inspect(&snapshot.file)?;
-        if !content.has_hash {
-            return Err(DatabaseError::Truncated);
-        }
-        let mut record = BackupRecord::new(content, last_good);
+        baseline: Option<&BackupRecord>,
+    ) -> io::Result<BackupRecord> {
+        let mut record = BackupRecord::new(content, baseline);
         if let Some(recipients) = &self.schedule.recipients {
-            let encrypted = PartialFile::new(&self.path(taken_at, FileKind::EncryptedSnapshot))?;
+            let encrypted = PartialFile::new(&self.path(&id, FileKind::EncryptedSnapshot))?;
             encryption::encrypt(&snapshot.file, recipients, &encrypted.file)?;
             record.recipients.clone_from(&recipients.0);
             snapshot = encrypted;
         }
-        record.file = file_name(&self.cluster, taken_at, record.kind());
+        record.file = id.file_name(record.kind());
         record.size_bytes = snapshot.file.metadata()?.len();
+        record.sha256 = Some(sha256_of(&snapshot.file)?);
         node.clone_into(&mut record.node);
-        private_files::write_atomic(&self.path(taken_at, FileKind::Record), &record.to_json()?)?;
+        private_files::write_atomic(&self.path(&id, FileKind::Record), &record.to_json()?)?;
         snapshot.persist()?;
         Ok(record)
     }
 
     /// Makes a backup count as good. The mark is a file whose content nobody reads, so any user may have created it.
     pub fn accept(&self, backup: &Backup) -> io::Result<()> {
-        let path = self.path(backup.taken_at, FileKind::Acceptance);
+        let path = self.path(&backup.id, FileKind::Acceptance);
         private_files::create_new_private_file(&path)?;
         private_files::sync_parent_dir(&path)
     }
 
-    /// Deletes the oldest backups beyond the retention count, but never the last good one. Returns how many.
-    pub fn prune(&self) -> io::Result<usize> {
-        // Older versions wrote unencrypted snapshots without a record.
-        let is_own = |backup: &Backup| {
-            backup.record.is_some() || self.path_of(backup) == self.path(backup.taken_at, FileKind::Snapshot)
-        };
-        let own = Vec::from_iter(self.backups()?.filter(is_own));
-        let last_good = own.iter().find(|backup| backup.is_good());
-        let protected = last_good.or_else(|| own.iter().find(|backup| backup.record.is_none()));
-        let expired = own.iter().skip(self.schedule.retention_count).filter(|backup| Some(*backup) != protected);
-        let deleted =
-            expired.map(|backup| remove_if_present(&self.path_of(backup))).collect::<io::Result<Vec<()>>>()?;
-        for taken_at in self.index()?.0.into_keys() {
-            if self.read_record(taken_at).is_some_and(|record| !self.schedule.dir.join(record.file).exists()) {
-                remove_if_present(&self.path(taken_at, FileKind::Acceptance))?;
-                remove_if_present(&self.path(taken_at, FileKind::Record))?;
+    /// Deletes the [expired](Inventory::expired) backups of the cluster that etcd last served.
+    pub fn prune(&self, now: UnixMs) -> io::Result<()> {
+        let uid = self.state().served_uid;
+        for backup in self.verified_inventory(now)?.expired(uid, self.schedule.retention_count) {
+            remove_if_present(&self.path_of(backup))?;
+        }
+        for id in self.index()?.0.keys() {
+            if self.read_record(id).is_some_and(|record| !self.schedule.dir.join(record.file).exists()) {
+                remove_if_present(&self.path(id, FileKind::Acceptance))?;
+                remove_if_present(&self.path(id, FileKind::Record))?;
             }
         }
-        Ok(deleted.len())
+        Ok(())
     }
 
-    fn read_record(&self, taken_at: UnixMs) -> Option<BackupRecord> {
-        let bytes = read_with_size_limit(&self.path(taken_at, FileKind::Record), MAX_RECORD_BYTES).ok()?;
-        BackupRecord::parse(&bytes, &self.cluster, taken_at)
+    fn read_record(&self, id: &BackupId) -> Option<BackupRecord> {
+        BackupRecord::parse(&read_with_size_limit(&self.path(id, FileKind::Record), MAX_RECORD_BYTES).ok()?, id)
     }
 
     fn index(&self) -> io::Result<FileIndex> {
+        let names = self.names();
         let mut index = FileIndex::default();
         for name in self.file_names()? {
-            index.add(&self.cluster, &name);
+            index.add(&names, &name);
         }
         Ok(index)
     }
@@ -185,7 +268,7 @@ impl BackupDirectory {
             if index == MAX_ENTRIES {
                 return Err(io::Error::other(format!("the directory contains more than {MAX_ENTRIES} files")));
             }
-            names.extend(entry?.file_name().into_string().ok().filter(|name| name.starts_with(&self.cluster)));
+            names.extend(entry?.file_name().into_string().ok());
         }
         Ok(names)
     }

@@ -4,15 +4,21 @@
 
 mod bbolt;
 pub mod bucket;
+pub mod checksum;
 pub mod database;
 pub mod directory;
 pub mod encryption;
+pub mod inventory;
 pub mod names;
 pub mod partial_file;
 pub mod record;
 mod s3;
 #[cfg(test)]
 mod testing;
+pub mod unpack;
+
+/// Maximum snapshot size. etcd advises a quota of at most 8 GiB.
+pub const MAX_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024 * 1024;
 
 /// Runs disk I/O on a blocking thread, so that a slow disk does not delay the probes.
 pub async fn run_blocking<T: Send + 'static, E: From<std::io::Error> + Send + 'static>(

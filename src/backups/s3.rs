@@ -43,8 +43,8 @@ pub enum BucketError {
     Connect(#[from] ConnectError),
     #[error("connection failed ({0})")]
     Connection(#[from] ProbeError),
-    #[error("no complete response within {} s", REQUEST_TIMEOUT.as_secs())]
-    Timeout,
+    #[error("no complete response within {} s", .0.as_secs())]
+    Timeout(Duration),
     /// `code` is S3's name for the error, such as `AccessDenied`.
     #[error("the service returned HTTP status {status} ({code})")]
     Status { status: u16, code: String },
@@ -79,6 +79,8 @@ pub(crate) struct S3Client {
     credentials: Credentials,
     prefix: String,
     service: RemoteService,
+    /// For each request.
+    pub(crate) timeout: Duration,
 }
 
 impl S3Client {
@@ -103,6 +105,7 @@ impl S3Client {
             )?,
             credentials: Credentials::new(config.access_key_id.clone(), secret),
             prefix: config.prefix.clone(),
+            timeout: REQUEST_TIMEOUT,
             bucket,
         })
     }
@@ -182,7 +185,7 @@ impl S3Client {
         parse: fn(&str) -> std::result::Result<T, E>,
     ) -> Result<T> {
         let response = self.send(action, payload, None).await?;
-        parse(&String::from_utf8_lossy(response.body())).map_err(|_| error_from(&response))
+        parse(&with_amazon_namespace(response.body())).map_err(|_| error_from(&response))
     }
 
     async fn send<'a, A: S3Action<'a>>(
@@ -208,7 +211,7 @@ impl S3Client {
             .body(Full::new(payload.bytes))
             .map_err(|_| BucketError::InvalidAddress)?;
         let exchange = async { send_single_request(self.service.connect().await?, request, read_response).await };
-        tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or(Err(BucketError::Timeout))
+        tokio::time::timeout(self.timeout, exchange).await.unwrap_or(Err(BucketError::Timeout(self.timeout)))
     }
 }
 
@@ -217,6 +220,12 @@ async fn read_response(response: Response<Incoming>) -> Result<Response<Bytes>> 
     let body = Limited::new(body, PART_BYTES as usize).collect().await.map_err(|_| BucketError::InvalidResponse)?;
     let response = Response::from_parts(head, body.to_bytes());
     if response.status().is_success() { Ok(response) } else { Err(error_from(&response)) }
+}
+
+/// Google Cloud Storage writes listings in S3's first XML namespace, which the parser rejects.
+fn with_amazon_namespace(body: &[u8]) -> String {
+    String::from_utf8_lossy(body)
+        .replace("http://doc.s3.amazonaws.com/2006-03-01", "http://s3.amazonaws.com/doc/2006-03-01/")
 }
 
 /// Quotes only the error's code. The rest of the body may repeat the signed request.
@@ -229,4 +238,22 @@ fn error_from(response: &Response<Bytes>) -> BucketError {
         None => status.canonical_reason().unwrap_or("unknown").to_owned(),
     };
     BucketError::Status { status: status.as_u16(), code }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_a_listing_in_either_namespace() {
+        for namespace in ["http://doc.s3.amazonaws.com/2006-03-01", "http://s3.amazonaws.com/doc/2006-03-01/"] {
+            let body = format!(
+                "<?xml version='1.0' encoding='UTF-8'?><ListBucketResult xmlns='{namespace}'><Name>b</Name><Contents>\
+                 <Key>a.db</Key><Generation>1</Generation><LastModified>2026-01-01T00:00:00.000Z</LastModified>\
+                 <ETag>e</ETag><Size>7</Size></Contents></ListBucketResult>"
+            );
+            let page = ListObjectsV2::parse_response(&with_amazon_namespace(body.as_bytes())).unwrap();
+            assert_eq!((page.contents[0].key.as_str(), page.contents[0].size), ("a.db", Some(7)));
+        }
+    }
 }

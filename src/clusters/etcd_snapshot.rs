@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use defib_backups::MAX_SNAPSHOT_BYTES;
 use defib_backups::database::{DatabaseError, verify_trailing_hash};
 use defib_backups::partial_file::{PartialFile, partial_path};
 use defib_backups::run_blocking;
@@ -21,8 +22,6 @@ use defib_transport::tls::PemCredentialLoader;
 use crate::client::etcd::{EtcdMemberClient, EtcdSnapshotStream};
 use crate::client::talos::{ConfigFileCredential, TalosClient, TalosFileStream};
 
-/// Maximum snapshot size. etcd advises a quota of at most 8 GiB.
-pub const MAX_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024 * 1024;
 /// The snapshot fails if the member sends nothing for this long.
 pub const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);

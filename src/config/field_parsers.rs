@@ -7,7 +7,17 @@ use defib_formats::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader, quote_i
 
 /// Parses a required path, relative to the directory of the configuration file.
 pub(super) fn parse_path(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PathBuf> {
-    reader.required_value(map, key).and_then(|node| reader.read_text(node, key)).map(|text| base_dir.join(text))
+    let node = reader.required_value(map, key)?;
+    let text = reader.read_text(node, key)?;
+    let problem = if text.starts_with(['~', '$']) {
+        "starts with `~` or a variable, which defib does not expand; write the whole path"
+    } else if text.contains("://") {
+        "is a URL; expected a path on this host"
+    } else {
+        return Some(base_dir.join(text));
+    };
+    reader.report_error(node.position, format!("`{key}` {problem}"));
+    None
 }
 
 /// Returns the base directory for relative paths of files that defib writes: the configuration's directory, or

@@ -443,6 +443,7 @@ pub(super) const FENCE_KEYS: &[ConfigKeySpec] = &[
         FenceOptions,
         "the parameters that are secret, each with the path of a file that has the value on its first line",
     ),
+    optional("timeout", Duration, "how long the agent may take to report the power state, up to 2m. Default: 30s"),
 ];
 
 pub(super) const KUBERNETES_CREDENTIAL_KEYS: &[ConfigKeySpec] = &[
@@ -521,6 +522,11 @@ pub(super) const BUCKET_KEYS: &[ConfigKeySpec] = &[
         "keep",
         Either(&NumberInRange(1, snapshots::MAX_RETAINED_SNAPSHOTS), &Keyword(|| vec![snapshots::KEEP_ALL])),
         "the number of backups to keep in the bucket, or `all`. Default: as in the directory",
+    ),
+    optional(
+        "unencrypted",
+        Keyword(|| snapshots::UNENCRYPTED_KEYWORDS.map(|(name, _)| name).into()),
+        "whether to upload backups without `encrypt-to`, which reveals every Secret to the bucket. Default: refuse",
     ),
 ];
 

@@ -110,14 +110,19 @@ fn parse_days(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[bool; 7]> {
     let mut seen = Vec::new();
     for item in items {
         let Some(text) = reader.read_text(item, "a day") else { continue };
-        let find = |text: &str| WEEKDAY_NAMES.iter().position(|day| *day == text);
+        let find = |text: &str| {
+            let full_names = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+            let is_day =
+                |(short, full): (&str, &str)| short.eq_ignore_ascii_case(text) || full.eq_ignore_ascii_case(text);
+            WEEKDAY_NAMES.into_iter().zip(full_names).position(is_day)
+        };
         let Some(index) = reader.look_up_keyword(item.position, text, "day", find, WEEKDAY_NAMES.into_iter()) else {
             continue;
         };
         if let Some(day) = days.get_mut(index) {
             *day = true;
         }
-        seen.push((text, item.position));
+        seen.push((WEEKDAY_NAMES[index], item.position));
     }
     reader.check_unique("day", seen);
     Some(days)
@@ -175,8 +180,8 @@ fn parse_time_zone(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(TimeZone
 
 fn parse_hh_mm(text: &str) -> Option<u16> {
     let (hours, minutes) = text.split_once(':')?;
-    let is_two_digits = |digits: &str| digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_digit());
-    if !is_two_digits(hours) || !is_two_digits(minutes) {
+    let are_digits = hours.bytes().chain(minutes.bytes()).all(|digit| digit.is_ascii_digit());
+    if !are_digits || !(1..=2).contains(&hours.len()) || minutes.len() != 2 {
         return None;
     }
     let hours: u16 = hours.parse().ok()?;

@@ -22,6 +22,7 @@ pub(super) const MAX_RETAINED_SNAPSHOTS: usize = 1_000;
 pub(super) const MAX_RECIPIENTS: usize = 16;
 pub(super) const KEEP_ALL: &str = "all";
 pub(super) const URL_STYLES: [(&str, bool); 2] = [("path", false), ("virtual-host", true)];
+pub(super) const UNENCRYPTED_KEYWORDS: [(&str, bool); 2] = [("refuse", false), ("allow", true)];
 const DEFAULT_REGION: &str = "us-east-1";
 
 /// When snapshots of a cluster's etcd are taken, how many are kept, and where.
@@ -38,6 +39,18 @@ pub struct SnapshotSchedule {
     pub bucket: Option<BucketConfig>,
     /// A credential that is used only for snapshots.
     pub talos_credential: Option<TalosCredential>,
+}
+
+impl SnapshotSchedule {
+    /// Whether the operator lets Secrets leave this host in plain text. `encrypt-to` ends that, even for older files.
+    pub fn uploads_unencrypted(&self) -> bool {
+        self.recipients.is_none() && self.bucket.as_ref().is_some_and(|bucket| bucket.allows_unencrypted)
+    }
+
+    /// Whether there is a bucket that may receive nothing.
+    pub fn withholds_uploads(&self) -> bool {
+        self.bucket.is_some() && self.recipients.is_none() && !self.uploads_unencrypted()
+    }
 }
 
 /// Public keys of age.
@@ -72,6 +85,7 @@ pub struct BucketConfig {
     pub secret_key_file: PathBuf,
     pub ca_file: Option<PathBuf>,
     pub is_name_in_host: bool,
+    pub allows_unencrypted: bool,
     /// `None` if defib never deletes a backup from the bucket.
     pub retention_count: Option<usize>,
 }
@@ -94,6 +108,11 @@ pub(super) fn parse_snapshot_schedule(
         reader.read_positive_integer(node, "keep", MAX_RETAINED_SNAPSHOTS)
     });
     let dir = parse_path(reader, &map, "folder", writable_files_base_dir(base_dir));
+    for key in ["encrypt-to", "s3"] {
+        if let Some(position) = map.empty_key(key) {
+            reader.report_error(position, format!("`{key}` is empty; give it a value, or remove it"));
+        }
+    }
     let recipients = map.get("encrypt-to").and_then(|node| parse_recipients(reader, node));
     let bucket = map.get("s3").and_then(|node| parse_bucket(reader, node, base_dir, retention_count));
     let talos_credential = parse_talos(reader, &map, base_dir);
@@ -105,11 +124,17 @@ pub(super) fn parse_snapshot_schedule(
 
 fn parse_recipients(reader: &YamlReader<'_>, node: &YamlNode) -> Option<AgeRecipients> {
     let parse_key = |item: &YamlNode| {
-        let key = reader.read_text(item, "encrypt-to")?;
+        let key = reader.read_text(item, "encrypt-to")?.trim();
         if parse_public_key(key).is_none() {
-            // The value is not quoted, because it may be the private key.
-            let text = "invalid key in `encrypt-to`; expected a public key (age1...), as `age-keygen -y` prints it";
-            reader.report_error(item.position, text.to_owned());
+            let problem = if key.contains("AGE-SECRET-KEY") || key.starts_with("-----BEGIN") {
+                "this is a private key, which must not be on defib's host"
+            } else if key.starts_with("ssh-") {
+                "SSH keys are not supported"
+            } else {
+                "invalid key"
+            };
+            let text = format!("{problem}; `encrypt-to` takes a public key (age1...), as `age-keygen -y` prints it");
+            reader.report_secret(item.position, text);
             return None;
         }
         Some(key.to_owned())
@@ -130,10 +155,19 @@ fn parse_bucket(
     default_retention_count: Option<usize>,
 ) -> Option<BucketConfig> {
     let map = reader.read_map(node, "s3", &key_names(key_definitions::BUCKET_KEYS))?;
-    let required = |key| reader.required_value(&map, key).and_then(|node| reader.read_text(node, key));
+    let required = |key, forbidden: &[char], problem: &str| {
+        let node = reader.required_value(&map, key)?;
+        let text = reader.read_text(node, key)?;
+        if text.contains(['$', '{']) {
+            reader.report_error(node.position, format!("defib does not expand variables; write the value of `{key}`"));
+        } else if text.contains(forbidden) {
+            reader.report_error(node.position, format!("invalid `{key}`; {problem}"));
+        }
+        Some(text)
+    };
     let optional = |key| map.get(key).and_then(|node| reader.read_text(node, key));
-    let name = required("bucket");
-    let access_key_id = required("access-key-id");
+    let name = required("bucket", &['/'], "write only its name, and put the directory in `prefix`");
+    let access_key_id = required("access-key-id", &[' '], "write only the ID");
     let endpoint = reader.required_value(&map, "endpoint").and_then(|node| parse_endpoint(reader, node));
     let secret_key_file = parse_path(reader, &map, "secret-key-file", base_dir);
     let directories = optional("prefix").unwrap_or_default().split('/').filter(|name| !name.is_empty());
@@ -143,7 +177,11 @@ fn parse_bucket(
         Some(node) => reader.read_positive_integer(node, "keep", MAX_RETAINED_SNAPSHOTS),
     };
     let is_name_in_host = map.get("url-style").and_then(|node| parse_keyword(reader, node, "url-style", &URL_STYLES));
+    let unencrypted = map.get("unencrypted");
+    let allows_unencrypted =
+        unencrypted.and_then(|node| parse_keyword(reader, node, "unencrypted", &UNENCRYPTED_KEYWORDS));
     Some(BucketConfig {
+        allows_unencrypted: allows_unencrypted.unwrap_or(false),
         prefix: directories.flat_map(|name| [name, "/"]).collect(),
         region: optional("region").unwrap_or(DEFAULT_REGION).to_owned(),
         ca_file: optional("ca").map(|file| base_dir.join(file)),
@@ -160,8 +198,9 @@ fn parse_endpoint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let text = reader.read_text(node, "endpoint")?;
     let rest = text.strip_prefix("https://").or(text.strip_prefix("http://")).unwrap_or_default();
     if rest.is_empty() || rest.contains(['@', '?', '#', ' ']) {
-        let message = "invalid `endpoint`; expected a URL without a password, such as https://s3.example.org";
-        reader.report_error(node.position, message.to_owned());
+        let expected = if rest.is_empty() { "starts with https://" } else { "has no password and no query" };
+        let message = format!("invalid `endpoint`; expected a URL that {expected}, such as https://s3.example.org");
+        reader.report_secret(node.position, message);
         return None;
     }
     Some(text.to_owned())
@@ -184,4 +223,62 @@ fn parse_interval(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> 
         return None;
     }
     Some(interval)
+}
+
+#[cfg(test)]
+mod tests {
+    use age::secrecy::ExposeSecret;
+
+    use super::*;
+    use crate::{Config, UnvalidatedConfig};
+
+    const BUCKET: &str = "endpoint: 'https://s3.example', bucket: b, access-key-id: id, secret-key-file: f";
+
+    fn parse(keys: &str) -> Result<Config, String> {
+        let text = format!(
+            "clusters:\n  - name: a\n    nodes: [{{ name: n, address: 192.0.2.1 }}]\n    \
+             talos: {{ talosconfig: t }}\n    \
+             snapshots: {{ every: 6h, {keys} }}\n"
+        );
+        UnvalidatedConfig::new(Path::new("defib.yaml"), &text).into_validated().map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn uploads_need_a_key_or_the_opt_out() {
+        let key = age::pq::Identity::generate().to_public();
+        for (keys, expected) in [
+            (format!("s3: {{ {BUCKET} }}"), (true, false)),
+            (format!("s3: {{ {BUCKET}, unencrypted: allow }}"), (false, true)),
+            (format!("s3: {{ {BUCKET}, unencrypted: allow }}, encrypt-to: [\"{key}\\n\"]"), (false, false)),
+        ] {
+            let config = parse(&format!("folder: s, {keys}")).unwrap();
+            let schedule = config.clusters[0].snapshot_schedule.as_ref().unwrap();
+            assert_eq!((schedule.withholds_uploads(), schedule.uploads_unencrypted()), expected, "{keys}");
+            assert_eq!(config.warnings().len(), usize::from(expected.0));
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named_without_their_secrets() {
+        let private_key = age::pq::Identity::generate().to_string();
+        let bucket = |from: &str, to: &str| format!("folder: s, s3: {{ {} }}", BUCKET.replace(from, to));
+        for (keys, expected) in [
+            ("folder: ~/backups".to_owned(), "does not expand"),
+            ("folder: 's3://backups/etcd'".to_owned(), "is a URL"),
+            ("folder: s, encrypt-to: ".to_owned(), "`encrypt-to` is empty"),
+            ("folder: s, encrypt-to: [ssh-ed25519 AAAA]".to_owned(), "SSH keys are not supported"),
+            (format!("folder: s, encrypt-to: [{}]", private_key.expose_secret()), "a private key"),
+            (format!("folder: s, encrypt-to: {}", private_key.expose_secret()), "expected a list"),
+            (format!("folder: s, keep: {}", private_key.expose_secret()), "invalid value"),
+            (bucket("bucket: b", "bucket: 's3://b'"), "`prefix`"),
+            (bucket("id: id", "id: '${KEY_ID}'"), "does not expand variables"),
+            (bucket("https://", ""), "starts with https://"),
+            (bucket("https://", "https://id:hunter2@"), "no password"),
+            (bucket("-file: f", ": hunter2"), "did you mean `secret-key-file`?"),
+        ] {
+            let error = parse(&keys).unwrap_err();
+            let quotes_secret = error.contains("hunter2") || error.contains(&private_key.expose_secret()[20..30]);
+            assert!(error.contains(expected) && !quotes_secret, "{error}");
+        }
+    }
 }

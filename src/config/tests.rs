@@ -406,10 +406,10 @@ fn parses_and_validates_snapshot_schedule() {
         ("    snapshots: { every: 6h, keep: 1001, folder: kept }", "invalid value \"1001\" for `keep`"),
         ("    snapshots: { keep: 1 }", "missing required key `every`"),
         ("    snapshots: { keep: 1 }", "missing required key `folder`"),
-        ("    snapshots: { encrypt-to: [AGE-SECRET-KEY-1X] }", "invalid key in `encrypt-to`; expected a public key"),
+        ("    snapshots: { encrypt-to: [AGE-SECRET-KEY-1X] }", "this is a private key"),
         ("    snapshots: { encrypt-to: [] }", "`encrypt-to` needs at least one key"),
         ("    snapshots: { s3: { endpoint: s3.example.org } }", "invalid `endpoint`; expected a URL"),
-        ("    snapshots: { s3: { endpoint: \"https://a:b@s3.example.org\" } }", "a URL without a password"),
+        ("    snapshots: { s3: { endpoint: \"https://a:b@s3.example.org\" } }", "a URL that has no password"),
         ("    snapshots: { s3: { keep: none } }", "invalid value \"none\" for `keep`"),
         ("    snapshots: { evry: 1h }", "did you mean `every`?"),
     ] {
@@ -507,7 +507,7 @@ fn maintenance_windows_are_read() {
 #[test]
 fn reports_all_maintenance_window_errors() {
     let lines = "    maintenance:\n      \
-                 - { days: [sat, sat, someday], from: 24:00, to: 2:00, offset: +15:00, hold: nothing }\n      \
+                 - { days: [sat, sat, someday], from: 24:00, to: 2:0, offset: +15:00, hold: nothing }\n      \
                  - { days: [], from: 01:00, to: 01:00, hold: disruptive }\n      \
                  - { days: mon, from: 01:60, till: 1 }";
     let errors = error_lines(config_with(lines)).join("\n");
@@ -515,7 +515,7 @@ fn reports_all_maintenance_window_errors() {
         "duplicate day sat (first used on line",
         "unknown day \"someday\"; expected one of mon",
         "invalid value \"24:00\" for `from`; expected a time of day",
-        "invalid value \"2:00\" for `to`; expected a time",
+        "invalid value \"2:0\" for `to`; expected a time",
         "invalid value \"+15:00\" for `offset`; expected a UTC offset",
         "unknown `hold` value \"nothing\"; expected one of everything, disruptive",
         "`days` is empty",

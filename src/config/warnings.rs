@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::{ClusterConfig, Config, VipConfig};
+use super::{BucketConfig, ClusterConfig, Config, VipConfig};
 
 impl Config {
     /// Returns the warnings, each with advice on how to fix it.
@@ -19,11 +19,22 @@ impl Config {
             }
         }
         for cluster in &self.clusters {
-            if cluster.snapshot_schedule.iter().any(|backups| backups.bucket.is_some() && backups.recipients.is_none())
-            {
+            let Some(schedule) = &cluster.snapshot_schedule else { continue };
+            let name = &cluster.name;
+            if schedule.withholds_uploads() {
                 messages.push(format!(
-                    "the bucket of cluster \"{}\" receives every Secret unencrypted; add `encrypt-to` to `snapshots`",
-                    cluster.name
+                    "defib uploads no backups of cluster \"{name}\", because they contain every Secret; add \
+                     `encrypt-to` to `snapshots`, or `unencrypted: allow` to `s3`"
+                ));
+            }
+            let repeats_name = |bucket: &&BucketConfig| {
+                let endpoint = bucket.endpoint.trim_end_matches('/');
+                endpoint.ends_with(&format!("/{}", bucket.name)) && !endpoint.ends_with(&format!("//{}", bucket.name))
+            };
+            if let Some(BucketConfig { name: bucket, .. }) = schedule.bucket.as_ref().filter(repeats_name) {
+                messages.push(format!(
+                    "the `endpoint` of cluster \"{name}\" ends with the bucket's name, so defib asks for \
+                     /{bucket}/{bucket}; remove the name from it"
                 ));
             }
         }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use defib_advice::CustomAdvice;
-use defib_config::{AllowedPlaybook, ClusterConfig, Config, KubernetesCredential, playbook};
+use defib_config::{AllowedPlaybook, ClusterConfig, Config, KubernetesCredential, NodeConfig, playbook};
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::ClusterSettings;
@@ -15,6 +15,7 @@ use defib_engine::playbook::Playbook;
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::safety_check::EnabledSafetyChecks;
 use defib_formats::yaml::{YamlErrors, YamlReader};
+use defib_journal::state_transfer_on_rename::KnownNode;
 use defib_presentation::api::{MonitoredClusterInfo, PlaybookCatalog};
 
 /// Reads the configuration, loads its playbook directory with `load`, and validates the allowed playbooks.
@@ -304,6 +305,18 @@ pub(crate) fn to_monitored_cluster_info(cluster: &ClusterConfig, has_other_clust
         runbook: cluster.runbook.clone(),
         custom_advice: CustomAdvice::default(),
     }
+}
+
+/// Returns the nodes as the journal recognizes them after a rename.
+pub(crate) fn configured_nodes_of(cluster: &ClusterConfig) -> impl Iterator<Item = KnownNode> {
+    let machine = |node: &NodeConfig| KnownNode {
+        cluster: cluster.name.clone(),
+        node_name: node.name.clone(),
+        apiserver_address: Some(SocketAddr::new(node.address, cluster.ports.apiserver).to_string()),
+        is_in_current_config: true,
+        ..KnownNode::default()
+    };
+    cluster.nodes.iter().map(machine)
 }
 
 #[cfg(test)]

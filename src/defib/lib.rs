@@ -3,6 +3,7 @@
 //! `defib_clusters` probes the clusters. The loop in [`engine_driver`] passes the observations to `defib_engine`,
 //! writes the engine's decisions to the journal, and then has the actions executed.
 
+mod backup_identity;
 pub mod cli;
 pub mod config_file_checks;
 pub mod daemon;

@@ -53,6 +53,8 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &defib_self::etcd_snapshot_failed::RULE,
     &defib_self::etcd_snapshot_suspect::RULE,
     &defib_self::etcd_snapshot_upload_failed::RULE,
+    &defib_self::etcd_snapshot_unencrypted::RULE,
+    &defib_self::etcd_snapshot_unusable::RULE,
     &defib_self::alerting_or_fallback_broken::RULE,
     &defib_self::allowed_playbook_cannot_run::RULE,
     &host::unreachable::RULE,

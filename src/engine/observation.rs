@@ -63,8 +63,9 @@ pub use power::PowerState;
 pub use probe_data::{FromProbeData, ProbeData};
 pub use probe_kind::{PROBES, ProbeConfigPrerequisite, ProbeKind, ProbeScope, ProbeSpec};
 pub use probe_samples::{
-    BackupVerdict, CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics,
-    FilesystemUsage, HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, SwapStatus,
+    BackupVerdict, CountedObjects, CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers,
+    EtcdMetrics, FilesystemUsage, HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus,
+    SwapStatus,
 };
 pub use required_probe::{RequiredProbes, TargetInCluster};
 pub use tls::TlsFault;

@@ -163,8 +163,8 @@ async fn send_notifications(
             due.extend(due_notifications(hub, threads, now, &events_to_send_early));
             hub.set_open_outages(&unresolved_notifications(hub, threads));
         }
-        if outbox.has_receiver_for_warnings() {
-            due.extend(due_warnings(hub, threads));
+        if outbox.has_receiver() {
+            due.extend(due_warnings(hub, threads, outbox.has_receiver_for_warnings()));
         }
         outbox.enqueue(std::mem::take(&mut due)).await;
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -247,10 +247,19 @@ fn due_notifications(
     hub.settings().clusters.iter().filter_map(due).collect()
 }
 
-fn due_warnings(hub: &StatusHub, threads: &mut BTreeMap<String, ClusterNotificationState>) -> Vec<NotificationBody> {
+fn due_warnings(
+    hub: &StatusHub,
+    threads: &mut BTreeMap<String, ClusterNotificationState>,
+    has_receiver_for_warnings: bool,
+) -> Vec<NotificationBody> {
     let due = |cluster: &MonitoredClusterInfo| {
         let status = hub.latest_status(&cluster.name).1?;
-        Some(threads.get_mut(&cluster.name)?.risk_warnings.take_due(&status, || hub.cluster_state(cluster)))
+        Some(
+            threads
+                .get_mut(&cluster.name)?
+                .risk_warnings
+                .take_due(&status, has_receiver_for_warnings, || hub.cluster_state(cluster)),
+        )
     };
     hub.settings().clusters.iter().filter_map(due).flatten().collect()
 }

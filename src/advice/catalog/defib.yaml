@@ -25,6 +25,8 @@ findings:
   backup-failed: [take-snapshot-to-see-error]
   backup-suspect: [list-backups, accept-backup]
   backup-upload-failed: [check-bucket]
+  backup-unencrypted: [encrypt-backups, reload-config]
+  backup-unusable: [replace-unusable-backup]
   safety-net-broken: [check-referenced-files, test-notifications]
   playbook-not-allowed: [check-config, reload-config]
 
@@ -230,6 +232,17 @@ steps:
   check-bucket:
     kind: inspect
     text: Check the bucket's address, key and permissions. The backups on this host are not affected
+    command: defib snapshot --list
+  encrypt-backups:
+    kind: fix
+    text: >-
+      Create a key on your own computer: {command}. Add the public key that it prints to `snapshots`, as
+      `encrypt-to: [age1...]`.
+    command: age-keygen -o key.txt
+  replace-unusable-backup:
+    kind: inspect
+    text: >-
+      Check the disk and the clock of defib's host. Once {command} shows a recent good backup, delete the named files.
     command: defib snapshot --list
   check-referenced-files:
     kind: inspect

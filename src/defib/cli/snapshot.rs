@@ -6,8 +6,7 @@ mod stored;
 
 use std::path::PathBuf;
 
-use defib_backups::directory::BackupDirectory;
-use defib_backups::names::{FileKind, file_name};
+use defib_backups::names::{BackupId, FileKind};
 use defib_clusters::etcd_snapshot::{self, RespondingMember, SnapshotError, SnapshotSource};
 use defib_config::{ClusterConfig, Config};
 use defib_system::clock::Clock;
@@ -16,6 +15,7 @@ use super::{
     CliExit, OutputFormat, build_tokio_runtime, print_error, print_error_chain, print_line, report_usage_error,
     require_configured_node, select_cluster,
 };
+use crate::backup_identity::IdentitySource;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -30,7 +30,7 @@ use super::{
                   `defib recover --restore-etcd --snapshot FILE`.\n\nExit codes:\n  \
                   0  success\n  \
                   2  usage error\n  \
-                  3  the backup is empty, and cannot be accepted\n  \
+                  3  the backup is empty or damaged, and cannot be accepted\n  \
                   4  no etcd member is available, or the file, the directory or the bucket failed")]
 pub(super) struct SnapshotArgs {
     /// Output file (default: `CLUSTER-TIME.db` in the current directory). Existing files are never overwritten
@@ -41,7 +41,7 @@ pub(super) struct SnapshotArgs {
     /// Use the etcd member on this node, regardless of its status
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// List the scheduled backups and the results of their checks
+    /// List the scheduled backups and the results of their checks. Reads every backup on this host
     #[arg(long, conflicts_with_all = ["file", "node", "accept"])]
     list: bool,
     /// Count the newest backup as good, after you have deleted many objects or rebuilt the cluster on purpose
@@ -58,10 +58,9 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
         Err(exit) => return exit,
     };
     if args.list || args.accept {
-        let Some(schedule) = &cluster.snapshot_schedule else {
+        let Some(directory) = IdentitySource::new(config).read(&cluster.name).open_directory(cluster) else {
             return report_usage_error(&format!("cluster \"{}\" has no backups; add `snapshots` to it", cluster.name));
         };
-        let directory = BackupDirectory::new(&cluster.name, schedule);
         if args.accept {
             return stored::accept_newest(&directory);
         }
@@ -116,7 +115,8 @@ pub(super) async fn take_snapshot(
     if status.leader_id == 0 {
         print_error(&format!("defib: etcd on {name} has no leader, so another member may have newer data"));
     }
-    let file = file.unwrap_or_else(|| file_name(&cluster.name, Clock::start().now().wall, FileKind::Snapshot).into());
+    let id = BackupId { taken_at: Clock::start().now().wall, cluster: cluster.name.clone() };
+    let file = file.unwrap_or_else(|| id.file_name(FileKind::Snapshot).into());
     match async { source.start_snapshot().await?.save(&file).await }.await {
         Ok(saved) => {
             let bytes = saved.size_bytes;

@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 
 use defib_backups::bucket::{BackupBucket, BucketError};
 use defib_backups::directory::BackupDirectory;
+use defib_backups::inventory::{Backup, Inventory};
 use defib_backups::record::BackupRecord;
 use defib_backups::run_blocking;
 use defib_clusters::etcd_snapshot::{self, SnapshotError};
 use defib_config::ClusterConfig;
 use defib_engine::finding::Severity;
-use defib_engine::observation::SnapshotStatus;
+use defib_engine::observation::{ClusterUid, SnapshotStatus};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::format_error_chain;
 use defib_presentation::status_hub::StatusHub;
@@ -25,6 +26,8 @@ use defib_system::clock::Clock;
 use defib_transport::ProbeError;
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::task::JoinSet;
+
+use crate::backup_identity::IdentitySource;
 
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a failure. If the schedule is shorter, that is the wait.
@@ -55,15 +58,16 @@ pub(super) struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    pub(super) fn spawn(self, tasks: &mut JoinSet<()>) {
-        let new_backup = Arc::new(Notify::new());
-        if self.directory.schedule.bucket.is_some() {
-            tasks.spawn(keep_bucket_updated(Arc::clone(&self.directory), Arc::clone(&new_backup)));
-        }
-        tasks.spawn(self.run(new_backup));
+    pub(super) fn spawn(self, identities: Arc<IdentitySource>, tasks: &mut JoinSet<()>) {
+        tasks.spawn(async move {
+            let directory = Arc::clone(&self.directory);
+            let _ = tokio::task::spawn_blocking(move || identities.read(&directory.cluster).apply_to(&directory)).await;
+            let new_backup = Notify::new();
+            tokio::join!(self.run(&new_backup), keep_bucket_updated(&self.directory, &new_backup, self.clock));
+        });
     }
 
-    async fn run(self, new_backup: Arc<Notify>) {
+    async fn run(&self, new_backup: &Notify) {
         let cluster = self.cluster.name.as_str();
         let mut due_since = None;
         loop {
@@ -72,13 +76,13 @@ impl BackupSchedule {
                 Ok(None) => {}
                 Ok(Some(BackupRecord { file, node, revision, verdict, .. })) => {
                     tracing::info!(cluster, node, revision, "etcd snapshot saved: {file} {verdict}");
-                    self.directory.last_errors().snapshot = None;
+                    self.directory.state().snapshot_error = None;
                     new_backup.notify_one();
                 }
                 Err(error) => {
                     let reason = format_error_chain(&error);
                     tracing::warn!(cluster, "etcd snapshot failed: {reason}");
-                    self.directory.last_errors().snapshot = Some(reason);
+                    self.directory.state().snapshot_error = Some(reason);
                     tokio::time::sleep(RETRY_AFTER.min(self.directory.schedule.interval)).await;
                 }
             }
@@ -86,7 +90,14 @@ impl BackupSchedule {
     }
 
     async fn take_backup_if_due(&self, due_since: &mut Option<Instant>) -> Result<Option<BackupRecord>, BackupError> {
-        if !is_due(&self.in_directory(BackupDirectory::read_status).await?, self.clock.now().wall) {
+        let now = self.clock.now().wall;
+        let needs_backup = move |directory: &BackupDirectory| {
+            directory.verify_last_good(now)?;
+            // Scripts that copy the backups look for the current name.
+            let was_renamed = directory.inventory(now)?.counted().all(|backup| backup.id.cluster != directory.cluster);
+            Ok(was_renamed || is_due(&directory.read_status(now)?, now))
+        };
+        if !self.in_directory(needs_backup).await? {
             *due_since = None;
             return Ok(None);
         }
@@ -95,7 +106,6 @@ impl BackupSchedule {
         if !is_safe_to_snapshot(&self.hub, &self.cluster.name, is_overdue) {
             return Ok(None);
         }
-        let last_good = self.last_good_record().await?;
         let Some(_guard) = lock_if_safe(&self.snapshot_lock, &self.hub, &self.cluster.name, is_overdue).await else {
             return Ok(None);
         };
@@ -106,27 +116,33 @@ impl BackupSchedule {
         let dir = &self.directory.schedule.dir;
         let receive = async {
             member.source.start_snapshot().await?.write_to(&pending.snapshot.file, dir).await?;
-            let directory = Arc::clone(&self.directory);
-            let node = member.node.clone();
-            let record = run_blocking(move || directory.finish_backup(pending, &node, last_good.as_ref())).await;
-            record.map_err(|error| SnapshotError::from_check(error, dir))
+            let inspected = run_blocking(move || pending.inspect().map(|content| (pending, content))).await;
+            inspected.map_err(|error| SnapshotError::from_check(error, dir))
         };
-        let record = receive.await.map_err(|error| match error {
+        let (pending, content) = receive.await.map_err(|error| match error {
             SnapshotError::Write(path, error) => BackupError::Directory(path, error),
             source => BackupError::Snapshot { node: member.node.clone(), source },
         })?;
-        self.in_directory(BackupDirectory::prune).await?;
-        Ok(Some(record))
+        self.directory.note_served(content.cluster_uid);
+        let baseline = self.baseline(content.cluster_uid, now).await?;
+        let store = move |directory: &BackupDirectory| {
+            let record = directory.finish_backup(pending, content, &member.node, baseline.as_ref())?;
+            directory.prune(now).map(|()| record)
+        };
+        self.in_directory(store).await.map(Some)
     }
 
     /// On a new host, only the bucket knows what the cluster used to contain.
-    async fn last_good_record(&self) -> Result<Option<BackupRecord>, BackupError> {
-        let mut last_good = self.in_directory(BackupDirectory::last_good).await?;
-        if last_good.is_none() {
-            let from_bucket = async { open_bucket(&self.directory).await.ok()??.last_good().await.ok()? };
-            last_good = tokio::time::timeout(BASELINE_TIMEOUT, from_bucket).await.unwrap_or_default();
+    async fn baseline(&self, uid: ClusterUid, now: UnixMs) -> Result<Option<BackupRecord>, BackupError> {
+        let local = self.in_directory(move |directory| directory.inventory(now)).await?;
+        if let Some(record) = local.baseline() {
+            return Ok(Some(record.clone()));
         }
-        Ok(last_good.and_then(|backup| backup.record))
+        let is_baseline = |backup: &Backup| backup.has_passed_checks() && !backup.cluster_uid().conflicts_with(uid);
+        let has_baseline = |read: &[Backup]| read.last().is_some_and(is_baseline);
+        let from_bucket = async { open_bucket(&self.directory).await.ok()??.backups(has_baseline).await.ok() };
+        let remote = tokio::time::timeout(BASELINE_TIMEOUT, from_bucket).await.unwrap_or_default();
+        Ok(Inventory::new(remote.unwrap_or_default(), uid, now).baseline().cloned())
     }
 
     async fn in_directory<T: Send + 'static>(
@@ -142,20 +158,28 @@ impl BackupSchedule {
 /// Reads the key each time, so that a rotation needs no restart.
 async fn open_bucket(directory: &Arc<BackupDirectory>) -> Result<Option<BackupBucket>, BucketError> {
     let directory = Arc::clone(directory);
-    let open = move || directory.schedule.bucket.as_ref().map(|bucket| BackupBucket::new(&directory.cluster, bucket));
+    let open = move || directory.schedule.bucket.as_ref().map(|bucket| BackupBucket::new(directory.names(), bucket));
     run_blocking(move || open().transpose()).await
 }
 
-async fn keep_bucket_updated(directory: Arc<BackupDirectory>, new_backup: Arc<Notify>) {
+async fn keep_bucket_updated(directory: &Arc<BackupDirectory>, new_backup: &Notify, clock: Clock) {
+    if directory.schedule.bucket.is_none() || directory.schedule.withholds_uploads() {
+        return;
+    }
+    let mut has_reported_other_cluster = false;
     loop {
         let update = async {
-            match open_bucket(&directory).await? {
-                Some(bucket) => bucket.update_from(&directory).await,
-                None => Ok(()),
+            match open_bucket(directory).await? {
+                Some(bucket) => bucket.update_from(directory, clock.now().wall).await,
+                None => Ok(false),
             }
         };
-        let error = update.await.err().map(|error| format_error_chain(&error));
-        directory.last_errors().upload.clone_from(&error);
+        let result = update.await;
+        if matches!(result, Ok(true)) && !std::mem::replace(&mut has_reported_other_cluster, true) {
+            tracing::warn!(cluster = directory.cluster, "the bucket has backups of another cluster with this name");
+        }
+        let error = result.err().map(|error| format_error_chain(&error));
+        directory.state().upload_error.clone_from(&error);
         match error {
             None => new_backup.notified().await,
             Some(error) => {
@@ -186,13 +210,8 @@ fn is_safe_to_snapshot(hub: &StatusHub, cluster: &str, is_overdue: bool) -> bool
     })
 }
 
-/// A snapshot dated in the future, after the clock was set back, counts as recent. Otherwise every check would take
-/// another one. One that was not checked does not count.
 fn is_due(existing: &SnapshotStatus, now: UnixMs) -> bool {
-    existing.newest_snapshot.is_none_or(|newest| {
-        let is_unchecked = existing.newest_verdict.is_none() && newest.taken_at < now;
-        is_unchecked || now.duration_since(newest.taken_at) >= existing.interval
-    })
+    existing.newest_snapshot.is_none_or(|newest| now.duration_since(newest.taken_at) >= existing.interval)
 }
 
 #[cfg(test)]
@@ -240,10 +259,6 @@ mod tests {
             is_due(&status_with_snapshot_at(None), UnixMs(0))
                 && is_due(&status_with_snapshot_at(Some(0)), UnixMs(60_000))
         );
-        assert!(
-            !is_due(&status_with_snapshot_at(Some(0)), UnixMs(59_999))
-                && !is_due(&status_with_snapshot_at(Some(1_000_000)), UnixMs(0))
-        );
-        assert!(is_due(&SnapshotStatus { newest_verdict: None, ..status_with_snapshot_at(Some(0)) }, UnixMs(1)));
+        assert!(!is_due(&status_with_snapshot_at(Some(0)), UnixMs(59_999)));
     }
 }

@@ -9,6 +9,8 @@ pub(super) mod credentials_refused;
 pub(super) mod etcd_snapshot_failed;
 pub(super) mod etcd_snapshot_stale;
 pub(super) mod etcd_snapshot_suspect;
+pub(super) mod etcd_snapshot_unencrypted;
+pub(super) mod etcd_snapshot_unusable;
 pub(super) mod etcd_snapshot_upload_failed;
 pub(crate) mod fence_agent_unusable;
 pub(super) mod hypervisor_unusable;

@@ -49,6 +49,8 @@ pub enum RuleTag {
     Outage(OutageImpact, &'static str),
     /// The risk leads to a failure unless somebody acts in time, so operators get a warning.
     HasDeadline,
+    /// defib has stopped doing something that the operator relies on, so even a receiver without warnings is told.
+    WarnsAllReceiversOnce,
     /// The condition may come and go faster than the finding opens.
     MayFlap,
     /// The finding skips its opening delay if something that it explains has failed, as every warning does.

@@ -222,16 +222,22 @@ pub struct CredentialInfo {
 pub struct SnapshotStatus {
     /// The interval between two snapshots.
     pub interval: Duration,
-    /// The newest complete snapshot; `None`: there is none.
+    /// The newest intact backup of this cluster that is not dated in the future.
     pub newest_snapshot: Option<SnapshotInfo>,
     /// `None` if the last attempt succeeded.
     pub last_error: Option<String>,
-    /// `None` if there is no snapshot, or the newest one was not checked.
+    /// `None` if there is no snapshot.
     pub newest_verdict: Option<BackupVerdict>,
     /// When the newest backup that passed its checks was taken.
     pub last_good_at: Option<UnixMs>,
     /// `None` if the last attempt to update the bucket succeeded.
     pub upload_error: Option<String>,
+    /// The paths of the first few backups that differ from their records.
+    pub damaged_files: Vec<String>,
+    /// The paths of the first few backups that are dated in the future.
+    pub future_files: Vec<String>,
+    /// There is a bucket, but neither a key to encrypt to nor the permission to upload without one.
+    pub is_upload_withheld: bool,
 }
 
 /// What the check of an intact backup found.
@@ -246,7 +252,17 @@ pub enum BackupVerdict {
     LostObjects {
         before: u64,
         after: u64,
+        kind: CountedObjects,
     },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CountedObjects {
+    #[default]
+    All,
+    Secrets,
+    Namespaces,
+    Nodes,
 }
 
 /// Completes the sentence "The backup ...".
@@ -256,7 +272,15 @@ impl std::fmt::Display for BackupVerdict {
             BackupVerdict::Good => f.write_str("is good"),
             BackupVerdict::Empty => f.write_str("is empty"),
             BackupVerdict::OtherCluster => f.write_str("is of another cluster than the last good one"),
-            BackupVerdict::LostObjects { before, after } => write!(f, "has {after} objects, down from {before}"),
+            BackupVerdict::LostObjects { before, after, kind } => {
+                let objects = match kind {
+                    CountedObjects::All => "objects",
+                    CountedObjects::Secrets => "Secrets",
+                    CountedObjects::Namespaces => "namespaces",
+                    CountedObjects::Nodes => "nodes",
+                };
+                write!(f, "has lost {} of {before} {objects}", before.saturating_sub(*after))
+            }
         }
     }
 }

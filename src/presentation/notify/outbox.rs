@@ -62,6 +62,10 @@ impl NotificationOutbox {
         NotificationOutbox { journal: journal.clone(), clock, queues: Vec::new(), cluster_names: Vec::new() }
     }
 
+    pub(super) fn has_receiver(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
     pub(super) fn has_receiver_for_warnings(&self) -> bool {
         self.queues.iter().any(|queue| queue.receiver.gets_warnings)
     }
@@ -155,7 +159,9 @@ fn group_for_receiver(
     receiver: &NotificationReceiverConfig,
     mut notifications: Vec<NotificationBody>,
 ) -> Vec<NotificationBody> {
-    notifications.retain(|notification| receiver.gets_warnings || !notification.is_warning());
+    notifications.retain(|notification| {
+        receiver.gets_warnings || !notification.is_warning() || super::risk_warnings::is_for_all_receivers(notification)
+    });
     if matches!(receiver.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::PagerDuty) {
         notifications
     } else {

@@ -1,7 +1,8 @@
 //! Decides which warnings about a cluster's risks are due, as a pure function of the earlier warnings and the status.
 //!
 //! A risk with a deadline gets one warning, and another when the deadline is near. A warning covers all nodes that have
-//! the finding. It belongs to no outage, so it is never resolved, repeated or acknowledged.
+//! the finding. It belongs to no outage, so it is never resolved, repeated or acknowledged. A few findings
+//! are for all receivers, which are told at once and never again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,20 +37,27 @@ struct SentWarning {
 impl RiskWarnings {
     /// Applies a warning from the journal.
     pub fn apply_sent(&mut self, warning: &NotificationBody, now: UnixMs) {
-        let is_recent = now.duration_since(UnixMs(warning.at_ms)) < MAX_RESTORED_AGE;
-        if let Some(cause) = warning.root_cause.as_ref().filter(|_| is_recent) {
+        let is_remembered =
+            now.duration_since(UnixMs(warning.at_ms)) < MAX_RESTORED_AGE || is_for_all_receivers(warning);
+        if let Some(cause) = warning.root_cause.as_ref().filter(|_| is_remembered) {
             self.0.insert(cause.finding.clone(), SentWarning { event: warning.event, risk_last_seen_at: now });
         }
     }
 
     /// Returns the warnings that are due, and records them as sent. `state` is called only if there is one.
-    pub fn take_due(&mut self, status: &ClusterStatus, state: impl Fn() -> ClusterStateJson) -> Vec<NotificationBody> {
+    pub fn take_due(
+        &mut self,
+        status: &ClusterStatus,
+        has_receiver_for_warnings: bool,
+        state: impl Fn() -> ClusterStateJson,
+    ) -> Vec<NotificationBody> {
         let now = status.evaluated_at.wall;
-        let has_deadline = |finding: &&Finding| {
-            find_rule(finding.key.rule_name).is_some_and(|rule| rule.has_tag(RuleTag::HasDeadline))
+        let is_warned_of = |finding: &&Finding| {
+            has_tag(finding.key.rule_name, RuleTag::WarnsAllReceiversOnce)
+                || has_receiver_for_warnings && has_tag(finding.key.rule_name, RuleTag::HasDeadline)
         };
         let mut by_rule = BTreeMap::<_, Vec<_>>::new();
-        for finding in status.findings.iter().filter(has_deadline) {
+        for finding in status.findings.iter().filter(is_warned_of) {
             by_rule.entry(finding.key.rule_name).or_default().push(finding);
         }
         self.0.retain(|rule, sent| {
@@ -62,7 +70,8 @@ impl RiskWarnings {
         for (rule, findings) in by_rule {
             let urgent = findings.iter().find(|finding| status.findings_near_deadline.contains(&finding.key));
             let event = if urgent.is_some() { NotificationEvent::LastWarning } else { NotificationEvent::Warning };
-            let has_lasted = findings.iter().any(|finding| now.duration_since(finding.started_at) >= WARNING_DELAY);
+            let has_lasted = has_tag(rule, RuleTag::WarnsAllReceiversOnce)
+                || findings.iter().any(|finding| now.duration_since(finding.started_at) >= WARNING_DELAY);
             if has_lasted && self.0.get(rule).is_none_or(|sent| sent.event < event) {
                 self.0.insert(rule.to_owned(), SentWarning { event, risk_last_seen_at: now });
                 let worst = urgent.or(findings.first());
@@ -71,6 +80,14 @@ impl RiskWarnings {
         }
         due
     }
+}
+
+pub(super) fn is_for_all_receivers(warning: &NotificationBody) -> bool {
+    warning.root_cause.as_ref().is_some_and(|cause| has_tag(&cause.finding, RuleTag::WarnsAllReceiversOnce))
+}
+
+fn has_tag(rule: &str, tag: RuleTag) -> bool {
+    find_rule(rule).is_some_and(|rule| rule.has_tag(tag))
 }
 
 fn build_warning(
@@ -132,7 +149,7 @@ mod tests {
         status.evaluated_at.wall = UnixMs(at_ms);
         status.findings.extend(rule.iter().flat_map(|rule| [finding(rule, "cp1"), finding(rule, "cp2")]));
         status.findings_near_deadline.extend(rule.filter(|_| is_near).map(|rule| node_finding_key(rule, "cp2")));
-        warnings.take_due(&status, || build_cluster_state(ClusterStateContext::default(), Some(&status)))
+        warnings.take_due(&status, true, || build_cluster_state(ClusterStateContext::default(), Some(&status)))
     }
 
     #[test]
@@ -164,5 +181,15 @@ mod tests {
             restarted.apply_sent(&sent[0], UnixMs(hour * HOUR_MS));
             assert_eq!(due(&mut restarted, hour * HOUR_MS, disk, false).len(), expected);
         }
+    }
+
+    #[test]
+    fn withheld_uploads_are_told_at_once_and_never_again() {
+        let rule = Some("backup-unencrypted");
+        let [sent] = &due(&mut RiskWarnings::default(), 0, rule, false)[..] else { panic!("one warning") };
+        assert!(is_for_all_receivers(sent));
+        let mut restarted = RiskWarnings::default();
+        restarted.apply_sent(sent, UnixMs(900 * HOUR_MS));
+        assert_eq!(due(&mut restarted, 900 * HOUR_MS, rule, false), []);
     }
 }

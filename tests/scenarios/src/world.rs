@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use defib_engine::interface::settings::ControlPlaneTopology;
 use defib_engine::observation::{
-    BackupVerdict, CredentialInfo, DefibSubsystemHealth, NodeName, ProbeConfigPrerequisite, ProbeData, ProbeFailure,
-    ProbeKind, ProbeOutcome, ProbeTarget, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, TimeoutStage,
-    UnknownStateCause, VipStatus,
+    BackupVerdict, CountedObjects, CredentialInfo, DefibSubsystemHealth, NodeName, ProbeConfigPrerequisite, ProbeData,
+    ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus,
+    TimeoutStage, UnknownStateCause, VipStatus,
 };
 use defib_engine::platform::{Platform, talos};
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -195,8 +195,14 @@ impl ScenarioWorld {
                     Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 })
             }
             ["empty"] => self.snapshots.newest_verdict = Some(BackupVerdict::Empty),
-            ["shrunk"] => self.snapshots.newest_verdict = Some(BackupVerdict::LostObjects { before: 900, after: 300 }),
+            ["shrunk"] => {
+                self.snapshots.newest_verdict =
+                    Some(BackupVerdict::LostObjects { before: 900, after: 300, kind: CountedObjects::All })
+            }
             ["good"] => self.snapshots.newest_verdict = Some(BackupVerdict::Good),
+            ["damaged", files @ ..] => self.snapshots.damaged_files = files.iter().map(ToString::to_string).collect(),
+            ["future", files @ ..] => self.snapshots.future_files = files.iter().map(ToString::to_string).collect(),
+            [state @ ("encrypted" | "unencrypted")] => self.snapshots.is_upload_withheld = *state == "unencrypted",
             ["uploaded"] => self.snapshots.upload_error = None,
             ["upload", "fails", reason @ ..] => self.snapshots.upload_error = Some(reason.join(" ")),
             ["every", time] => self.snapshots.interval = parse_duration(time)?,
@@ -324,7 +330,9 @@ impl ScenarioWorld {
         Some(match response.resolve_alternation_at(sent_at) {
             SimResponse::ProbeStuck => return None,
             SimResponse::Healthy | SimResponse::AlternatesWithHealthy(_) => {
-                (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), RESPONSE_LATENCY)
+                let fenced = target.node().filter(|_| kind == ProbeKind::Power).and_then(|node| self.nodes.get(node));
+                let latency = RESPONSE_LATENCY + fenced.map_or(Duration::ZERO, |node| node.function.fence_latency);
+                (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), latency)
             }
             SimResponse::NameNotResolved => {
                 let error = "cannot resolve api.example.org (Name or service not known)".to_owned();

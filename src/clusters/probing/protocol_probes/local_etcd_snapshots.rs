@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use defib_backups::directory::BackupDirectory;
 use defib_engine::observation::{ProbeData, ProbeOutcome, SnapshotStatus, UnknownStateCause};
+use defib_system::clock::Clock;
 use defib_system::timeout_clock;
 
 /// Reads the snapshot directory on a blocking thread.
 pub async fn probe_snapshot_directory(directory: &Arc<BackupDirectory>, timeout: Duration) -> ProbeOutcome {
     let task_directory = Arc::clone(directory);
-    let task = tokio::task::spawn_blocking(move || task_directory.read_status());
+    let task = tokio::task::spawn_blocking(move || task_directory.read_status(Clock::start().now().wall));
     let display_path = || directory.schedule.dir.display();
     match timeout_clock::timeout(timeout, task).await {
         Ok(Ok(Ok(status))) => ProbeOutcome::Succeeded(ProbeData::Snapshots(status)),

@@ -9,9 +9,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "credentials-refused",
-    description: "the API servers, etcd or Talos reject defib's client certificate, so defib cannot check their health",
-    title: "defib's client certificate is being rejected",
-    past_title: "defib's client certificate was being rejected",
+    description: "the API servers, etcd or Talos reject defib's client certificate or token, so defib cannot check \
+                  their health",
+    title: "defib's credential is being rejected",
+    past_title: "defib's credential was being rejected",
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -75,8 +76,9 @@ fn describe_rejections(rejections: &[(String, Rejection<'_>)]) -> String {
         let verb = if servers.len() == 1 { "rejects" } else { "reject" };
         let servers = join_with_and(&servers);
         let nodes = join_with_and(&rejection.nodes);
-        let file = rejection.certificate_file.map(|file| format!(" file {file}")).unwrap_or_default();
-        clauses.push(format!("{servers} on {nodes} {verb} defib's certificate{file} ({})", rejection.message));
+        let credential = rejection.certificate_file.map(|file| format!("certificate file {file}"));
+        let credential = credential.as_deref().unwrap_or("certificate or token");
+        clauses.push(format!("{servers} on {nodes} {verb} defib's {credential} ({})", rejection.message));
     }
     clauses.join("; ")
 }
@@ -93,8 +95,8 @@ mod tests {
         let rejections = [on_cp1("the API server", None), on_cp1("etcd", Some("etcd.crt")), on_cp1("Talos", None)];
         assert_eq!(
             describe_rejections(&rejections),
-            "the API server and Talos on cp1 reject defib's certificate (status 401); etcd on cp1 rejects defib's \
-             certificate file etcd.crt (status 401)"
+            "the API server and Talos on cp1 reject defib's certificate or token (status 401); etcd on cp1 rejects \
+             defib's certificate file etcd.crt (status 401)"
         );
     }
 }

@@ -8,8 +8,9 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "backup-suspect",
-    description: "the newest etcd backup is empty, has lost more than a third of its objects, or is of another \
-                  cluster than the last good backup. Checked only if `snapshots` is configured",
+    description: "the newest etcd backup is empty, has lost more than a third of its objects, Secrets, namespaces \
+                  or nodes, or is of another cluster than the last good backup. Checked only if `snapshots` is \
+                  configured",
     title: "the newest etcd backup lacks data",
     past_title: "an etcd backup lacked data",
     component: Component::DefibSetup,
