@@ -3,7 +3,6 @@
 #
 # This script is never installed. defib sends it through the operator's own SSH login, to call one function each time.
 # Every function can be repeated after an interruption. None deletes a member's data. Follows common.sh.
-WORK=/var/lib/defib-recovery
 MANUAL='; see the manual procedure in docs/recovery.md'
 # config-backup.sh leaves it, because /run is empty after a reboot.
 CLUSTER_API_MARKER=/var/lib/defib-config/cluster-api
@@ -163,6 +162,12 @@ print_namespace() {
   printf 'namespace=%s\n' "$(tail -c "+$offset" "$1" | head -c 256 | tr -c '[:alnum:]-' .)"
 }
 
+# etcd may be stopped, so this reads its image: the tag, and the tools in it. An image may be named by its digest.
+print_versions() {
+  tools=$({ etcdutl version || etcdctl version; } 2> /dev/null | sed -n 's/.*tl version: //p')
+  printf '\nversion=%s\n' "$tools" "$(echo "${image%@*}" | sed -nE 's/.*:v?([3-9]\.[0-9]+)[^/]*$/\1/p')"
+}
+
 # shellcheck disable=SC2012 # The kubelet names the log files.
 inspect() {
   check_requirements
@@ -281,8 +286,6 @@ start_control_plane() {
   systemctl restart kubelet
   rmdir --ignore-fail-on-non-empty "$STOPPED"
 }
-
-remove_temporary_files() { rm -rf $WORK; }
 
 lock_node
 if systemctl -q is-active etcd.service || systemctl -q is-enabled etcd.service 2> /dev/null; then

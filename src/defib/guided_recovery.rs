@@ -3,6 +3,7 @@
 pub(crate) mod certificates;
 pub(crate) mod config_revert;
 pub(crate) mod etcd;
+pub(crate) mod operator_lock;
 
 use std::io;
 use std::net::IpAddr;
@@ -10,10 +11,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use defib_backups::bucket::BucketError;
-use defib_backups::encryption::DecryptError;
+use defib_backups::unpack::UnpackError;
 use defib_clusters::client::talos::TalosActionError;
-use defib_clusters::guided_recovery::script_runner::{NodeScriptError, lease_renewal_time};
-use defib_clusters::node_driver::ssh::installation::AdminLogin;
+use defib_clusters::guided_recovery::script_runner::{NodeScriptError, RepairLogin, lease_renewal_time};
 use defib_config::ClusterConfig;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,8 +39,8 @@ pub(crate) enum RecoveryError {
     TalosRefused { node: String, source: TalosActionError },
     #[error("cannot read the bucket")]
     Bucket(#[from] BucketError),
-    #[error(transparent)]
-    Decrypt(#[from] DecryptError),
+    #[error("cannot use {}", .name.display())]
+    Unpack { name: PathBuf, file: PathBuf, source: UnpackError },
     #[error(transparent)]
     NotVerified(#[from] VerificationFailure),
     #[error("cannot use {}", .0.display())]
@@ -110,12 +110,27 @@ pub(crate) enum VerificationFailure {
 /// The nodes of one cluster, reached through the operator's login. Calls run one at a time, because ssh may prompt.
 pub(crate) struct AdminSshAccess<'a> {
     pub(crate) cluster: &'a ClusterConfig,
-    pub(crate) login: AdminLogin,
+    pub(crate) login: RepairLogin,
     /// How long a step waits for each of its conditions.
     pub(crate) timeout: Duration,
 }
 
 impl AdminSshAccess<'_> {
+    /// Locks the nodes in the same order as every other operator, so that one of two simultaneous repairs gets them
+    /// all. The repair itself reports a node that it needs and cannot use.
+    pub(crate) fn lock_nodes(&self, declared_failed: &[String]) -> Result<()> {
+        let mut nodes = Vec::from_iter(self.cluster.nodes.iter().filter(|node| !declared_failed.contains(&node.name)));
+        nodes.sort_by_key(|node| node.address);
+        for node in nodes {
+            if let Err(error @ (NodeScriptError::Locked { .. } | NodeScriptError::TakenOver)) =
+                self.login.lock(node.address)
+            {
+                return Err(RecoveryError::for_node(&node.name)(error));
+            }
+        }
+        Ok(())
+    }
+
     fn retry_until_timeout<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
         retry(self.timeout, attempt)
     }
@@ -149,6 +164,7 @@ fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result
                 RecoveryError::NotVerified(VerificationFailure::ConfigChangedAgain(_))
                 | RecoveryError::EtcdRefused(_)
                 | RecoveryError::TalosRefused { .. }
+                | RecoveryError::Node { source: NodeScriptError::Locked { .. } | NodeScriptError::TakenOver, .. }
                 | RecoveryError::LocalFile(..),
             ) => return result,
             Err(_) if started.elapsed() < timeout => std::thread::sleep(POLL_INTERVAL),

@@ -47,6 +47,7 @@ pub mod observation;
 pub mod platform;
 pub mod playbook;
 pub mod reason;
+pub mod reviewed_versions;
 pub mod safety;
 pub mod safety_check;
 pub mod state;

@@ -16,9 +16,12 @@ printf '%s\n' name=cp1 peer_url=https://127.0.0.1:2380 data_dir=/etcd idle_secon
 
 /// Returns the exit code, the output, and the functions that defib called on the node.
 fn recover(distribution: &str, arguments: &str, ssh_stub: &str) -> (i32, String, String) {
-    let dir = tempfile::tempdir().unwrap();
+    recover_in(tempfile::tempdir().unwrap(), &format!("distribution: {distribution}"), arguments, ssh_stub)
+}
+
+fn recover_in(dir: tempfile::TempDir, cluster_keys: &str, arguments: &str, ssh_stub: &str) -> (i32, String, String) {
     let nodes = "[{ name: cp1, address: 127.0.0.1 }]";
-    let config = format!("journal: journal\nclusters: [{{ name: a, distribution: {distribution}, nodes: {nodes} }}]\n");
+    let config = format!("journal: journal\nclusters: [{{ name: lab, {cluster_keys}, nodes: {nodes} }}]\n");
     std::fs::write(dir.path().join("defib.yaml"), config).unwrap();
     std::fs::write(dir.path().join("ssh"), ssh_stub).unwrap();
     std::fs::set_permissions(dir.path().join("ssh"), std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -57,11 +60,40 @@ fn invalid_use_reaches_no_node() {
 #[test]
 fn dry_run_shows_the_plan_and_only_inspects() {
     let (code, text, calls) = recover("kubeadm", "--restore-etcd --dry-run", SSH_STUB);
-    assert_eq!((code, calls.as_str()), (0, "'inspect' 'remove_temporary_files'"), "{text}");
+    assert_eq!((code, calls.as_str()), (0, "'lock_node' 'print_versions' 'inspect' 'release_lock'"), "{text}");
     for expected in ["modified 15m ago", "Restore etcd to revision 42", "Data loss:", "Nodes changed: cp1 (127.0.0.1)"]
     {
         assert!(text.contains(expected), "{text}");
     }
+}
+
+#[test]
+fn nothing_is_erased_on_an_unreviewed_etcd() {
+    for (version, expected_code) in [("3.7.9", 0), ("3.8.0", EXIT_REJECTED)] {
+        let (code, text, _) =
+            recover("kubeadm", "--restore-etcd --dry-run", &format!("{SSH_STUB}echo version={version}"));
+        assert_eq!((code, text.contains("only up to etcd 3.7")), (expected_code, expected_code != 0), "{text}");
+    }
+}
+
+#[test]
+fn latest_backup_is_the_newest_intact_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/3b99c0c9/snapshots");
+    for file in backups.read_dir().unwrap().map(Result::unwrap) {
+        let name = file.file_name().into_string().unwrap();
+        let mut bytes = std::fs::read(file.path()).unwrap();
+        if name.ends_with("T08-35-05Z.db") {
+            bytes[20_000] ^= 1;
+        }
+        if !name.ends_with(".age") {
+            std::fs::write(dir.path().join(name), bytes).unwrap();
+        }
+    }
+    let keys = "distribution: kubeadm, etcd: { ca: a, certificate: b, key: c }, snapshots: { every: 6h, folder: . }";
+    let (_, text, _) = recover_in(dir, keys, "--restore-etcd --dry-run --snapshot latest", SSH_STUB);
+    assert!(text.contains("skips lab-2027-01-08T08-35-05Z.db on this host"), "{text}");
+    assert!(text.contains("lab-2027-01-08T01-35-00Z.db"), "{text}");
 }
 
 #[test]
@@ -77,7 +109,8 @@ fn assert_dry_runs(arguments: &str, report: &str, variants: &[(&str, &str)]) {
     for (index, (words, expected)) in variants.iter().enumerate() {
         let stub = format!("{SSH_STUB}printf '%s\\n' {}\n", report.replace('@', words));
         let (code, text, calls) = recover("kubeadm", &format!("{arguments} --dry-run"), &stub);
-        assert_eq!((code, calls.as_str()), (if index == 0 { 0 } else { EXIT_REJECTED }, "'inspect'"), "{text}");
+        assert_eq!(code, if index == 0 { 0 } else { EXIT_REJECTED }, "{text}");
+        assert_eq!(calls, "'lock_node' 'inspect' 'release_lock'");
         assert!(text.contains(expected), "{words}: {text}");
     }
 }

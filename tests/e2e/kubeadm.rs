@@ -230,6 +230,14 @@ pub(crate) fn restores_backup_from_bucket() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, backups::restores_from_bucket);
 }
 
+pub(crate) fn restores_for_one_operator() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        etcd_recovery::install_etcdctl(cluster);
+        etcd_recovery::only_one_operator_restores(cluster);
+        etcd_recovery::refuses_a_later_etcd(cluster);
+    });
+}
+
 /// A daemon with every playbook allowed runs beside the first restore, and must not interfere.
 pub(crate) fn restores_etcd() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {

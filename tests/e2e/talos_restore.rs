@@ -165,6 +165,10 @@ pub(crate) fn from_survivor(e2e: &E2eContext) {
         restore.damage_member(Cp3);
         is_old_cluster_down.store(true, Ordering::SeqCst);
         restore.assert_exits("--declare-failed cp1", Confirms, EXIT_REJECTED, "cp1 responds");
+        let newer_talos = e2e.lab.layout().run_dir().join(stand_in::NEWER_TALOS_FILE);
+        std::fs::write(&newer_talos, "").unwrap();
+        restore.assert_exits("", Confirms, EXIT_REJECTED, "has Talos 1.19");
+        std::fs::remove_file(newer_talos).unwrap();
         let screen = restore.assert_exits("", MistypesConfirmation, EXIT_REJECTED, "Source: the database on cp2");
         assert!(
             screen.contains("does not save: /var/lib/longhorn ") && screen.matches("no local volumes").count() == 2

@@ -81,11 +81,11 @@ pub(crate) fn engine_depends_on_nothing(manifest: &str) -> Vec<String> {
 /// The engine's modules, lowest layer first. Each may use only those listed before it. A module that is not listed
 /// counts as its parent.
 const ENGINE_LAYERS: &[&str] = &[
-    "time time::probe_schedule observation time::debounce time::flapping reason etcd_copies",
+    "time time::probe_schedule observation time::debounce time::flapping reason etcd_copies reviewed_versions",
     // Domain types: actions, findings, blockers, records, events.
     "action platform::systemd platform::talos platform",
     "safety::rate_limit safety::playbook_test_evidence finding::threshold finding",
-    "safety::blocker safety::pause safety::post_repair_regression state::apiserver_route",
+    "safety::blocker safety::pause safety::post_repair_regression safety::blocking_evidence state::apiserver_route",
     "interface::command interface::record interface::event",
     // Action history and settings.
     "safety::action_ledger interface::saved_state safety::maintenance_window interface::settings",

@@ -6,8 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use defib_config::VipConfig;
 use defib_formats::sanitize::sanitize_server_text;
 
-use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections};
-use crate::node_driver::ssh::installation::AdminLogin;
+use super::script_runner::{NodeScriptError, RepairLogin, ScriptRunner, required_value, sections};
 use crate::node_driver::ssh::responses::{value_for_key, values_for_key};
 
 const SCRIPT: &str = include_str!("../../../deploy/node/certificate-reissue.sh");
@@ -63,7 +62,7 @@ pub struct NodeCertificates {
 pub struct CertificateReissueScript<'a>(ScriptRunner<'a>);
 
 impl<'a> CertificateReissueScript<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> CertificateReissueScript<'a> {
+    pub fn new(login: &'a RepairLogin, address: IpAddr) -> CertificateReissueScript<'a> {
         CertificateReissueScript(ScriptRunner { login, address, script: SCRIPT })
     }
 

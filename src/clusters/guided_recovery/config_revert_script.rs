@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use defib_formats::sanitize::sanitize_server_text;
 
-use super::script_runner::{NodeScriptError, ScriptRunner, required_value, sections};
-use crate::node_driver::ssh::installation::AdminLogin;
+use super::script_runner::{NodeScriptError, RepairLogin, ScriptRunner, required_value, sections};
 use crate::node_driver::ssh::responses::{number_for_key, value_for_key, values_for_key};
 
 const SCRIPT: &str = concat!(
@@ -92,7 +91,7 @@ pub enum ComponentStateAfterRevert {
 pub struct ConfigRevertScript<'a>(ScriptRunner<'a>);
 
 impl<'a> ConfigRevertScript<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> ConfigRevertScript<'a> {
+    pub fn new(login: &'a RepairLogin, address: IpAddr) -> ConfigRevertScript<'a> {
         ConfigRevertScript(ScriptRunner { login, address, script: SCRIPT })
     }
 

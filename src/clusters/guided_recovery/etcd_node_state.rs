@@ -28,6 +28,8 @@ pub struct EtcdNodeState {
     pub peer_url: String,
     pub data_dir: String,
     pub is_running: bool,
+    /// The member itself says so. Read only on Talos, where the member list comes from the database.
+    pub is_learner: bool,
     /// An unfinished recovery has moved the member's data aside.
     pub is_data_moved_aside: bool,
     pub is_managed_by_cluster_api: bool,
@@ -116,6 +118,7 @@ impl EtcdNodeState {
             peer_url: required_value(output, "peer_url")?,
             data_dir: required_value(output, "data_dir")?,
             is_running: value_for_key(output, "running").is_some(),
+            is_learner: false,
             is_data_moved_aside: value_for_key(output, "moved_aside").is_some(),
             is_managed_by_cluster_api: value_for_key(output, "owner") == Some("cluster-api"),
             report,

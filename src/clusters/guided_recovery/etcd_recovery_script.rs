@@ -5,14 +5,13 @@ use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::Path;
 
+use defib_backups::MAX_SNAPSHOT_BYTES;
+use defib_backups::checksum::sha256_of;
 use defib_backups::partial_file::{PartialFile, partial_path, remove_if_present};
-use ring::digest::{Context, SHA256};
 
 use super::etcd_node_state::{DatabaseState, EtcdNodeState, KeyValueHash, MemberReport, parse_json};
-use super::script_runner::{NodeScriptError, ScriptRunner};
-use crate::etcd_snapshot::MAX_SNAPSHOT_BYTES;
-use crate::node_driver::ssh::installation::AdminLogin;
-use crate::node_driver::ssh::responses::value_for_key;
+use super::script_runner::{NodeScriptError, RepairLogin, ScriptRunner};
+use crate::node_driver::ssh::responses::{value_for_key, values_for_key};
 
 const SCRIPT: &str = include_str!("../../../deploy/node/etcd-recovery.sh");
 
@@ -50,7 +49,6 @@ pub enum EtcdNodeChange<'a> {
     PromoteMember(u64),
     RemoveMember(u64),
     DisarmAlarms,
-    RemoveTemporaryFiles,
 }
 
 /// A kubeadm control plane node with stacked etcd.
@@ -58,8 +56,13 @@ pub enum EtcdNodeChange<'a> {
 pub struct EtcdRecoveryScript<'a>(ScriptRunner<'a>);
 
 impl<'a> EtcdRecoveryScript<'a> {
-    pub fn new(login: &'a AdminLogin, address: IpAddr) -> EtcdRecoveryScript<'a> {
+    pub fn new(login: &'a RepairLogin, address: IpAddr) -> EtcdRecoveryScript<'a> {
         EtcdRecoveryScript(ScriptRunner { login, address, script: SCRIPT })
+    }
+
+    /// Returns what the image says about etcd's version.
+    pub fn versions(&self) -> Result<Vec<String>> {
+        Ok(values_for_key(&self.0.call(&["print_versions"])?, "version").map(str::to_owned).collect())
     }
 
     /// Also copies the database to a temporary file, unless the member has quorum.
@@ -106,16 +109,15 @@ impl<'a> EtcdRecoveryScript<'a> {
             EtcdNodeChange::PromoteMember(id) => call(&["local_etcdctl", "member", "promote", &format!("{id:x}")]),
             EtcdNodeChange::RemoveMember(id) => call(&["local_etcdctl", "member", "remove", &format!("{id:x}")]),
             EtcdNodeChange::DisarmAlarms => call(&["local_etcdctl", "alarm", "disarm"]),
-            EtcdNodeChange::RemoveTemporaryFiles => call(&["remove_temporary_files"]),
         }
     }
 
     /// Writes [`DatabaseCopy::Uploaded`].
-    pub fn upload(&self, file: &Path) -> Result<()> {
+    pub fn upload(&self, file: &Path, sha256: &str) -> Result<()> {
         let arguments = ["write_file", DatabaseCopy::Uploaded.file_name()];
         let mut input = File::open(file)?.take(MAX_SNAPSHOT_BYTES);
         self.0.call_with_streams(&arguments, &mut input, &mut io::sink(), MAX_SNAPSHOT_BYTES)?;
-        self.verify_checksum(DatabaseCopy::Uploaded, file)
+        self.verify_checksum(DatabaseCopy::Uploaded, sha256)
     }
 
     /// Saves [`DatabaseCopy::FromLocalMember`]. The file appears only after it is verified and synced.
@@ -124,27 +126,15 @@ impl<'a> EtcdRecoveryScript<'a> {
         let mut output = PartialFile::new(file)?;
         let arguments = ["read_file", DatabaseCopy::FromLocalMember.file_name()];
         self.0.call_with_streams(&arguments, &mut io::empty(), &mut output.file, MAX_SNAPSHOT_BYTES)?;
-        self.verify_checksum(DatabaseCopy::FromLocalMember, &partial_path(file))?;
+        self.verify_checksum(DatabaseCopy::FromLocalMember, &sha256_of(&output.file)?)?;
         Ok(output.persist()?)
     }
 
-    fn verify_checksum(&self, copy: DatabaseCopy, file: &Path) -> Result<()> {
+    pub fn verify_checksum(&self, copy: DatabaseCopy, sha256: &str) -> Result<()> {
         let output = self.0.call(&["checksum", copy.file_name()])?;
-        if value_for_key(&output, "sha256") != Some(&sha256_of(file)?) {
+        if value_for_key(&output, "sha256") != Some(sha256) {
             return Err(NodeScriptError::ChecksumMismatch);
         }
         Ok(())
-    }
-}
-
-fn sha256_of(file: &Path) -> io::Result<String> {
-    let mut input = File::open(file)?;
-    let mut context = Context::new(&SHA256);
-    let mut buffer = vec![0; 1 << 16];
-    loop {
-        match input.read(&mut buffer)? {
-            0 => return Ok(context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()),
-            length => context.update(&buffer[..length]),
-        }
     }
 }

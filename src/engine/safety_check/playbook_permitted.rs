@@ -2,11 +2,12 @@
 
 use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
-use crate::action::Action;
+use crate::action::{Action, ActionRiskLevel};
 use crate::interface::settings::OperatingMode;
-use crate::observation::{CertificateFile, CredentialInfo, ProbeKind};
+use crate::observation::{CertificateFile, CredentialInfo, EtcdStatus, NodeServices, ProbeKind};
 use crate::platform::talos;
 use crate::reason::{ReasonMessage, reason};
+use crate::reviewed_versions::ReviewedProgram;
 use crate::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use crate::safety::pause::PauseKind;
 use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
@@ -18,7 +19,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   maintenance window is active. If an operator starts or approves the run, the mode and `arm` do not \
                   apply. If an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in \
                   `ask` mode. A playbook that erases data or removes a voting member runs only if an operator \
-                  specifies both the playbook and the node. Expired certificates are renewed even if defib's own \
+                  specifies both the playbook and the node. No data is erased on a Talos or etcd minor version \
+                  that is newer than defib knows. Expired certificates are renewed even if defib's own \
                   certificates have expired",
     takes_duration_argument: false,
     required_probes: no_required_probes,
@@ -28,7 +30,30 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let allowed = check_operator_permission(ctx)?;
     check_node_access(ctx)?;
+    check_versions_reviewed(ctx)?;
     Ok(allowed)
+}
+
+fn check_versions_reviewed(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let wipes_node = ctx.playbook.risk_level() == ActionRiskLevel::ErasesMachine;
+    if !wipes_node && !matches!(ctx.playbook.mutating_step(), Some(Action::ReclaimEtcdSpace { .. })) {
+        return Ok(());
+    }
+    for node in view.nodes() {
+        let services = view.node_probe_data::<NodeServices>(node).ok().filter(|_| wipes_node && !view.uses_ssh());
+        let talos = services.and_then(|services| ReviewedProgram::Talos.unreviewed(&services.os_version));
+        let etcd = || ReviewedProgram::Etcd.unreviewed(&view.node_probe_data::<EtcdStatus>(node).ok()?.version);
+        if let Some(version) = talos.or_else(etcd) {
+            let reason = reason!(
+                "{node} runs {version}. `defib explain` shows the manual steps",
+                node,
+                version = version.to_string()
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+        }
+    }
+    Ok(())
 }
 
 /// Checks that defib's credential allows the action. A request that the node rejects would still count against the

@@ -166,7 +166,7 @@ fn talos_commands(
         commands.push(new_command(purpose, command));
     }
     commands.push(new_command(
-        "Wait until etcd is in the Preparing state on every node".to_owned(),
+        "Wait until etcd is Preparing on every node or, from Talos 1.15, is not registered".to_owned(),
         format!("talosctl -n {node_list} service etcd"),
     ));
     let backup_file = etcd_backup_file(&source_copy.node);

@@ -1,5 +1,6 @@
 //! `defib recover --restore-etcd` and `--replace-etcd-member`, on a terminal and under write load.
 
+use defib_harness::exit_codes::EXIT_REJECTED;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::Value;
 
@@ -11,7 +12,7 @@ use super::setup::run_successfully;
 use super::ssh_setup::{edit_config, shell_on_defib_host};
 use super::write_load::{AcknowledgedWrites, with_write_load};
 use crate::support::wait_until;
-use crate::terminal::{kill_during_each_step, restored_revision};
+use crate::terminal::{kill_during_each_step, restored_revision, run_on_terminal};
 
 const RESTORE: &str = "--restore-etcd --skip-wait";
 const ETCDCTL: &str = "/root/etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/peer.crt \
@@ -48,7 +49,9 @@ fn assert_writes_kept(cluster: &KubeadmCluster, screen: &str, writes: &Acknowled
         }
         // The last column is `IS LEARNER`.
         assert_eq!(cluster.run_on_node(node, &format!("{ETCDCTL} member list")).matches(", false\n").count(), 3);
-        cluster.run_on_node(node, "test ! -e /var/lib/defib-recovery; test ! -e /etc/kubernetes/defib-stopped");
+        for path in ["/var/lib/defib-recovery", "/run/defib-recovery.holder", "/etc/kubernetes/defib-stopped"] {
+            cluster.run_on_node(node, &format!("test ! -e {path}"));
+        }
     }
     cluster.log(&format!("{} acknowledged writes; all {} that must be kept are present", writes.len(), expected.len()));
     // The lab's disks are too small for several old copies.
@@ -107,6 +110,57 @@ pub(super) fn restores_from_snapshot(cluster: &KubeadmCluster) {
         );
         assert_recovers(cluster, "--restore-etcd --snapshot etcd.db", "Source: etcd.db")
     });
+}
+
+/// Restores `USER.db` as an operator with a state directory of their own.
+fn restore_as(cluster: &KubeadmCluster, user: &str, operator: OperatorBehavior<'_>) -> (i32, String) {
+    let line = format!(
+        "env XDG_STATE_HOME=$PWD/{user} defib recover --restore-etcd --snapshot {user}.db \
+         --user admin --ssh-config admin-config"
+    );
+    run_on_terminal(&cluster.lab, &cluster.home, &line, operator)
+}
+
+/// Each user's snapshot has that user's name in `/owner`.
+pub(super) fn only_one_operator_restores(cluster: &KubeadmCluster) {
+    let users = ["first", "second"];
+    for user in users {
+        cluster.run_on_node(Cp1, &format!("{ETCDCTL} put /owner {user}"));
+        run_successfully(cluster.defib_command(&["snapshot", "--node", "cp1", &format!("./{user}.db")]));
+    }
+    let lose_all_data = || LabNode::CONTROL_PLANES.map(|node| damage_member(cluster, node, OVERWRITE_DATABASE));
+    let assert_restored = |user: &str| {
+        assert_eq!(cluster.run_on_node(Cp3, &format!("{ETCDCTL} get --print-value-only /owner")).trim(), user);
+        cluster.run_on_all_nodes("test ! -e /run/defib-recovery.holder; rm -rf /var/lib/etcd/defib-old-*");
+    };
+
+    lose_all_data();
+    let results = std::thread::scope(|scope| {
+        let restore = |user| scope.spawn(move || restore_as(cluster, user, OperatorBehavior::Confirms));
+        users.map(restore).map(|thread| thread.join().unwrap())
+    });
+    let winner = results.iter().position(|(code, _)| *code == 0).unwrap();
+    let (code, screen) = &results[1 - winner];
+    assert!(*code == EXIT_REJECTED && screen.contains("holds this node"), "{screen}");
+    assert_restored(users[winner]);
+
+    lose_all_data();
+    restore_as(cluster, "first", OperatorBehavior::KillsDefibDuringStep(2));
+    let (_, refusal) = restore_as(cluster, "second", OperatorBehavior::Confirms);
+    let (_, printed) = refusal.split_once("take over: ").unwrap();
+    let line = format!("env XDG_STATE_HOME=$PWD/second {printed}");
+    assert_eq!(run_on_terminal(&cluster.lab, &cluster.home, &line, OperatorBehavior::Confirms).0, 0);
+    let (code, screen) = restore_as(cluster, "first", OperatorBehavior::Confirms);
+    assert!(code == EXIT_REJECTED && screen.contains("has taken over"), "{screen}");
+    assert_restored("second");
+}
+
+/// The member is stopped, so only its image shows the version.
+pub(super) fn refuses_a_later_etcd(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp2, r"sed -i 's/\(image: .*etcd:\).*/\13.8.0-0/' /etc/kubernetes/manifests/etcd.yaml");
+    for repair in [RESTORE, "--replace-etcd-member cp2"] {
+        assert_refused(cluster, repair, OperatorBehavior::Confirms, "cp2 has etcd 3.8");
+    }
 }
 
 /// No member runs, so the source is a database file whose WAL is damaged.

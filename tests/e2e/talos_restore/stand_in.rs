@@ -26,6 +26,8 @@ use tower::{BoxError, ServiceExt};
 pub(super) const PORT: u16 = 50_100;
 /// A gRPC frame with `reboot: true`, no `graceful`, and one partition: `{ label: "EPHEMERAL", wipe: true }`.
 const RESET_EPHEMERAL: &[u8] = b"\0\0\0\0\x11\x10\x01\x1a\x0d\x0a\x09EPHEMERAL\x10\x01";
+/// While the lab has this file, each node claims to run Talos 1.19.
+pub(super) const NEWER_TALOS_FILE: &str = "newer-talos";
 
 /// Each `Reset` and `Reboot`, such as `Reset cp1`, and each `ServiceStart` on cp3.
 pub(super) type StandInCalls = Arc<Mutex<Vec<String>>>;
@@ -90,6 +92,9 @@ impl StandIn {
         if method == "ServiceStart" && self.node == LabNode::Cp3 {
             self.calls.lock().unwrap().push(format!("{method} {}", self.node));
         }
+        if method == "Version" && self.lab.layout().run_dir().join(NEWER_TALOS_FILE).exists() {
+            return claim_newer_version(talos.oneshot(request.map(Body::new)).await?).await;
+        }
         if method != "Reset" && method != "Reboot" {
             return talos.oneshot(request.map(Body::new)).await;
         }
@@ -129,6 +134,17 @@ impl StandIn {
         }
         self.lab.power_on(self.node).unwrap();
     }
+}
+
+async fn claim_newer_version(response: Response<Body>) -> Result<Response<Body>, BoxError> {
+    let (head, body) = response.into_parts();
+    let body = body.collect().await?;
+    let trailers = body.trailers().cloned();
+    let mut bytes = body.to_bytes().to_vec();
+    let tag = bytes.windows(4).position(|start| start == b"v1.1").unwrap();
+    bytes[tag + 4] = b'9';
+    let body = Full::<hyper::body::Bytes>::from(bytes).with_trailers(async { trailers.map(Ok) });
+    Ok(Response::from_parts(head, Body::new(body)))
 }
 
 fn success() -> Result<Response<Body>, BoxError> {

@@ -105,6 +105,9 @@ pub(in crate::cli) struct RecoverArgs {
     /// With --snapshot, accept a snapshot of another cluster
     #[arg(long = "allow-other-cluster", requires = "snapshot", help_heading = GUIDED_HEADING)]
     pub(super) allows_other_cluster: bool,
+    /// Take the nodes from another operator's repair that will not be resumed. The refusal prints its ID
+    #[arg(long = "take-over", value_name = "ID", requires = "guided", help_heading = GUIDED_HEADING)]
+    pub(super) takes_over_from: Option<String>,
     /// With --restore-etcd on Talos, run the restore with this talosconfig, which needs the role os:admin. This erases
     /// and reboots the control plane nodes
     #[arg(long, value_name = "FILE", help_heading = GUIDED_HEADING)]

@@ -7,26 +7,33 @@ mod etcd_plan_text;
 mod etcd_snapshot_text;
 mod talos_plan_text;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::cli::build_tokio_runtime;
 use crate::cli::daemon_client::DaemonClient;
 use defib_backups::encryption::DecryptError;
+use defib_backups::unpack::UnpackError;
+use defib_clusters::guided_recovery::script_runner::{NodeScriptError, RepairLogin};
 use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::command::GuidedRepairKind;
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::platform::Platform;
 use defib_presentation::api::OperatorCommandRequest;
+use defib_system::operator_name;
 use tokio::time::timeout;
 
 use super::args::{RecoverArgs, is_interactive};
 use crate::cli::confirmation::confirm_by_typing;
-use crate::cli::{CliExit, print_error_chain, report_usage_error};
+use crate::cli::{CliExit, print_error_chain, print_line, print_wrapped_text, report_usage_error, shell_quote};
+use crate::guided_recovery::etcd::plan_store::PlanStore;
 use crate::guided_recovery::etcd::snapshot;
 use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
 /// Longer than the kubelet's longest restart backoff.
 const DEFAULT_STEP_TIMEOUT: Duration = Duration::from_secs(360);
+
+const TAKE_OVER_FLAG: &str = "--take-over";
 
 /// A daemon that hangs delays a repair by this long.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,14 +42,53 @@ pub(super) fn run(args: &RecoverArgs, cluster: &ClusterConfig, config: &Config) 
     if let Err(message) = validate(args, cluster) {
         return report_usage_error(&message);
     }
-    let timeout = args.wait.unwrap_or(DEFAULT_STEP_TIMEOUT);
-    let access = AdminSshAccess { cluster, login: args.login.admin_login(cluster), timeout };
-    let result = match cluster.nodes.iter().find(|node| args.revert_config.as_ref() == Some(&node.name)) {
-        Some(node) => config_revert::run(args, &access, node, config),
-        None if args.reissue_certificates => certificates::run(args, &access, config),
-        None => etcd::run(args, &access, config),
+    let Some(state_dir) = user_state_dir() else {
+        return report_usage_error("cannot find a directory for the repair's state; set HOME or XDG_STATE_HOME");
     };
-    result.unwrap_or_else(|error| report_error(&error))
+    let store = match PlanStore::open(state_dir.join("defib/etcd-recovery").join(&cluster.name)) {
+        Ok(store) => store,
+        Err(error) => {
+            print_error_chain(&error);
+            return exit_code_of(&error);
+        }
+    };
+    let login = RepairLogin {
+        admin: args.login.admin_login(cluster),
+        holder_id: store.lock.id.clone(),
+        holder_name: operator_name::user_at_host(operator_name::current_uid()),
+        takes_over_from: args.takes_over_from.clone(),
+        reached_nodes: Default::default(),
+    };
+    let access = AdminSshAccess { cluster, login, timeout: args.wait.unwrap_or(DEFAULT_STEP_TIMEOUT) };
+    let exit = run_locked(args, &access, &store, config).unwrap_or_else(|error| report_error(&error, args, &store));
+    // An unfinished plan keeps the nodes, also while its operator runs another repair to get it going again.
+    if !store.unfinished_plan_file().exists() {
+        access.login.release_locks();
+        store.remove_temporary_files();
+        store.lock.retire_id();
+    }
+    exit
+}
+
+fn run_locked(
+    args: &RecoverArgs,
+    access: &AdminSshAccess<'_>,
+    store: &PlanStore,
+    config: &Config,
+) -> Result<CliExit, RecoveryError> {
+    if args.admin_talosconfig.is_none() {
+        access.lock_nodes(&args.declared_failed_nodes)?;
+    }
+    match access.cluster.nodes.iter().find(|node| args.revert_config.as_ref() == Some(&node.name)) {
+        Some(node) => config_revert::run(args, access, node, config),
+        None if args.reissue_certificates => certificates::run(args, access, config),
+        None => etcd::run(args, access, store, config),
+    }
+}
+
+fn user_state_dir() -> Option<PathBuf> {
+    let configured = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
+    configured.or_else(|| Some(std::env::home_dir()?.join(".local/state")))
 }
 
 fn validate(args: &RecoverArgs, cluster: &ClusterConfig) -> Result<(), String> {
@@ -104,18 +150,59 @@ fn run_recorded(
     result
 }
 
-fn report_error(error: &RecoveryError) -> CliExit {
+/// Also prints the way forward, and ends a plan that was taken over.
+fn report_error(error: &RecoveryError, args: &RecoverArgs, store: &PlanStore) -> CliExit {
     print_error_chain(error);
     match error {
+        RecoveryError::Node { source: NodeScriptError::Locked { holder_id, .. }, .. } => {
+            print_wrapped_text(
+                "Let that operator finish. Only if their command has ended and they will not resume it, take over:",
+            );
+            print_line(&format!("    {}", take_over_command(holder_id)));
+        }
+        RecoveryError::Node { source: NodeScriptError::TakenOver, .. } => {
+            let archived =
+                store.load_unfinished().and_then(|plan| plan.iter().try_for_each(|plan| store.archive(plan)));
+            archived.unwrap_or_else(|error| print_error_chain(&error));
+            print_wrapped_text("This repair has ended. Ask that operator before you start another.");
+        }
+        RecoveryError::Unpack { file, source, .. } => {
+            etcd_snapshot_text::print_unpack_command(source, file, args.age_identity.as_deref());
+        }
+        _ => {}
+    }
+    exit_code_of(error)
+}
+
+/// Returns the command that is running, with the flag that takes over.
+fn take_over_command(holder_id: &str) -> String {
+    let mut words = Vec::new();
+    let mut arguments = std::env::args_os();
+    while let Some(word) = arguments.next() {
+        if word == TAKE_OVER_FLAG {
+            arguments.next();
+        } else if !word.to_string_lossy().starts_with(TAKE_OVER_FLAG) {
+            words.push(shell_quote(word.as_ref()));
+        }
+    }
+    format!("{} {TAKE_OVER_FLAG} {}", words.join(" "), shell_quote(holder_id.as_ref()))
+}
+
+fn exit_code_of(error: &RecoveryError) -> CliExit {
+    match error {
+        RecoveryError::Unpack {
+            source: UnpackError::Decrypt(DecryptError::InvalidIdentity(..) | DecryptError::WrongKey(_), _),
+            ..
+        } => CliExit::UsageError,
         RecoveryError::EtcdRefused(_)
         | RecoveryError::ReissueRefused(_)
         | RecoveryError::RevertRefused(_)
+        | RecoveryError::Unpack { .. }
+        | RecoveryError::Node { source: NodeScriptError::Locked { .. } | NodeScriptError::TakenOver, .. }
         | RecoveryError::NotConfirmed => CliExit::Blocked,
         RecoveryError::NotVerified(_) | RecoveryError::TalosRefused { .. } => CliExit::Failure,
-        RecoveryError::Decrypt(DecryptError::InvalidIdentity(..) | DecryptError::WrongKey(_)) => CliExit::UsageError,
         RecoveryError::Talos { .. }
         | RecoveryError::Bucket(_)
-        | RecoveryError::Decrypt(_)
         | RecoveryError::Node { .. }
         | RecoveryError::LocalFile(..)
         | RecoveryError::LocalSpawnOrIo(_) => CliExit::StateUnknown,

@@ -1,14 +1,15 @@
 //! Runs the remaining steps of a plan.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, MemberReport};
+use defib_clusters::guided_recovery::etcd_node_state::{DatabaseState, DatabaseSummary, MemberReport};
 use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange};
 
 use super::plan::{PlannedNode, Procedure, RecoveryPlan, RecoveryStep};
 use super::plan_store::PlanStore;
 use super::planner::{Repair, Request};
 use super::refusal::Refusal;
+use super::snapshot::checksum_of;
 use crate::guided_recovery::{AdminSshAccess, NODE_LEASE_NAMESPACE, RecoveryError, Result, VerificationFailure};
 
 impl AdminSshAccess<'_> {
@@ -75,7 +76,9 @@ impl PlanExecution<'_> {
                 self.save_backup(node, self.store.node_data_file(self.plan, node))
             }
             &RecoveryStep::PrepareRestore { revision_bump } => {
-                let copy = self.plan.snapshot_file().map_or(DatabaseCopy::FromLocalMember, |_| DatabaseCopy::Uploaded);
+                let (copy, sha256) = confirmed_copy(&self.plan.procedure, &self.store.backup_file(self.plan))?;
+                // The confirmation may be hours old, and an older defib takes no lock.
+                self.access.on_node(source, |node| node.verify_checksum(copy, &sha256))?;
                 let cluster_token = &self.plan.created_at;
                 self.apply(source, EtcdNodeChange::PrepareRestore { copy, cluster_token, revision_bump })
             }
@@ -123,7 +126,14 @@ impl PlanExecution<'_> {
     fn save_backup(&self, node: &PlannedNode, file: PathBuf) -> Result<()> {
         self.access.on_node(node, |node| node.download(&file))?;
         match self.access.on_node(node, |node| node.check_database(DatabaseCopy::FromLocalMember))? {
-            DatabaseState::Intact(_) => Ok(()),
+            DatabaseState::Intact(DatabaseSummary { revision, .. }) => match &self.plan.procedure {
+                Procedure::Restore(data)
+                    if data.snapshot_file.is_none() && *node == self.plan.source && revision != data.revision =>
+                {
+                    Err(Refusal::PlanOutdated.into())
+                }
+                _ => Ok(()),
+            },
             _ => Err(Refusal::InvalidSnapshot(file).into()),
         }
     }
@@ -236,5 +246,30 @@ impl PlanExecution<'_> {
             return Err(VerificationFailure::HashesDiffer.into());
         }
         Ok(())
+    }
+}
+
+/// Returns the node's copy that is restored, and the checksum that it must have.
+fn confirmed_copy(procedure: &Procedure, backup_file: &Path) -> Result<(DatabaseCopy, String)> {
+    if let Procedure::Restore(data) = procedure
+        && let Some(file) = data.local_snapshot()
+    {
+        return Ok((DatabaseCopy::Uploaded, data.snapshot_sha256.clone().map_or_else(|| checksum_of(file), Ok)?));
+    }
+    Ok((DatabaseCopy::FromLocalMember, checksum_of(backup_file)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_without_a_checksum_still_restores_its_snapshot() {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/3b99c0c9/state/unfinished.json");
+        let mut plan: RecoveryPlan = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let Procedure::Restore(data) = &mut plan.procedure else { panic!("the plan is a restore") };
+        data.opened_snapshot = Some(file.clone());
+        let (copy, sha256) = confirmed_copy(&plan.procedure, Path::new("missing")).unwrap();
+        assert!(matches!(copy, DatabaseCopy::Uploaded) && sha256 == checksum_of(&file).unwrap());
     }
 }

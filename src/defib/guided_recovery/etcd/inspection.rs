@@ -1,13 +1,14 @@
 //! Reads the nodes, and builds a plan if the preconditions hold. Writes only temporary files on the nodes.
 
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
-use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdNodeChange, EtcdRecoveryScript};
+use defib_clusters::guided_recovery::etcd_recovery_script::{DatabaseCopy, EtcdRecoveryScript};
 use defib_clusters::guided_recovery::script_runner::{NodeScriptError, test_login};
 use defib_config::NodeConfig;
+use defib_engine::reviewed_versions::ReviewedProgram;
 
 use super::plan::{PlannedNode, RecoveryPlan, RestoreSource};
 use super::planner::{Planner, Replacement, Request, Restore};
-use super::refusal::Refusal;
+use super::refusal::{Refusal, check_version};
 use super::replacement::ProofOfDamage;
 use super::survey::{InspectedNode, Survey, responds_over_tcp};
 use crate::guided_recovery::{AdminSshAccess, RecoveryError, VerificationFailure};
@@ -26,7 +27,13 @@ impl AdminSshAccess<'_> {
         let powered_off = self.check_powered_off(declared_failed)?.into_iter().cloned().collect();
         let mut survey = Survey { powered_off, ..Survey::default() };
         for node in self.cluster.nodes.iter().filter(|node| !declared_failed.contains(&node.name)) {
-            match EtcdRecoveryScript::new(&self.login, node.address).inspect() {
+            let script = EtcdRecoveryScript::new(&self.login, node.address);
+            // The inspection itself may fail on a later version.
+            let versions = script.versions();
+            for version in versions.iter().flatten() {
+                check_version(ReviewedProgram::Etcd, version, &node.name)?;
+            }
+            match versions.and_then(|_| script.inspect()) {
                 Err(NodeScriptError::Unreachable(error)) => survey.unreachable.push((node.clone(), error)),
                 state => {
                     let state = state.map_err(RecoveryError::for_node(&node.name))?;
@@ -42,7 +49,8 @@ impl AdminSshAccess<'_> {
         let nodes = Vec::from_iter(self.cluster.nodes.iter().filter(|node| declared_failed.contains(&node.name)));
         for node in &nodes {
             match test_login(&self.login, node.address) {
-                Err(NodeScriptError::Unreachable(_)) if !responds_over_tcp(self.cluster, node, self.login.port) => {}
+                Err(NodeScriptError::Unreachable(_))
+                    if !responds_over_tcp(self.cluster, node, self.login.admin.port) => {}
                 Err(error @ NodeScriptError::Spawn(_)) => return Err(RecoveryError::LocalSpawnOrIo(error)),
                 _ => return Err(Refusal::NotPoweredOff(node.name.clone()).into()),
             }
@@ -57,8 +65,8 @@ impl AdminSshAccess<'_> {
         Restore { source, discarded, .. }: Restore<'_>,
         mut data: RestoreSource,
     ) -> Result<RecoveryPlan, RecoveryError> {
-        if let Some(file) = data.local_snapshot().cloned() {
-            self.on_node(&source.identity, |node| node.upload(&file))?;
+        if let Some((file, sha256)) = data.local_snapshot().cloned().zip(data.snapshot_sha256.as_ref()) {
+            self.on_node(&source.identity, |node| node.upload(&file, sha256))?;
             let database = self.on_node(&source.identity, |node| node.check_database(DatabaseCopy::Uploaded))?;
             let DatabaseState::Intact(summary) = database else { return Err(Refusal::InvalidSnapshot(file).into()) };
             (data.revision, data.key_count) = (summary.revision, summary.key_count);
@@ -107,12 +115,5 @@ impl AdminSshAccess<'_> {
             return Err(VerificationFailure::CompactionDiffers.into());
         }
         Ok(hashes.iter().map(|hash| hash.hash).collect())
-    }
-
-    /// Ignores failures, because the next recovery overwrites the files.
-    pub(crate) fn remove_temporary_files(&self, declared_failed: &[String]) {
-        for node in self.cluster.nodes.iter().filter(|node| !declared_failed.contains(&node.name)) {
-            let _ = EtcdRecoveryScript::new(&self.login, node.address).apply(EtcdNodeChange::RemoveTemporaryFiles);
-        }
     }
 }

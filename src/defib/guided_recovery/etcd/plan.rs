@@ -48,6 +48,9 @@ pub(crate) struct RestoreSource {
     /// The unencrypted file on this host that `snapshot_file` stands for.
     #[serde(default)]
     pub(crate) opened_snapshot: Option<PathBuf>,
+    /// Of that file, as the operator has confirmed it. `None` in the plans of older versions.
+    #[serde(default)]
+    pub(crate) snapshot_sha256: Option<String>,
     pub(crate) revision: u64,
     pub(crate) key_count: Option<u64>,
     /// The highest revision on any reachable node, except those of [`RecoveryPlan::discarded`].
@@ -237,12 +240,5 @@ impl RecoveryPlan {
     /// The directory inside etcd's data directory that receives the old data.
     pub(crate) fn old_data_dir_name(&self) -> String {
         format!("defib-old-{}", self.created_at)
-    }
-
-    pub(crate) fn snapshot_file(&self) -> Option<&PathBuf> {
-        match &self.procedure {
-            Procedure::Restore(data) => data.snapshot_file.as_ref(),
-            Procedure::ReplaceMember { .. } => None,
-        }
     }
 }

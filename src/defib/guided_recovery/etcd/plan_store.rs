@@ -1,7 +1,6 @@
 //! The operator's directory for one cluster's backups and plans. The journal is not used, because it belongs to the
 //! daemon's user, and a recovery must also work without a daemon.
 
-use std::fs::{File, TryLockError};
 use std::io;
 use std::path::PathBuf;
 
@@ -9,27 +8,21 @@ use defib_system::input_file::read_with_size_limit;
 use defib_system::private_files;
 
 use super::plan::{PlannedNode, RecoveryPlan, RecoveryStep};
-use super::refusal::Refusal;
 use crate::guided_recovery::RecoveryError;
+use crate::guided_recovery::operator_lock::OperatorLock;
 
 const MAX_PLAN_BYTES: u64 = 1 << 20;
 const TEMPORARY_PREFIX: &str = "temporary-";
 
 pub(crate) struct PlanStore {
     dir: PathBuf,
-    _lock: File,
+    pub(crate) lock: OperatorLock,
 }
 
 impl PlanStore {
     /// Creates and locks the directory.
     pub(crate) fn open(dir: PathBuf) -> Result<PlanStore, RecoveryError> {
-        let lock = private_files::create_private_dir_all(&dir).and_then(|()| File::open(&dir));
-        let lock = lock.map_err(|error| RecoveryError::LocalFile(dir.clone(), error))?;
-        match lock.try_lock() {
-            Ok(()) => Ok(PlanStore { dir, _lock: lock }),
-            Err(TryLockError::WouldBlock) => Err(Refusal::AlreadyRunning.into()),
-            Err(TryLockError::Error(error)) => Err(RecoveryError::LocalFile(dir, error)),
-        }
+        Ok(PlanStore { lock: OperatorLock::acquire(&dir)?, dir })
     }
 
     pub(crate) fn unfinished_plan_file(&self) -> PathBuf {

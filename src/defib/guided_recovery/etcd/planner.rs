@@ -83,6 +83,7 @@ impl Restore<'_> {
         };
         Ok(RestoreSource {
             snapshot_file: request.snapshot_file.clone(),
+            snapshot_sha256: snapshot.as_ref().map(|snapshot| snapshot.sha256.clone()),
             opened_snapshot: snapshot.map(|snapshot| snapshot.file),
             revision,
             key_count,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use defib_engine::reason::join_with_and;
+use defib_engine::reviewed_versions::{ReviewedProgram, UnreviewedVersion};
 use defib_engine::time::HumanDuration;
 
 use super::planner::{MIN_TIME_WITHOUT_WRITES, Request};
@@ -44,10 +45,12 @@ pub(crate) enum Refusal {
     InvalidSnapshot(PathBuf),
     #[error("{} is not an intact etcd snapshot, because {}", .0.display(), .1)]
     DamagedSnapshot(PathBuf, String),
-    #[error("{} is encrypted; give the file with its private key as --age-identity FILE", .0.display())]
-    Encrypted(PathBuf),
-    #[error("no backup has passed its checks")]
+    #[error("no intact backup has passed its checks")]
     NoGoodBackup,
+    #[error("several clusters have backups under this name, and defib cannot tell which one this is")]
+    BackupsOfSeveralClusters,
+    #[error("{place} has {version}")]
+    UnreviewedVersion { place: String, version: UnreviewedVersion },
     #[error("there is no backup named {0}")]
     NoSuchBackup(String),
     #[error("the snapshot belongs to another cluster: its namespace kube-system has another UID, or is missing")]
@@ -73,6 +76,13 @@ pub(crate) enum Refusal {
     ClusterApiNotPaused,
 }
 
+/// `place` is a node or a snapshot.
+pub(crate) fn check_version(program: ReviewedProgram, version: &str, place: &str) -> Result<(), Refusal> {
+    program
+        .unreviewed(version)
+        .map_or(Ok(()), |version| Err(Refusal::UnreviewedVersion { place: place.to_owned(), version }))
+}
+
 /// A refusal with its way forward.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
@@ -85,7 +95,10 @@ pub(crate) struct Refused {
 impl From<Refusal> for Refused {
     fn from(reason: Refusal) -> Refused {
         let action = match reason {
-            Refusal::NoGoodBackup | Refusal::NoSuchBackup(_) => ManualAction::ChooseBackup,
+            Refusal::NoGoodBackup | Refusal::NoSuchBackup(_) | Refusal::BackupsOfSeveralClusters => {
+                ManualAction::ChooseBackup
+            }
+            Refusal::UnreviewedVersion { .. } => ManualAction::RepairManually,
             _ => ManualAction::RunAgain,
         };
         Refused { reason, next_steps: vec![NextStep::Manual(action)] }
@@ -125,6 +138,14 @@ pub(crate) enum ManualAction {
     RunAgain,
     #[error("Choose another snapshot. `defib snapshot --list` shows the scheduled backups.")]
     ChooseBackup,
+    #[error(
+        "Upgrade defib, or repair etcd yourself, after checking these steps against the release notes. Save the best \
+         data with `defib snapshot`. If etcd has quorum, remove the bad member with `etcdctl member remove`. If not, \
+         stop etcd and the API server on every node, and run `etcdutl snapshot restore` on one. Then run `kubeadm \
+         reset` and `kubeadm join --control-plane` on each remaining node in turn. \"Manual etcd recovery on kubeadm\" \
+         in docs/recovery.md has the commands."
+    )]
+    RepairManually,
     #[error("Bring {0} back, because it may hold data that the other nodes lack. Then run the command again.")]
     BringNodeBack(String),
     #[error("Start etcd on the other nodes, which loses no data. `defib explain` shows why it is down.")]

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::plan::{Erasure, PlannedNode, RecoveryPlan, RecoveryStep, RestoreSource, Worker};
 use super::refusal::Refusal;
-use super::snapshot::inspect_file;
+use super::snapshot::{checksum_of, inspect_file};
 use super::talos_inspection::{AdminTalosAccess, CALL_TIMEOUT, MemberFiles, TalosNode};
 use crate::guided_recovery::{RecoveryError, Result, VerificationFailure, retry};
 
@@ -97,8 +97,10 @@ impl TalosExecution<'_> {
     fn data_to_restore(&self) -> Result<(PathBuf, DatabaseContent)> {
         let own_copy = || self.access.store.node_data_file(self.plan, &self.plan.source);
         let file = self.data.local_snapshot().cloned().unwrap_or_else(own_copy);
+        let sha256 = checksum_of(&file)?;
+        let is_confirmed = self.data.snapshot_sha256.as_ref().is_none_or(|confirmed| *confirmed == sha256);
         match inspect_file(&file)? {
-            Ok(content) if content.revision == self.data.revision => Ok((file, content)),
+            Ok(content) if is_confirmed && content.revision == self.data.revision => Ok((file, content)),
             _ => Err(Refusal::InvalidSnapshot(file).into()),
         }
     }
@@ -144,12 +146,7 @@ impl TalosExecution<'_> {
     /// The confirmation may be hours old. Quorum must still be lost, and the node must have nothing that is not saved.
     fn check_before_erasing(&self, planned: &PlannedNode, node: &TalosNode<'_>, files: &MemberFiles) -> Result<()> {
         self.access.check_powered_off(&self.data.powered_off_nodes)?;
-        for other in self.plan.changed_nodes.iter().filter(|other| !self.plan.discards(&other.name)) {
-            let member = self.access.node(other);
-            if member.member_status(&member.member_files()?).1 {
-                return Err(Refusal::HasQuorum(other.name.clone()).into());
-            }
-        }
+        self.check_nodes_match_plan()?;
         let (_, restored) = self.data_to_restore()?;
         let is_responding = node.member_status(files).0.is_some();
         if files.database().is_none() && !is_responding {
@@ -159,6 +156,10 @@ impl TalosExecution<'_> {
             return Ok(());
         };
         if self.plan.discards(&planned.name) {
+            let saved = inspect_file(&self.access.store.node_data_file(self.plan, planned))?;
+            if saved.is_ok_and(|saved| saved.cluster_uid.is_known() && saved.cluster_uid != current.cluster_uid) {
+                return Err(Refusal::PlanOutdated.into());
+            }
             // A discarded member with quorum has gone on writing.
             return self.keep_inspected_copy(planned);
         }
@@ -166,6 +167,25 @@ impl TalosExecution<'_> {
             self.data.snapshot_file.is_none() && current.cluster_uid.conflicts_with(restored.cluster_uid);
         if current.revision > self.data.newest_revision || current.revision > 0 && is_other_cluster {
             return Err(Refusal::PlanOutdated.into());
+        }
+        Ok(())
+    }
+
+    /// Talos has no place for a lock. Another operator's restore shows as quorum, as data on a node that this plan has
+    /// erased, or as a node that it has yet to erase and that has none.
+    fn check_nodes_match_plan(&self) -> Result<()> {
+        for (index, step) in self.plan.steps.iter().enumerate() {
+            let RecoveryStep::EraseNode { node: planned, erasure } = step else { continue };
+            let node = self.access.node(planned);
+            node.check_versions()?;
+            let files = node.member_files()?;
+            if !self.plan.discards(&planned.name) && node.member_status(&files).1 {
+                return Err(Refusal::HasQuorum(planned.name.clone()).into());
+            }
+            let is_erased = index < self.plan.completed_steps;
+            if files.entries.is_empty() != is_erased && (is_erased || erasure.is_some()) {
+                return Err(Refusal::PlanOutdated.into());
+            }
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ use defib_clusters::guided_recovery::etcd_node_state::{
 };
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::{EtcdStatus, ServiceState, is_same_hostname};
+use defib_engine::reviewed_versions::{ReviewedProgram, parse_major_and_minor};
 use defib_system::clock::Clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
@@ -27,7 +28,7 @@ use tokio::runtime::Runtime;
 use super::plan::{Erasure, PlannedNode, RecoveryPlan, RestoreSource, Worker};
 use super::plan_store::PlanStore;
 use super::planner::Restore;
-use super::refusal::Refusal;
+use super::refusal::{Refusal, check_version};
 use super::snapshot::inspect_file;
 use super::survey::{InspectedNode, Survey, responds_over_tcp};
 use crate::guided_recovery::{RecoveryError, Result};
@@ -92,6 +93,14 @@ impl TalosNode<'_> {
         let has_dir = self.list("/var/lib", 1)?.iter().any(|entry| entry.path == DATA_DIR);
         let entries = if has_dir { self.list(DATA_DIR, 3)? } else { Vec::new() };
         Ok(MemberFiles { service: services.etcd().map_or(ServiceState::Waiting, |service| service.state), entries })
+    }
+
+    /// Checks Talos, and etcd if it runs. A stopped etcd's version is in its database.
+    pub(super) fn check_versions(&self) -> Result<()> {
+        let talos = self.call(self.client.services(CALL_TIMEOUT))?.os_version;
+        check_version(ReviewedProgram::Talos, &talos, self.name)?;
+        let etcd = self.member_status(&self.member_files()?).0.map(|status| status.version);
+        Ok(check_version(ReviewedProgram::Etcd, &etcd.unwrap_or_default(), self.name)?)
     }
 
     fn list(&self, dir: &str, depth: u8) -> Result<Vec<DirectoryEntry>> {
@@ -198,7 +207,10 @@ impl AdminTalosAccess<'_> {
         }
         // The peers may use another network, and a node without data does not know its own peer URL.
         let members = Vec::from_iter(states.iter().flat_map(|(_, state)| state.report.members.clone()));
+        let learners = states.iter().filter(|(_, state)| state.is_learner);
+        let learners = Vec::from_iter(learners.map(|(_, state)| state.member_name.clone()));
         for (config, mut state) in states {
+            state.report.members.iter_mut().for_each(|member| member.is_learner |= learners.contains(&member.name));
             let member = members.iter().find(|member| member.name == state.member_name);
             let default_url = format!("https://{}", SocketAddr::new(config.address, PEER_PORT));
             state.peer_url = member.and_then(|member| member.peer_urls.first().cloned()).unwrap_or(default_url);
@@ -208,6 +220,7 @@ impl AdminTalosAccess<'_> {
     }
 
     fn inspect(&self, node: &TalosNode<'_>, member_name: String) -> Result<EtcdNodeState> {
+        node.check_versions()?;
         if !node.call(node.client.has_type_controlplane(CALL_TIMEOUT))? {
             return Err(Refusal::NotControlPlaneType(node.name.to_owned()).into());
         }
@@ -223,20 +236,21 @@ impl AdminTalosAccess<'_> {
             None if has_database => DatabaseState::Damaged,
             None => DatabaseState::Missing,
         };
-        let DatabaseContent { revision, cluster_uid, members, .. } = content.unwrap_or_default();
-        let to_member =
-            |StoredMember { id, name, peer_urls, is_learner }| ListedMember { id, name, peer_urls, is_learner };
+        let DatabaseContent { revision, cluster_uid, members, cluster_version, .. } = content.unwrap_or_default();
+        let version = cluster_version.unwrap_or_default();
+        check_version(ReviewedProgram::Etcd, &version, node.name)?;
         // Talos does not relay the cluster ID.
         let header = ResponseHeader { cluster_id: 0, revision };
         Ok(EtcdNodeState {
             member_name,
+            is_learner: status.as_ref().is_some_and(|status| status.is_learner),
             data_dir: DATA_DIR.to_owned(),
             // Talos restarts a member with a damaged database every few seconds.
             is_running: status.is_some()
                 || files.service == ServiceState::Running && database != DatabaseState::Damaged,
             report: MemberReport {
                 status: status.map(|status| MemberStatus { header, errors: status.errors }),
-                members: members.into_iter().map(to_member).collect(),
+                members: listed_members(members, &version),
                 has_quorum,
             },
             cluster_uid,
@@ -296,5 +310,33 @@ impl AdminTalosAccess<'_> {
         };
         let nodes = addresses.into_iter().map(|(name, address)| Worker { name, address });
         Ok(nodes.filter(|node| !is_control_plane(node)).collect())
+    }
+}
+
+/// etcd 3.5 may never store a promotion, so there a stored learner that has started counts as a voter.
+fn listed_members(stored: Vec<StoredMember>, etcd_version: &str) -> Vec<ListedMember> {
+    let stores_promotions = parse_major_and_minor(etcd_version) >= Some((3, 6));
+    let to_member = |StoredMember { id, name, peer_urls, is_learner }| ListedMember {
+        is_learner: is_learner && (stores_promotions || name.is_empty()),
+        id,
+        name,
+        peer_urls,
+    };
+    stored.into_iter().map(to_member).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_learner_is_a_voter_before_etcd_3_6() {
+        let learner = |name: &str| StoredMember { name: name.to_owned(), is_learner: true, ..StoredMember::default() };
+        let are_learners = |version| {
+            Vec::from_iter(
+                listed_members(vec![learner("cp2"), learner("")], version).iter().map(|member| member.is_learner),
+            )
+        };
+        assert_eq!(["3.5.0", "3.6.0"].map(are_learners), [[false, true], [true, true]]);
     }
 }

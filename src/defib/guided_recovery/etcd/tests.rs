@@ -233,6 +233,7 @@ fn replacement_never_joins_a_cluster_with_older_data() {
 
 fn restore_plan(revision: u64, newest_revision: u64) -> RecoveryPlan {
     let data = RestoreSource {
+        snapshot_sha256: None,
         snapshot_file: None,
         opened_snapshot: None,
         revision,

@@ -12,6 +12,7 @@ use defib_engine::observation::NodeAccessLevel;
 use defib_engine::platform::talos::role_name;
 use defib_formats::sanitize::format_error_chain;
 use defib_presentation::api::OperatorCommandRequest;
+use defib_system::clock::Clock;
 use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::credential_cache::CredentialCache;
 use tokio::runtime::Runtime;
@@ -19,6 +20,7 @@ use tokio::runtime::Runtime;
 use super::{
     RecoverArgs, confirm, etcd_plan_text, etcd_snapshot_text, report_error, run_recorded, talos_plan_text, tell_daemon,
 };
+use crate::backup_identity::IdentitySource;
 use crate::cli::{
     CliExit, build_tokio_runtime, defib_command_prefix, print_error, print_line, print_wrapped_lines,
     print_wrapped_text, report_usage_error, shell_quote,
@@ -27,7 +29,7 @@ use crate::guided_recovery::etcd::plan::{Procedure, RecoveryPlan, RecoveryStep};
 use crate::guided_recovery::etcd::plan_store::PlanStore;
 use crate::guided_recovery::etcd::planner::{ClusterApiPause, Planner, Repair, Request};
 use crate::guided_recovery::etcd::refusal::{NextStep, Refusal, Refused};
-use crate::guided_recovery::etcd::snapshot::{OpenedSnapshot, SnapshotFetcher, SnapshotOrigin, remembered_uid};
+use crate::guided_recovery::etcd::snapshot::{OpenedSnapshot, SnapshotFetcher, SnapshotOrigin, possible_uids};
 use crate::guided_recovery::etcd::survey::Survey;
 use crate::guided_recovery::etcd::talos_inspection::AdminTalosAccess;
 use crate::guided_recovery::{AdminSshAccess, RecoveryError};
@@ -45,10 +47,12 @@ struct Session<'a> {
     runtime: &'a Runtime,
 }
 
-pub(super) fn run(args: &RecoverArgs, ssh: &AdminSshAccess<'_>, config: &Config) -> Result<CliExit, RecoveryError> {
-    let Some(state_dir) = user_state_dir() else {
-        return Ok(report_usage_error("cannot find a directory for the backup; set HOME or XDG_STATE_HOME"));
-    };
+pub(super) fn run(
+    args: &RecoverArgs,
+    ssh: &AdminSshAccess<'_>,
+    store: &PlanStore,
+    config: &Config,
+) -> Result<CliExit, RecoveryError> {
     let runtime = &match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return Ok(exit),
@@ -59,12 +63,11 @@ pub(super) fn run(args: &RecoverArgs, ssh: &AdminSshAccess<'_>, config: &Config)
             Err(message) => return Ok(report_usage_error(&message)),
         };
     let cluster = ssh.cluster;
-    let store = &PlanStore::open(state_dir.join("defib/etcd-recovery").join(&cluster.name))?;
     let talos =
         credential.map(|credential| AdminTalosAccess { cluster, credential, timeout: ssh.timeout, store, runtime });
     let session = Session { args, config, cluster, ssh, talos, store, runtime };
     let exit = session.recover().unwrap_or_else(|error| {
-        let exit = report_error(&error);
+        let exit = report_error(&error, args, store);
         if let RecoveryError::EtcdRefused(refused) = &error {
             session.print_next_steps(refused);
         }
@@ -77,11 +80,6 @@ pub(super) fn run(args: &RecoverArgs, ssh: &AdminSshAccess<'_>, config: &Config)
             .into_iter()
             .flatten()
             .for_each(|plan| session.print_command(&request_to_resume(&plan, args)));
-    } else {
-        store.remove_temporary_files();
-        if session.talos.is_none() {
-            ssh.remove_temporary_files(&args.declared_failed_nodes);
-        }
     }
     Ok(exit)
 }
@@ -149,7 +147,7 @@ impl Session<'_> {
         };
         if let (Some(talos), Procedure::Restore(data)) = (&self.talos, plan.procedure.clone()) {
             let unchecked_apiservers = talos.run(plan, &data, print_step)?;
-            talos_plan_text::print_result(plan, &data, &unchecked_apiservers, &self.talosctl());
+            talos_plan_text::print_result(plan, &data, &unchecked_apiservers, self.cluster, &self.talosctl());
         } else {
             self.ssh.run(self.store, plan, print_step)?;
             print_wrapped_lines(etcd_plan_text::result_lines(plan).into_iter());
@@ -193,9 +191,22 @@ impl Session<'_> {
         let Some(value) = &request.snapshot_file else { return Ok(None) };
         print_error("… checking the snapshot");
         let Session { cluster, store, runtime, .. } = *self;
-        let snapshot = SnapshotFetcher { cluster, store, identity_file: self.args.age_identity.as_deref(), runtime }
-            .open(value)?;
-        let origin = SnapshotOrigin::of(&snapshot.content, remembered_uid(cluster, &self.config.journal_dir), survey);
+        let now = Clock::start().now().wall;
+        let identity = IdentitySource::new(self.config).read(&cluster.name);
+        let directory = identity.open_directory(cluster);
+        let in_backup = || Some(directory.as_ref()?.inventory(now).ok()?.baseline()?.cluster_uid());
+        let remembered = Some(identity.uid).filter(|uid| uid.is_known()).or_else(in_backup).unwrap_or_default();
+        let fetcher = SnapshotFetcher {
+            directory: directory.as_ref(),
+            cluster_uids: &possible_uids(remembered, survey, 0),
+            store,
+            identity_file: self.args.age_identity.as_deref(),
+            runtime,
+            now,
+            on_fallback: etcd_snapshot_text::print_fallback,
+        };
+        let snapshot = fetcher.open(value)?;
+        let origin = SnapshotOrigin::of(&snapshot.content, remembered, survey);
         print_wrapped_lines(etcd_snapshot_text::snapshot_lines(&snapshot, origin, cluster).into_iter());
         if origin == SnapshotOrigin::OtherCluster && !request.allows_other_cluster {
             return Err(Planner::new(survey, request).refuse(Refusal::OtherCluster).into());
@@ -279,11 +290,6 @@ fn request_to_resume(plan: &RecoveryPlan, args: &RecoverArgs) -> Request {
         },
         Procedure::ReplaceMember { node } => Request { repair: Repair::ReplaceMember(node.clone()), ..request },
     }
-}
-
-fn user_state_dir() -> Option<PathBuf> {
-    let configured = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
-    configured.or_else(|| Some(std::env::home_dir()?.join(".local/state")))
 }
 
 /// The operator has just confirmed this data, even if it is older than what the daemon remembers. A daemon that cannot

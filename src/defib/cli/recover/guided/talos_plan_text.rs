@@ -37,7 +37,13 @@ pub(super) fn consequence_lines(plan: &RecoveryPlan) -> Vec<String> {
     lines
 }
 
-pub(super) fn print_result(plan: &RecoveryPlan, data: &RestoreSource, unchecked_apiservers: &[String], talosctl: &str) {
+pub(super) fn print_result(
+    plan: &RecoveryPlan,
+    data: &RestoreSource,
+    unchecked_apiservers: &[String],
+    cluster: &ClusterConfig,
+    talosctl: &str,
+) {
     print_wrapped_text(&format!("✓ etcd is healthy on {}, and accepts writes.", join_names(plan.all_nodes())));
     if !unchecked_apiservers.is_empty() {
         let nodes = join_with_and(unchecked_apiservers);
@@ -57,11 +63,38 @@ pub(super) fn print_result(plan: &RecoveryPlan, data: &RestoreSource, unchecked_
         "The revision has gone back, so other clients may have wrong caches. Restart your operators, CoreDNS and the \
          CNI, and the kubelet of any node that joined after the restored data was written.",
     );
-    for node in &data.powered_off_nodes {
+    for node in cluster.nodes.iter().filter(|node| data.powered_off_nodes.contains(&node.name)) {
         print_wrapped_text(&format!(
-            "To rejoin {node}, power on only that node and erase its etcd data, as docs/recovery.md describes."
+            "To rejoin {}, power on only that node, and erase its etcd data at once.",
+            node.name
         ));
+        print_erase_commands(talosctl, &node.address.to_string());
     }
+}
+
+/// A reset wipes only the volume that it names, and since Talos 1.14, etcd may have its own.
+fn print_erase_commands(talosctl: &str, address: &str) {
+    let talosctl = format!("    {talosctl} -e {address} -n {address}");
+    print_line(&format!("{talosctl} get volumestatus"));
+    for (condition, label) in [
+        ("If ETCD is listed as a partition:", "ETCD"),
+        ("Otherwise, which also erases the local volumes:", "EPHEMERAL"),
+    ] {
+        print_wrapped_text(condition);
+        print_line(&format!("{talosctl} reset --graceful=false --reboot --system-labels-to-wipe {label}"));
+    }
+}
+
+fn print_manual_restore(talosctl: &str) {
+    print_wrapped_text(
+        "Upgrade defib, or restore etcd yourself, after checking these steps against the release notes. Continue only \
+         if quorum cannot return. Unless you have a snapshot, save the database of the node with the newest data:",
+    );
+    print_line(&format!("    {talosctl} -e ADDRESS -n ADDRESS cp /var/lib/etcd/member/snap/db ."));
+    print_wrapped_text("Erase etcd's data on every control plane node. First look at its volumes:");
+    print_erase_commands(talosctl, "ADDRESS");
+    print_wrapped_text("When all have booted, restore on one of them. For a snapshot, omit the last flag:");
+    print_line(&format!("    {talosctl} -e ADDRESS -n ADDRESS bootstrap --recover-from db --recover-skip-hash-check"));
 }
 
 /// Prints the Talos form of a step that is written for kubeadm. Returns `false` for every other step.
@@ -73,6 +106,7 @@ pub(super) fn print_own_step(reason: &Refusal, step: &NextStep, cluster: &Cluste
         }
     };
     match (reason, step) {
+        (_, NextStep::Manual(ManualAction::RepairManually)) => print_manual_restore(talosctl),
         (Refusal::SnapshotWouldReplaceLiveData(nodes), NextStep::Manual(ManualAction::StopMembers(_))) => {
             print_wrapped_text(
                 "To restore anyway, save the present data with `defib snapshot`. Then shrink etcd to one member, which \
