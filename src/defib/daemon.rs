@@ -16,6 +16,7 @@
 //! the CLI and the notifier. The *API fallback* is a TCP proxy to the API servers that works while the VIP is down.
 
 mod assembly;
+mod cluster_claims;
 mod engine_io;
 mod etcd_data_saver;
 mod hub_settings;
@@ -99,6 +100,8 @@ pub enum DaemonError {
     /// The journal belongs to a rehearsal. Its rate limit usage and times are not those of a real cluster.
     #[error("the journal in {} belongs to a rehearsal; use a different directory", .0.display())]
     JournalBelongsToRehearsal(PathBuf),
+    #[error(transparent)]
+    ClusterClaimed(#[from] cluster_claims::ClaimError),
     /// Another recorder for metrics is installed already.
     #[error("cannot install the metrics recorder")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
@@ -143,7 +146,11 @@ pub async fn run(
 ) -> Result<DaemonExit, DaemonError> {
     let clock = Clock::start();
     let signals = listen_for_signals()?;
+    let claim = || cluster_claims::ClusterClaims::default().acquire_missing(&config, &playbooks);
+    let claims = claim();
     let mut startup = DaemonStartupState::load_from_journal(&config, clock)?;
+    // A locked journal is reported first, because that error names the other process. That may just have exited.
+    startup.claims = claims.or_else(|_| claim())?;
     let recorder = metrics::install_prometheus_recorder()?;
     defib_clusters::api_fallback::describe_metrics();
     // Start these first, so that clients that reconnect after a crash get the same route as before.
@@ -215,7 +222,8 @@ async fn run_loop(
         start_record,
     };
     let make_backend = |hub: &Arc<StatusHub>| {
-        RealClusterBackend::start(&config, fallbacks, events, clock, is_daemon_with_journal.then(|| Arc::clone(hub)))
+        let status_for_snapshots = is_daemon_with_journal.then(|| Arc::clone(hub));
+        RealClusterBackend::start(&config, startup.claims, fallbacks, events, clock, status_for_snapshots)
     };
     let AssembledDaemon {
         status_hub,

@@ -3,6 +3,7 @@
 pub mod child_process;
 pub mod clock;
 pub mod descriptor_limit;
+pub mod host_lock;
 pub mod input_file;
 pub mod linux;
 pub mod listener;

@@ -446,6 +446,22 @@ fn a_second_daemon_is_refused_and_the_first_is_named() {
 }
 
 #[test]
+fn a_daemon_with_another_journal_may_only_observe_the_same_cluster() {
+    let first = CliTestEnv::new();
+    let second = CliTestEnv::new();
+    let config = first.read_config().replace(&first.daemon_port.to_string(), &second.daemon_port.to_string());
+    second.write_config(config.replace("name: prod", "name: other"));
+    let acting = first.start_daemon();
+    let (code, _, stderr) = second.run_defib(&["run"]);
+    assert!(code != 0 && collapse_whitespace(&stderr).contains("another defib on this host repairs"), "{stderr}");
+    second.replace_in_config("mode: act", "mode: observe");
+    drop(second.start_daemon());
+    drop(acting);
+    second.replace_in_config("mode: observe", "mode: act");
+    second.start_daemon();
+}
+
+#[test]
 fn recover_without_observations_is_inconclusive() {
     let env = CliTestEnv::new();
     let (code, result) = env.run_defib_json(&["recover", "--dry-run", "--wait", "1s", "--output", "json"]);

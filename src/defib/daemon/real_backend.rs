@@ -18,7 +18,9 @@ use defib_clusters::hypervisor::HypervisorDriver;
 use defib_clusters::probing;
 use defib_clusters::probing::ClusterObserver;
 use defib_config::{ClusterConfig, Config};
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_presentation::status_hub::StatusHub;
@@ -26,8 +28,10 @@ use defib_system::clock::Clock;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
+use super::cluster_claims::ClusterClaims;
 use super::probe_threads::{ProbeThread, ProbeThreads};
 use super::{ClusterBackend, DaemonError, scheduled_snapshots, self_monitor};
+use crate::backup_identity::IdentitySource;
 
 /// Probe requests queued per `ClusterObserver`, which runs the probes of one cluster.
 const PROBE_QUEUE_CAPACITY: usize = 256;
@@ -36,6 +40,7 @@ pub(super) struct RealClusterBackend {
     probes: ProbeSupervisor,
     executor: StepExecutor,
     pub(super) api_fallbacks: ApiFallbackProxies,
+    pub(super) claims: ClusterClaims,
 }
 
 /// Owns all probe tasks and their threads.
@@ -49,6 +54,7 @@ struct ProbeSupervisor {
     /// For scheduled etcd snapshots: the clusters' published status, because a snapshot needs a cluster without a
     /// failure or a running repair, and the lock that allows one snapshot at a time. `None` disables snapshots.
     snapshot_status_and_lock: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
+    backup_identities: Arc<IdentitySource>,
     threads: ProbeThreads,
 }
 
@@ -66,6 +72,7 @@ impl RealClusterBackend {
     /// `status_for_snapshots` is given.
     pub(super) fn start(
         config: &Config,
+        claims: ClusterClaims,
         api_fallbacks: ApiFallbackProxies,
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
@@ -87,9 +94,10 @@ impl RealClusterBackend {
             events,
             clock,
             snapshot_status_and_lock,
+            backup_identities: Arc::new(IdentitySource::new(config)),
             threads,
         };
-        let mut backend = RealClusterBackend { probes, executor, api_fallbacks };
+        let mut backend = RealClusterBackend { probes, executor, api_fallbacks, claims };
         backend.reconfigure(config);
         Ok(backend)
     }
@@ -108,6 +116,7 @@ impl RealClusterBackend {
             let _guard = first_thread.enter_runtime();
             self.probes.stop_changed(config);
         }
+        self.probes.backup_identities = Arc::new(IdentitySource::new(config));
         self.probes.start_missing(config);
     }
 }
@@ -171,7 +180,7 @@ impl ProbeSupervisor {
                 let hub = Arc::clone(hub);
                 let snapshot_lock = Arc::clone(snapshot_lock);
                 scheduled_snapshots::BackupSchedule { cluster, directory, hub, snapshot_lock, clock: self.clock }
-                    .spawn(&mut tasks);
+                    .spawn(Arc::clone(&self.backup_identities), &mut tasks);
             }
         }
         ProbeTasks { clients, probe_requests, _tasks: tasks, thread: Arc::clone(&thread) }
@@ -201,6 +210,16 @@ impl ClusterBackend for RealClusterBackend {
             return self.executor.spawn_step(step);
         };
         let _guard = thread.enter_runtime();
+        // An operator can also request a repair from a daemon that only observes.
+        let cluster = self.probes.clusters.get(step.cluster()).map(|(cluster, _)| cluster);
+        if step.action().risk_level() > ActionRiskLevel::ReadOnly
+            && let Err(error) = self.claims.acquire_for(cluster)
+        {
+            let outcome = StepOutcome::CancelledBeforeStart(error.to_string());
+            let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome };
+            let events = self.probes.events.clone();
+            return drop(tokio::spawn(async move { events.send(event).await }));
+        }
         if let Some(driver) = clients.node_driver(step.cluster(), step.node()) {
             driver.accept_alternative_hostname(host_name);
         }
@@ -243,9 +262,15 @@ mod tests {
             ("name: a,".to_owned(), "name: z,".to_owned(), [true, false, true]),
         ] {
             let (events, _incoming) = mpsc::channel(1);
-            let mut backend =
-                RealClusterBackend::start(&config(&first), ApiFallbackProxies::default(), events, Clock::start(), None)
-                    .unwrap();
+            let mut backend = RealClusterBackend::start(
+                &config(&first),
+                Default::default(),
+                Default::default(),
+                events,
+                Clock::start(),
+                None,
+            )
+            .unwrap();
             let owners = [None, Some("a".to_owned()), Some("b".to_owned())];
             let sender = |backend: &RealClusterBackend, index: usize| {
                 backend.probes.tasks_for(owners[index].as_ref()).map(|tasks| tasks.probe_requests.clone())

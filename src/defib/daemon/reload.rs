@@ -270,6 +270,8 @@ impl ConfigManager {
         }
 
         // Everything that can fail comes first.
+        let claims = driver.io.cluster_backend.claims.acquire_missing(config, &settings.playbooks);
+        let claims = claims.map_err(|error| vec![defib_formats::sanitize::format_error_chain(&error)])?;
         let thread_error = |error: std::io::Error| vec![format!("cannot start a thread: {error}")];
         let fallbacks = driver
             .io
@@ -282,6 +284,7 @@ impl ConfigManager {
         let now = clock.now();
         driver.io.apply_hub_settings(status_hub_settings(config, &settings, self.missing_journal_reason.clone()));
         driver.io.cluster_backend.api_fallbacks = fallbacks;
+        driver.io.cluster_backend.claims.update(claims, config, &settings.playbooks);
         driver.io.cluster_backend.reconfigure(config);
         let renames = driver.apply_reloaded_config(config, &settings, &clusters_with_changed_nodes, now);
         // A running log receiver moves the directories itself, because it must close its files first.

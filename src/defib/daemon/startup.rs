@@ -14,6 +14,8 @@ use super::pause_and_limit_store::PauseAndLimitStore;
 /// The journal, or the error from opening it, and the state that earlier processes left.
 pub(super) struct DaemonStartupState {
     pub(super) clock: Clock,
+    /// Empty unless this process repairs on its own initiative.
+    pub(super) claims: super::cluster_claims::ClusterClaims,
     pub(super) journal: Result<Journal, JournalError>,
     pub(super) pauses_and_limits: PauseAndLimitStore,
     /// Writes the configured nodes to the journal. `pauses_and_limits` already has them.
@@ -56,6 +58,7 @@ impl DaemonStartupState {
         let mut pauses_and_limits = PauseAndLimitStore::new(saved, previously_monitored_nodes, clock.now());
         let (renames, configured_nodes_journal_batch) = pauses_and_limits.apply_config(config, clock.now());
         DaemonStartupState {
+            claims: Default::default(),
             clock,
             journal,
             pauses_and_limits,
@@ -107,6 +110,7 @@ impl DaemonStartupState {
                 toward the rate limits");
         }
         DaemonStartupState {
+            claims: Default::default(),
             interrupted_steps: startup_state
                 .interrupted_step_intents
                 .into_iter()
