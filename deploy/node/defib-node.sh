@@ -30,7 +30,12 @@ CERTIFICATES='/etc/kubernetes/pki/*.crt /etc/kubernetes/pki/etcd/*.crt /etc/kube
 TRUST_STORES='ca-(certificates|bundle)\.|(ssl|tls)/cert\.pem'
 KUBELET_CONFIGS='/var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet
   /etc/sysconfig/kubelet /etc/kubernetes/kubelet-config.yaml /etc/kubernetes/kubelet.env'
-KUBELET_OVERRIDES='/etc/kubernetes/kubelet* /etc/systemd/system/kubelet.service* /lib/systemd/system/kubelet.*'
+SYSTEMD=/etc/systemd
+KUBELET_UNITS="/lib/systemd/system/kubelet.service /lib/systemd/system/kubelet.service.d/*.conf
+  $SYSTEMD/system/kubelet.service $SYSTEMD/system/kubelet.service.d/*.conf"
+KUBELET_FLAG_FILES='/var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet /etc/sysconfig/kubelet
+  /etc/kubernetes/kubelet.env'
+SWAP_SERVICES='dphys-swapfile zramswap zram-config zram-swap armbian-zram-config systemd-swap swapspace'
 CONFIGS="$MANIFESTS/*.yaml $RKE2/pod-manifests/*.yaml /etc/rancher/*/config.yaml /etc/systemd/system/k3s.service
   $KUBELET_CONFIGS /etc/containerd/config.toml /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf"
 DATA_DIRS='/var /var/log /var/lib/etcd /var/lib/kubelet /var/lib/containerd /var/lib/rancher
@@ -217,10 +222,19 @@ print_disk_usage() {
   limited df -Pk $DATA_DIRS $etcd_dirs || true
 } 2> /dev/null
 
+# Prints files without comments, quotes and carriage returns.
+print_plain() { limited sed -E -e 's/(^|[[:space:]])#.*//' -e "s/[\"'\\r]//g" "$@" 2> /dev/null; }
+
+# Reads only what the kubelet does: its configuration file, then its drop-ins, then its flags. The last value counts.
 # shellcheck disable=SC2086
 kubelet_rejects_swap() {
-  [ -f /var/lib/kubelet/config.yaml ] &&
-    ! limited grep -RqsiE '^[^#]*fail-?swap-?on"?[:=] *false' $KUBELET_CONFIGS $KUBELET_OVERRIDES
+  [ -f /var/lib/kubelet/config.yaml ] || return
+  flags=$(print_plain $KUBELET_UNITS $KUBELET_FLAG_FILES)
+  config=$(echo "$flags" | sed -nE 's|.*--config[= ]+(/[^ ]+).*|\1|p' | tail -n 1)
+  drop_ins=$(echo "$flags" | sed -nE 's|.*--config-dir[= ]+(/[^ ]+).*|\1/*.conf|p' | tail -n 1)
+  ! { print_plain "${config:-/var/lib/kubelet/config.yaml}" $drop_ins; echo "$flags"; } |
+    grep -oiE 'fail-?swap-?on *[:=] *[a-z]+' | tail -n 1 | grep -qiE '(false|no|off)$' &&
+    ! echo "$flags" | grep -qE '^ *ExecStartPre=.*swapoff +(-[a-z]*a|--all)'
 }
 
 # The first line of /proc/swaps is a header.
@@ -269,31 +283,71 @@ print_consistency() {
   grep -sH . $LIMIT_FILES "$@" || true
 } 2> /dev/null
 
+# Prints a manifest with one item or key per line, whether it is block YAML, flow YAML or JSON.
+print_items() { print_plain "$1" | tr ',[]{}' '\n' | sed -E 's/^[[:space:]]*(- +)?//; s/[[:space:]]+$//'; }
+
 # Prints the files that a running static pod's flags name and that are gone. Arguments: POD PID.
 print_missing_files() {
-  sed -nE 's,^ *- --[a-z-]*(file|config|certificate|key)=(/[[:alnum:]/._-]+)$,\2,p' "$MANIFESTS/$1.yaml" |
+  items=$(for file in "$MANIFESTS/$1".*; do print_items "$file"; done)
+  # The value may be the next item.
+  echo "$items" | sed -E '/^--[a-z-]+$/{N;s,\n/,=/,;P;D;}' |
+    sed -nE 's,^--[a-z-]*(file|config|certificate|key)=(/[[:alnum:]/._-]+)$,\2,p' | sort -u |
     while read -r file; do
       # A container keeps a file that is mounted on its own.
-      if grep -q " path: $file\$" "$MANIFESTS/$1.yaml"; then root=; else root=/proc/$2/root; fi
+      if echo "$items" | grep -qE "(^| )path: *$file\$"; then root=; else root=/proc/$2/root; fi
       [ -e "$root$file" ] || [ ! -d "$root/" ] || echo "missing_file=$1 $file"
     done
+}
+
+# The kubelet runs every file in the directory, whatever its extension. By default, it always pulls the tag `latest`.
+# shellcheck disable=SC2016
+print_images() {
+  for file in "$MANIFESTS"/*; do
+    print_items "$file" | awk -F ': *' '$1 == "imagePullPolicy" { policy = $2 }
+      $1 == "image" { sub(/^image: */, ""); images[$0]; print "image=" $0 }
+      END { for (image in images) if (policy == "Always" || !policy && image ~ /(^|\/)[^:@\/]+(:latest)?$/)
+        print "always_pulled=" image }'
+  done
+}
+
+is_masked() { [ "$(readlink "$SYSTEMD/system/$1")" = /dev/null ]; }
+
+# Prints what turns swap on at the next boot.
+print_swap_sources() {
+  for name in $SWAP_SERVICES; do
+    for link in "$SYSTEMD"/system/*.wants/"$name".service; do
+      [ ! -L "$link" ] && [ ! -e "$link" ] || is_masked "$name.service" || echo "swap=$name.service"
+    done
+  done
+  ! is_masked swap.target || return 0
+  print_plain /etc/fstab | awk '$3 == "swap" && $4 !~ /noauto/ { print $1 }' |
+    sed -E 's,^(PART)?(UUID|LABEL)=,/dev/disk/by-\L\1\2/,' | while read -r device; do
+      is_masked "$(systemd-escape --path --suffix=swap "$device")" || echo swap=/etc/fstab
+    done
+  for unit in "$SYSTEMD"/system/*.wants/*.swap /run/systemd/generator.late/swap.target.wants/*.swap; do
+    [ ! -e "$unit" ] || is_masked "${unit##*/}" || echo "swap=${unit##*/}"
+  done
+  # A file in /etc replaces the distribution's, even an empty one.
+  zram=$SYSTEMD/zram-generator.conf
+  [ -e $zram ] || zram=/usr/lib/systemd/zram-generator.conf
+  for file in $zram "$SYSTEMD"/zram-generator.conf.d/*.conf; do
+    ! print_plain "$file" | grep -q '^ *\[zram' || print_plain "$file" | grep -q '^ *mount-point' ||
+      is_masked dev-zram0.swap || is_masked systemd-zram-setup@zram0.service || echo "swap=$file"
+  done
 }
 
 # Prints what decides whether the node works after its next boot.
 # shellcheck disable=SC2086
 print_boot() {
   print_uptime
-  if kubelet_rejects_swap && [ "$(readlink /etc/systemd/system/swap.target)" != /dev/null ]; then
-    awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/ { print "swap=" FILENAME; exit }' /etc/fstab
-    for unit in /etc/systemd/system/*.wants/*.swap; do [ ! -e "$unit" ] || echo "swap=${unit##*/}"; done
-  fi
+  ! kubelet_rejects_swap || print_swap_sources | sort -u
   limited stat -Lc '%n %Y' $KUBELET_CONFIGS $CONTAINERD/config.toml |
     awk -v now="$(date +%s)" '{ print "age=" $1, now - $2 }'
   find_servers 'etcd|kube-(apiserver|controller|scheduler)' | while read -r pid name; do
     [ "$name" != kube-controller ] || name=kube-controller-manager
     print_missing_files "$name" "$pid"
   done
-  if sed -nE "s/^[ -]+image: [\"']?([^\"' ]+).*/image=\1/p" $MANIFESTS/*.yaml | grep .; then
+  if print_images | grep .; then
     images=$(limited crictl images -v) || echo images_unknown=yes
     echo "$images" | sed -nE 's/^Repo(Tags|Digests): /has_image=/p'
   fi

@@ -48,20 +48,40 @@ impl FenceAgent {
     }
 
     /// An agent does not say whether its device or defib's side has failed, so a failure is never the node's.
-    pub(crate) async fn probe(&self, timeout: Duration) -> ProbeOutcome {
+    pub(crate) async fn probe(&self) -> ProbeOutcome {
         let device = self.config.describe();
-        let result = match self.turn.try_lock() {
-            Ok(_turn) => self.run("status", timeout).await.map_err(|error| error.to_string()),
+        let is_on = match self.turn.try_lock() {
+            Ok(_turn) => self.is_on(self.config.timeout).await,
             Err(_) => Err("a power operation is in progress".to_owned()),
         };
-        let is_on = result.and_then(|(status, output)| match status.code() {
-            Some(0) => Ok(true),
-            Some(EXIT_CODE_OFF) if output.contains("OFF") => Ok(false),
-            _ => Err(format!("{status}: {output}")),
-        });
         match is_on {
             Ok(is_on) => ProbeOutcome::Succeeded(ProbeData::Power(PowerState { is_on, device })),
             Err(error) => ProbeOutcome::Unknown(UnknownStateCause::LocalError(format!("{device}: {error}"))),
+        }
+    }
+
+    async fn is_on(&self, timeout: Duration) -> Result<bool, String> {
+        let (status, output) = self.run("status", timeout).await.map_err(|error| error.to_string())?;
+        match status.code() {
+            Some(0) => Ok(true),
+            Some(EXIT_CODE_OFF) if output.contains("OFF") => Ok(false),
+            _ => Err(format!("{status}: {output}")),
+        }
+    }
+
+    /// `reboot` reports success even if the machine stays off. Returns what the operator should know besides that.
+    async fn ensure_on(&self, deadline: Instant) -> Result<&'static str, String> {
+        let time_left = || deadline.saturating_duration_since(Instant::now());
+        let is_on =
+            async || self.is_on(time_left()).await.map_err(|error| format!("the power state is unknown: {error}"));
+        if is_on().await? {
+            return Ok("");
+        }
+        let output = self.run("on", time_left()).await.map_or_else(|error| error.to_string(), |(_, output)| output);
+        if is_on().await? {
+            Ok("; the power stayed off, so defib switched it on")
+        } else {
+            Err(format!("the power is still off: {output}"))
         }
     }
 
@@ -80,8 +100,12 @@ impl FenceAgent {
             PowerOperation::On => "on",
             PowerOperation::Cycle => "reboot",
         };
+        let deadline = Instant::now() + timeout;
         match self.run(action, timeout).await {
-            Ok((status, output)) if status.success() => StepOutcome::Done(format!("{device}: {output}")),
+            Ok((status, output)) if status.success() => match self.ensure_on(deadline).await {
+                Ok(note) => StepOutcome::Done(format!("{device}: {output}{note}")),
+                Err(problem) => StepOutcome::Unknown(format!("{device}: {problem}; before that: {output}")),
+            },
             Ok((status, output)) => StepOutcome::Unknown(format!("{device}: {status}: {output}")),
             Err(error @ AgentError::Process(ChildProcessError::TimedOut)) => {
                 StepOutcome::Unknown(format!("{device}: {error}"))
@@ -90,7 +114,7 @@ impl FenceAgent {
         }
     }
 
-    /// Returns the agent's exit status, and its last line without any secret.
+    /// Returns the agent's exit status, and its first error and its last line without any secret.
     async fn run(&self, action: &str, timeout: Duration) -> Result<(ExitStatus, String), AgentError> {
         let mut secrets = Vec::new();
         for (name, file) in &self.config.secret_files {
@@ -103,7 +127,10 @@ impl FenceAgent {
         let (status, output) = run_with_input(command, &format!("{input}action={action}\n"), timeout).await?;
         let output = secrets.iter().fold(output, |output, (_, secret)| output.replace(secret, "[redacted]"));
         let is_informative = |line: &&str| !line.trim().is_empty() && !line.contains("Please use '-h'");
-        Ok((status, sanitize_server_text(output.lines().rfind(is_informative).unwrap_or_default().trim())))
+        let last_line = output.lines().rfind(is_informative);
+        let error = output.lines().find(|line| line.contains("ERROR")).filter(|line| Some(*line) != last_line);
+        let lines = error.into_iter().chain(last_line).map(|line| sanitize_server_text(line.trim()));
+        Ok((status, Vec::from_iter(lines).join("; ")))
     }
 }
 
@@ -120,6 +147,7 @@ mod tests {
             agent: "/bin/sh".into(),
             options: [("a".to_owned(), format!("; trap '{script}' EXIT"))].into(),
             secret_files: [("password".to_owned(), dir.join("password"))].into(),
+            timeout: TIMEOUT,
         })
     }
 
@@ -132,7 +160,7 @@ mod tests {
             ("echo unknown option; exit 2", None),
             ("echo Status: OFF; exit 1", None),
         ] {
-            let is_on = match shell_agent(dir.path(), script).probe(TIMEOUT).await {
+            let is_on = match shell_agent(dir.path(), script).probe().await {
                 ProbeOutcome::Succeeded(ProbeData::Power(state)) => Some(state.is_on),
                 _ => None,
             };
@@ -146,5 +174,24 @@ mod tests {
         let agent = shell_agent(dir.path(), "echo $action with $password; exit 1");
         let outcome = agent.switch(PowerOperation::Cycle, Instant::now() + TIMEOUT, TIMEOUT).await;
         assert_eq!(outcome, StepOutcome::Unknown("sh: exit status: 1: reboot with [redacted]".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn reboot_succeeds_only_if_the_power_is_on_afterwards() {
+        for (on_works, expected) in [(true, "so defib switched it on"), (false, "the power is still off")] {
+            let dir = tempfile::tempdir().unwrap();
+            let script = format!(
+                "cd {}; case $action in reboot) echo ERROR: Timed out; echo Success: Rebooted;; \
+                 on) {on_works} && touch on;; status) test -e on || {{ echo Status: OFF; exit 2; }};; esac",
+                dir.path().display()
+            );
+            let outcome =
+                shell_agent(dir.path(), &script).switch(PowerOperation::Cycle, Instant::now() + TIMEOUT, TIMEOUT).await;
+            assert_eq!(matches!(outcome, StepOutcome::Done(_)), on_works);
+            assert!(
+                outcome.detail().contains(expected) && outcome.detail().contains("ERROR: Timed out"),
+                "{outcome:?}"
+            );
+        }
     }
 }

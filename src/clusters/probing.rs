@@ -538,7 +538,7 @@ impl ProbeClient {
             ProbeClient::Hypervisor(vm) => {
                 hypervisor::run_hypervisor_probe(vm.as_ref(), kind, bypass_cache, timeout).await
             }
-            ProbeClient::FenceAgent(agent) => agent.probe(timeout).await,
+            ProbeClient::FenceAgent(agent) => agent.probe().await,
             ProbeClient::Workers(workers) => workers.probe_workers(timeout).await,
             ProbeClient::ControlPlaneObjects(objects) => objects.probe_objects(timeout).await,
             ProbeClient::ClusterApi(client, node, address) => {

@@ -9,7 +9,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use defib_engine::observation::ProbeKind;
 use defib_formats::yaml::{SourcePosition, YamlMap, YamlReader};
 
 use super::field_parsers::parse_path;
@@ -18,6 +20,8 @@ use super::key_definitions::{self, key_names};
 pub(super) const MAX_OPTIONS: usize = 32;
 pub(super) const OPTION_NAME_PATTERN: &str = "^[a-z0-9_-]+$";
 
+/// The agents allow 20 s for each command that they run.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The options that select a machine, each with its older name.
 const DEVICE_OPTIONS: [(&str, &str); 6] = [
     ("ip", "ipaddr"),
@@ -40,6 +44,8 @@ pub struct FenceConfig {
     pub options: BTreeMap<String, String>,
     /// The options whose value is the first line of a file.
     pub secret_files: BTreeMap<String, PathBuf>,
+    /// For a query of the power state.
+    pub timeout: Duration,
 }
 
 impl FenceConfig {
@@ -84,8 +90,16 @@ pub(super) fn parse_fence(reader: &YamlReader<'_>, node: &YamlMap<'_>, base_dir:
             format!("`{name}` is a secret; put it in a file, and name that under `secret-files`"),
         );
     }
+    let timeout = map.get("timeout").and_then(|node| {
+        let timeout = reader.read_duration(node, "timeout")?;
+        if timeout.is_zero() || timeout > ProbeKind::Power.timeout() {
+            reader.report_error(node.position, "`timeout` must be between 1s and 2m".to_owned());
+        }
+        Some(timeout)
+    });
     Some(FenceConfig {
         agent,
+        timeout: timeout.unwrap_or(DEFAULT_TIMEOUT),
         options: options.into_iter().map(|(name, value, _)| (name, value)).collect(),
         secret_files: secret_files.into_iter().map(|(name, file, _)| (name, base_dir.join(file))).collect(),
     })

@@ -65,6 +65,7 @@ pub use reason::{UnblockConditionJson, UnknownReasonJson};
 pub(crate) use restore_plan::build_restore_plan;
 pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson, etcd_backup_file};
 pub use runs::{ActiveRunJson, FollowUpRunJson, ProposedRunJson};
+pub(crate) use state::pause_to_json;
 pub use state::{
     ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson, IncidentJson,
     OpenFindingJson, RepairRegressionJson, RunLimitJson, build_cluster_state, record_to_json,

@@ -5,6 +5,8 @@
 //! with the operator key.
 
 pub mod boot;
+#[cfg(test)]
+mod boot_script_tests;
 pub mod component_report;
 pub mod consistency;
 pub mod counters;

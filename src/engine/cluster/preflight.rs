@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::active_run::{ActiveRun, RunPhase, require_probe_results_since};
+use super::active_run::{ActiveRun, PREFLIGHT_TTL, RunPhase, require_probe_results_since};
 use super::{ClusterEngine, PollContext};
 use crate::action::ActionRiskLevel;
 use crate::diagnosis::machine::{frozen, unreachable};
@@ -58,6 +58,13 @@ impl ClusterEngine {
             Err((target, kind)) if has_timed_out => return PreflightProgress::TimedOut { target, kind, timeout },
             Err(_) => return PreflightProgress::Waiting,
             Ok(()) => {}
+        }
+        // A fence agent may take so long that the other results would be too old for the step.
+        let is_quick = |(_, kind): &&(ProbeTarget, ProbeKind)| kind.timeout() < PREFLIGHT_TTL;
+        let quick_probes = Vec::from_iter(probes.iter().filter(is_quick).cloned());
+        if quick_probes.len() < probes.len() && now.duration_since(run.preflight_requested_at) > MIN_PREFLIGHT_TIMEOUT {
+            run.start_preflight(&quick_probes, now, &mut poll.output);
+            return PreflightProgress::Waiting;
         }
         let is_outdated = services.is_some_and(|services| {
             matches!(services.outcome, ProbeOutcome::Succeeded(_))

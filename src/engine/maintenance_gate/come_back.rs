@@ -42,12 +42,19 @@ pub(super) fn evaluate_checks(view: &ClusterView<'_>, node: &NodeName) -> [(&'st
     let services = || vec![from_boot(|boot| Some(&boot.services))];
     let certificates = || vec![expired_certificates(view, node), from_rule(&consistency::INVALID_CERTIFICATE_RULE)];
     let images = || vec![from_boot(|boot| boot.images.as_ref())];
+    let images_note = match from_boot(|boot| Some(&boot.always_pulled_images)) {
+        Ok(images) if !images.is_empty() => reason!(
+            "the images of the static pods are on the node, but the pull policy of {images} needs its registry at boot",
+            images = images.join(", ")
+        ),
+        _ => reason!("the images of the static pods are on the node"),
+    };
     [
         ("swap", over_ssh(&swap, reason!("no swap that the kubelet rejects"))),
         ("services", over_ssh(&services, reason!("the running services start at boot"))),
         ("configuration", combine(configuration, reason!("the configuration on the node is what runs"))),
         ("certificates", over_ssh(&certificates, reason!("the certificate files are valid"))),
-        ("images", over_ssh(&images, reason!("the images of the static pods are on the node"))),
+        ("images", over_ssh(&images, images_note)),
         ("disk", combine(vec![from_rule(&disk_full::RULE)], reason!("no disk is full"))),
     ]
 }

@@ -42,6 +42,8 @@ pub struct BootProblems {
     pub configuration: Vec<String>,
     /// The images that the node lacks; `None` if the container runtime did not list its images.
     pub images: Option<Vec<String>>,
+    /// The images that the kubelet pulls at every start.
+    pub always_pulled_images: Vec<String>,
 }
 
 /// Something that a node can run out of.

@@ -390,7 +390,7 @@ probes! {
         subject_text: "the power state",
         name: "power", scope: ProbeScope::Node, access_route: ProbeAccessRoute::FenceAgent,
         config_prerequisite: ProbeConfigPrerequisite::FenceAgent,
-        interval: ms(600_000), timeout: ms(9_000), empty_probe_data: || ProbeData::Power(Default::default()),
+        interval: ms(600_000), timeout: ms(120_000), empty_probe_data: || ProbeData::Power(Default::default()),
     }
 }
 

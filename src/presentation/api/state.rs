@@ -523,7 +523,7 @@ fn incident_to_json(status: &ClusterStatus, incident: &Incident) -> IncidentJson
     }
 }
 
-fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
+pub(crate) fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
     PauseEntry {
         kind: pause.kind.name().to_owned(),
         lowest_blocked_action_class: pause.min_blocked_risk_level.to_string(),

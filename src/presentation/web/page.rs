@@ -67,6 +67,7 @@ pub(super) struct ClusterSummary {
     /// When the cluster entered this state, in Unix milliseconds.
     pub(super) since_ms: Option<i64>,
     pub(super) environment: ClusterEnvironment,
+    pub(super) pauses: Vec<defib_journal::record_body::PauseEntry>,
 }
 
 /// The long-term history shown while the cluster is usable.
@@ -226,7 +227,8 @@ pub(super) fn summarize_cluster(
     let ClusterHeadline { health_level: level, state_description, cause_description: cause, since_ms, .. } =
         build_headline(cluster.with_operating_mode(mode), status);
     let environment = status.map_or(cluster.environment, |status| cluster.detected_environment(status));
-    ClusterSummary { name: cluster.name.clone(), level, state_description, cause, since_ms, environment }
+    let pauses = status.iter().flat_map(|status| &status.active_pauses).map(crate::api::pause_to_json).collect();
+    ClusterSummary { name: cluster.name.clone(), level, state_description, cause, since_ms, environment, pauses }
 }
 
 /// A section that a script replaces as a whole.

@@ -82,7 +82,7 @@ pub(super) struct SimNode {
     oom_kills: Vec<(&'static str, MonotonicTime)>,
     /// Faults that only a few scenarios use, such as a changed etcd peer address.
     pub(super) state_overrides: NodeStateOverrides,
-    function: SimNodeFunction,
+    pub(super) function: SimNodeFunction,
     kube_vip: LeaderElectedPod,
     kube_vip_crash_loop: Option<CrashLoop>,
     controller_manager: LeaderElectedPod,

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use defib_engine::observation::{
     BootProblems, CompactionProgress, CounterIncrease, CounterKind, CounterSample, NodeConsistency, PowerState,
@@ -9,7 +10,7 @@ use defib_engine::observation::{
 };
 use defib_engine::time::MonotonicTime;
 
-use crate::world::{parse_number, wall_clock_at};
+use crate::world::{parse_duration, parse_number, wall_clock_at};
 
 const COUNTER_NAMES: [(&str, CounterKind); 10] = [
     ("decryption", CounterKind::Decryption),
@@ -33,6 +34,7 @@ pub(super) struct SimNodeFunction {
     key_ids: Option<Vec<String>>,
     consistency: NodeConsistency,
     is_reported_off: bool,
+    pub(super) fence_latency: Duration,
     compaction_stopped_at: Option<MonotonicTime>,
 }
 
@@ -43,6 +45,7 @@ impl SimNodeFunction {
         match &Vec::from_iter(clause.split(' '))[..] {
             ["normal"] => self.rates.clear(),
             ["agrees"] => *self = SimNodeFunction { read_at: self.read_at.clone(), ..SimNodeFunction::default() },
+            ["takes", time] => self.fence_latency = parse_duration(time)?,
             ["reports", state @ ("on" | "off")] => self.is_reported_off = *state == "off",
             ["compaction", state @ ("stops" | "works")] => {
                 self.compaction_stopped_at = (*state == "stops").then_some(now)

@@ -29,6 +29,7 @@ pub fn parse_boot_problems(output: &str, consistency: &str, kubelet_unit: Option
         swap: bounded_clauses(swap),
         services: bounded_clauses(services),
         configuration: bounded_clauses(stopped_pods(consistency).chain(missing_files).chain(unread_files)),
+        always_pulled_images: bounded_clauses(values_for_key(output, "always_pulled").map(str::to_owned)),
         images: value_for_key(output, "images_unknown")
             .is_none()
             .then(|| bounded_clauses(images.map(|image| format!("{image} would have to be pulled")))),

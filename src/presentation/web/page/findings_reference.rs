@@ -125,7 +125,7 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
                 small { "Requires " (requirement(rule)) "." }
             } @else if !causes.is_empty() || !layers.is_empty() {
                 small {
-                    "Possible causes: " (layers)
+                    "Causes: " (layers)
                     @for (index, (anchor, text)) in causes.iter().enumerate() {
                         @if index > 0 || !layers.is_empty() { ", " }
                         a href={ "#" (anchor) } { (text) }
@@ -152,6 +152,7 @@ mod tests {
             state_description: String::new(),
             cause: None,
             since_ms: None,
+            pauses: Vec::new(),
             environment,
         };
         let timestamps = PageTimestamps {

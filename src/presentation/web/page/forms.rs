@@ -5,7 +5,9 @@ use defib_engine::safety::pause::PauseKind;
 use maud::{Markup, html};
 
 use super::super::forms::NONCE_FIELD;
+use super::ClusterSummary;
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
+use defib_journal::record_body::PauseEntry;
 
 /// The hidden fields that authenticate a form.
 #[derive(Clone, Debug)]
@@ -26,18 +28,32 @@ pub(super) fn render_active_pauses(ctx: &ClusterPageContext<'_>) -> Markup {
         ctx.can_submit_commands && pauses.iter().any(|pause| pause.kind == PauseKind::OperatorCommand.name());
     html! {
         section #pauses data-live="" aria-label="Pauses" {
-            @for pause in pauses {
-                p {
-                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason)
-                    " (since " (components::render_time(pause.since_ms))
-                    @match pause.expires_at_ms {
-                        Some(until) => { ", until " (components::render_time(until)) }
-                        None => ", until the pause file is removed",
-                    }
-                    ")"
-                }
-            }
+            (pause_sentences(pauses))
             @if can_resume { button.resume type="submit" form="resume" { "Resume repairs on " (ctx.cluster.name) } }
+        }
+    }
+}
+
+/// The pauses of a cluster, for a page that has no form to end them.
+pub(super) fn render_pause_notice(clusters: &[ClusterSummary], cluster: &str) -> Markup {
+    let paused = clusters.iter().find(|summary| summary.name == cluster && !summary.pauses.is_empty());
+    html! {
+        @if let Some(summary) = paused { section #pauses aria-label="Pauses" { (pause_sentences(&summary.pauses)) } }
+    }
+}
+
+fn pause_sentences(pauses: &[PauseEntry]) -> Markup {
+    html! {
+        @for pause in pauses {
+            p {
+                b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason)
+                " (since " (components::render_time(pause.since_ms))
+                @match pause.expires_at_ms {
+                    Some(until) => { ", until " (components::render_time(until)) }
+                    None => ", until the pause file is removed",
+                }
+                ")"
+            }
         }
     }
 }

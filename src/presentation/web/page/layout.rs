@@ -85,7 +85,11 @@ pub(super) fn render_page(
                 }
             }
         }
-        main #main data-cluster=[cluster] data-window=[window] { (main) }
+        main #main data-cluster=[cluster] data-window=[window] {
+            // The live page has its own section, with the button that resumes.
+            @if live_scope.is_none() { (super::forms::render_pause_notice(clusters, current_cluster)) }
+            (main)
+        }
         footer {
             span { "defib " (env!("CARGO_PKG_VERSION")) }
             span { "Times are in UTC. Hover to see the date." }

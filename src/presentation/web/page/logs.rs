@@ -73,6 +73,7 @@ pub(in super::super) fn render_log_page(
             }
         }
     };
+    let main = html! { (super::forms::render_pause_notice(cluster_summaries, cluster)) (main) };
     Some(layout::render_page(&format!("logs for {node}"), cluster_summaries, None, timestamps, None, &main))
 }
 

@@ -86,6 +86,7 @@ fn cluster_row(
             }
             span.what {
                 span.sentence { (cluster_summary.state_description) }
+                @if let Some(pause) = cluster_summary.pauses.first() { " " b { "‖ Paused: " } (pause.reason) }
                 @if let Some(cause) = &cluster_summary.cause {
                     " " span.quiet { b { "Root cause: " } (components::render_inline_code(&cause.to_string())) }
                 }

@@ -79,6 +79,12 @@ pub(in super::super) fn render_recovery_page(
                 }
             }
             section #recommended.card aria-label="Recommended action" {
+                @for pause in status.iter().flat_map(|status| &status.active_pauses) {
+                    p.warning {
+                        "Repairs are paused by " (pause.paused_by) ": " (pause.reason)
+                        ". A repair that you start here runs anyway."
+                    }
+                }
                 @match (preview, recommended) {
                     (Err(reason), _) => p.warning { (reason) },
                     (_, Some(recommended)) => (recovery_page.recommended_plan_card(recommended, plans)),

@@ -547,6 +547,13 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
         "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt; (since 03:13:07Z, until 03:24:07Z)";
     assert!(strip_tags(&page).contains(expected), "{page}");
     assert!(page.contains(r#"form="resume">Resume repairs on prod"#) && page.contains(r#"<form id="resume""#));
+    let summaries = [summarize_cluster(&prod_cluster(), OperatingMode::Act, Some(&status))];
+    let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: vec![restart_kubelet_plan("cp1", None)] };
+    let settings = StatusHubSettings::default();
+    let plans = (Ok(&preview), Default::default());
+    let repair =
+        render_recovery_page(&prod_cluster(), &settings, &summaries, PAGE_TIMESTAMPS, Some(&status), plans, None);
+    assert!(strip_tags(&repair).contains(expected) && repair.contains("you start here runs anyway"), "{repair}");
     let unpaused = render_page(&prod_cluster(), Some(&healthy_status()), &[], Duration::ZERO);
     assert!(!unpaused.contains("Resume repairs") && unpaused.contains("Pause repairs on prod"));
 }
