@@ -85,10 +85,10 @@ pub(crate) fn saves_copy_for_talos_restore(e2e: &E2eContext) {
     assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before);
 }
 
-/// The snapshot directory is a file at first, as with a wrong path. Then it becomes a directory with older snapshots
-/// and unrelated files.
+/// The snapshot directory is a file at first, as with a wrong path. Then it becomes a directory with the operator's
+/// own files, one of which is named like a backup.
 pub(crate) fn takes_scheduled_snapshots(e2e: &E2eContext) {
-    let schedule = "    snapshots: { every: 1m, keep: 2, folder: e2e-kept }\n    etcd: {";
+    let schedule = "    snapshots: { every: 1m, keep: 1, folder: e2e-kept }\n    etcd: {";
     let config = e2e.write_config("schedule", &[("    etcd: {", schedule)]);
     let dir = config.config_file.with_file_name("e2e-kept");
     let _ = std::fs::remove_dir_all(&dir);
@@ -101,13 +101,17 @@ pub(crate) fn takes_scheduled_snapshots(e2e: &E2eContext) {
 
     std::fs::remove_file(&dir).unwrap();
     std::fs::create_dir(&dir).unwrap();
-    let unrelated_files = ["lab-before-upgrade.db", "lab2-2020-01-01T00-00-00Z.db"].map(|name| dir.join(name));
-    let old = ["01", "02", "03"].map(|day| dir.join(format!("lab-2020-01-{day}T00-00-00Z.db")));
-    unrelated_files.iter().chain(&old).for_each(|file| std::fs::write(file, "old").unwrap());
+    let unrelated_files = ["lab-before-upgrade.db", "lab2-2020-01-01T00-00-00Z.db", "lab-2020-01-01T00-00-00Z.db"];
+    let unrelated_files = unrelated_files.map(|name| dir.join(name));
+    unrelated_files.iter().for_each(|file| std::fs::write(file, "old").unwrap());
+    let is_snapshot = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "db");
+    let is_backup = |file: &PathBuf| is_snapshot(file) && !unrelated_files.contains(file);
+    let backups = || Vec::from_iter(list_files(&dir).into_iter().filter(is_backup));
     wait_until("the next attempt succeeds", Duration::from_secs(240), || {
         daemon.has_finding_change("backup-failed", "cleared")
     });
-    wait_until("only the newest two are left", Duration::from_secs(60), || !old[0].exists() && !old[1].exists());
+    let first = backups().remove(0);
+    wait_until("the next backup replaces the first", Duration::from_secs(180), || !first.exists());
     let has_metric = || {
         let page = e2e.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
         let (_, text) = page.unwrap_or_default();
@@ -116,11 +120,8 @@ pub(crate) fn takes_scheduled_snapshots(e2e: &E2eContext) {
     wait_until("the metrics report the newest snapshot", Duration::from_secs(120), has_metric);
     assert!(daemon.terminate().success());
 
-    let is_snapshot = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "db");
-    let retained = Vec::from_iter(
-        list_files(&dir).into_iter().filter(|file| is_snapshot(file) && !unrelated_files.contains(file)),
-    );
-    assert_eq!(retained.len(), 2, "{retained:?}");
+    let retained = backups();
+    assert_eq!(retained.len(), 1, "{retained:?}");
     let bytes = std::fs::read(retained.last().unwrap()).unwrap();
     let (database, hash) = bytes.split_at(bytes.len() - 32);
     assert_eq!(digest(&SHA256, database).as_ref(), hash, "the trailing hash matches");
