@@ -222,7 +222,7 @@ pub(crate) fn survives_full_disk_failing_bucket_and_lost_objects() {
         setup.assert_restorable_from_bucket(&first);
 
         // The last good backup reaches the bucket late, and outlives the two suspect ones that `keep` allows.
-        setup.await_finding("backup-suspect", "objects, down from");
+        setup.await_finding("backup-suspect", "has lost");
         wait_until("two suspect backups are uploaded", TIMEOUT, || {
             let backups = setup.list();
             let is_suspect = |backup: &Value| backup["record"]["verdict"].is_object();
