@@ -31,7 +31,7 @@ local_curl() { curl --disable -sSf -m 5 --http1.1 --cacert "$ca" --cert "$peer_c
 
 # Images of etcd 3.5 may have only etcdctl, which has the same commands in that version.
 snapshot_tool() {
-  if [ -x $WORK/bin/etcdctl ] && [ ! -x $WORK/bin/etcdutl ] || ! has etcdutl; then
+  if [ -x "$WORK/bin/etcdctl" ] && [ ! -x "$WORK/bin/etcdutl" ] || ! has etcdutl; then
     etcdctl snapshot "$@"
   else
     etcdutl snapshot "$@"
@@ -41,16 +41,16 @@ snapshot_tool() {
 # Copies the tools out of etcd's image, so that their version matches. Without containerd, they must be installed.
 extract_tools() {
   mount_point=/run/defib-etcd-image
-  rm -rf "${WORK:?}/bin" $WORK/image
-  mkdir -p $WORK/bin $mount_point
+  rm -rf "${WORK:?}/bin" "$WORK/image"
+  mkdir -p "$WORK/bin" $mount_point
   if ctr -n k8s.io images mount "$image" $mount_point > /dev/null 2>&1; then
     status=0
-    find $mount_point '(' -name etcdctl -o -name etcdutl ')' -exec cp -Lt $WORK/bin '{}' + || status=$?
+    find $mount_point '(' -name etcdctl -o -name etcdutl ')' -exec cp -Lt "$WORK/bin" '{}' + || status=$?
     ctr -n k8s.io images unmount --rm $mount_point > /dev/null
     [ $status = 0 ] || fail "cannot copy etcdctl to $WORK"
   fi
   rmdir $mount_point
-  echo "$image" > $WORK/image
+  echo "$image" > "$WORK/image"
 }
 
 # Arguments: CERTIFICATE KEY CA PURPOSE [URL].
@@ -109,7 +109,7 @@ check_requirements() {
   snapshot_tool restore --help 2>&1 | grep -q bump-revision ||
     fail "install etcdctl and etcdutl in etcd's version, which must be 3.5.10 or later"
   minor=$(echo "$image" | sed -nE 's/.*:v?([0-9]+\.[0-9]+)\..*/\1/p')
-  [ -x $WORK/bin/etcdctl ] || { etcdutl version || etcdctl version; } | grep -qF "tl version: $minor." ||
+  [ -x "$WORK/bin/etcdctl" ] || { etcdutl version || etcdctl version; } | grep -qF "tl version: $minor." ||
     fail "the installed etcdutl does not match etcd $minor"
   for pod in $PODS; do
     require_manifest "$pod"
@@ -128,9 +128,9 @@ require_free_space() {
 # Runs etcd's integrity check on a temporary file. A failure of the node itself proves nothing.
 check_database() {
   [ -f "$WORK/$1" ] || fail "$WORK/$1 is missing"
-  result=$(snapshot_tool status -w json "$WORK/$1" 2> $WORK/check.log) || {
-    if [ $? -ge 124 ] || grep -qE 'allocate memory|out of memory|output error|permission denied' $WORK/check.log; then
-      fail "cannot check the database ($(head -n 1 $WORK/check.log))"
+  result=$(snapshot_tool status -w json "$WORK/$1" 2> "$WORK/check.log") || {
+    if [ $? -ge 124 ] || grep -qE 'allocate memory|out of memory|output error|permission denied' "$WORK/check.log"; then
+      fail "cannot check the database ($(head -n 1 "$WORK/check.log"))"
     fi
     result=damaged
   }
@@ -187,10 +187,10 @@ inspect() {
   if [ -d "$STOPPED" ] && [ ! -e "$data_dir/member" ] && ls -d "$data_dir"/defib-old-*/member > /dev/null 2>&1; then
     echo moved_aside=true
   fi
-  rm -f $WORK/member.db
+  rm -f "$WORK/member.db"
   [ -f "$database" ] || { echo database=missing && return; }
-  require_free_space $WORK "$database"
-  cp "$database" $WORK/member.db
+  require_free_space "$WORK" "$database"
+  cp "$database" "$WORK/member.db"
   echo "idle_seconds=$(($(date +%s) - $(stat -c %Y "$database")))"
   check_database member.db
 }
@@ -199,8 +199,8 @@ hash_keys() { local_etcdctl --command-timeout 2m endpoint hashkv --rev "$1"; }
 count_keys() { local_etcdctl --command-timeout 2m get '' --from-key --keys-only --limit 1 --rev "$1"; }
 
 save_snapshot() {
-  require_free_space $WORK "$database"
-  local_etcdctl snapshot save $WORK/member.db > /dev/null
+  require_free_space "$WORK" "$database"
+  local_etcdctl snapshot save "$WORK/member.db" > /dev/null
 }
 
 read_file() { cat "$WORK/$1"; }
@@ -304,5 +304,5 @@ peer_key=$(manifest_value etcd --peer-key-file=)
 data_dir=$(manifest_value etcd --data-dir=)
 database=$data_dir/member/snap/db
 # An interrupted run may have left the tools of an older etcd.
-grep -qsFx "$image" $WORK/image || extract_tools
+grep -qsFx "$image" "$WORK/image" || extract_tools
 "$@"
