@@ -4,7 +4,7 @@
 //! proxy's 502 or 503, which may mean a rule of the proxy as well as a dead target. A node counts as
 //! unreachable only if the proxy reaches another host at the same time.
 
-mod tunnel;
+pub(crate) mod tunnel;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -198,7 +198,10 @@ impl ProxyClient {
             let credentials = self.url.credentials.as_ref();
             match self.url.scheme {
                 ProxyScheme::Socks5 => tunnel::request_socks5_tunnel(&mut stream, host, port, credentials).await?,
-                _ => tunnel::request_http_connect_tunnel(&mut stream, host, port, credentials).await?,
+                _ => {
+                    let authorization = credentials.map(tunnel::basic_authorization);
+                    tunnel::request_http_connect_tunnel(&mut stream, host, port, authorization.as_deref()).await?;
+                }
             }
             Ok(stream)
         };

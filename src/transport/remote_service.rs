@@ -7,8 +7,6 @@
 //! Probes use [`crate::proxy`] instead, which has kubectl's rules and shorter timeouts meant for a LAN.
 
 use std::collections::BTreeSet;
-use std::future::ready;
-use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::pin::pin;
@@ -18,23 +16,20 @@ use std::time::Duration;
 use defib_config::ProxyFallback;
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::pem;
-use defib_formats::sanitize::format_error_chain;
 use hyper::Uri;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
-use tower::{ServiceExt, service_fn};
 
 use crate::ProbeError;
 use crate::dns::resolve_host;
 use crate::io_errors::probe_error_from_io;
 use crate::proxy::BoxedStream;
+use crate::proxy::tunnel::request_http_connect_tunnel;
 use crate::tls::ca_bundle_client_config;
 
 /// Long enough to survive several lost packets.
@@ -200,7 +195,7 @@ pub fn host_without_brackets(uri: &Uri) -> &str {
 
 async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) -> Result<TcpStream, ConnectError> {
     if let Some(proxy) = proxy {
-        return open_tunnel(proxy, target).await;
+        return open_tunnel(proxy, target, port).await;
     }
     let resolved = resolve_host(host_without_brackets(target), port).await;
     Ok(dial(resolved.map_err(|_| ConnectError::DnsFailure)?).await?)
@@ -257,22 +252,14 @@ fn warn_if_newly_bypassing_proxy(receiver: &str, proxy_error: Option<&ConnectErr
 }
 
 /// Opens a `CONNECT` tunnel through the proxy, which resolves the target's name.
-async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, ConnectError> {
+async fn open_tunnel(proxy: &Intercept, target: &Uri, port: u16) -> Result<TcpStream, ConnectError> {
     let resolved = resolve_host(host_without_brackets(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
     let resolved = resolved.map_err(|_| ConnectError::ProxyFailed("DNS lookup failed".to_owned()))?;
-    let mut stream = Some(dial(resolved).await.map_err(|error| ConnectError::ProxyFailed(error.to_string()))?);
-    let connector =
-        service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or(io::Error::from(ErrorKind::NotConnected))));
-    let mut connect_tunnel = Tunnel::new(proxy.uri().clone(), connector);
-    if let Some(credentials) = proxy.basic_auth() {
-        connect_tunnel = connect_tunnel.with_auth(credentials.clone());
-    }
-    // hyper-util does not export the type of this error.
-    connect_tunnel
-        .oneshot(target.clone())
-        .await
-        .map(TokioIo::into_inner)
-        .map_err(|error| ConnectError::ProxyFailed(format_error_chain(&error)))
+    let mut stream = dial(resolved).await.map_err(|error| ConnectError::ProxyFailed(error.to_string()))?;
+    let authorization = proxy.basic_auth().and_then(|value| value.to_str().ok());
+    let tunnel = request_http_connect_tunnel(&mut stream, host_without_brackets(target), port, authorization).await;
+    tunnel.map_err(|error| ConnectError::ProxyFailed(error.to_string()))?;
+    Ok(stream)
 }
 
 /// Connects to the address that answers first.
@@ -307,6 +294,8 @@ fn connect_timeout() -> ProbeError {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
     use crate::testing::LoopbackServer;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpSocket};
@@ -354,8 +343,8 @@ mod tests {
         // The resolver reads this as 127.0.0.1, without DNS.
         let target = format!("https://127.1:{port}").parse().unwrap();
         let proxy = settings(&format!("http://kim:s3cret@{}", server.address), "").proxy_for(&target).unwrap();
-        let error = open_tunnel(&proxy, &target).await.unwrap_err().to_string();
-        assert!(error.contains("HTTPS_PROXY") && error.contains("authorization required"), "{error}");
+        let error = open_tunnel(&proxy, &target, port).await.unwrap_err().to_string();
+        assert!(error.contains("HTTPS_PROXY") && error.contains("authentication failed"), "{error}");
         assert!(!error.contains("s3cret"), "{error}");
         let proxied = connect(&target, port, Some(&proxy));
         let (stream, _) = prefer_proxy(proxied, connect(&target, port, None), PROXY_HEAD_START).await.unwrap();

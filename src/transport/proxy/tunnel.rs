@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use defib_engine::observation::{TimeoutStage, UnknownStateCause};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::BoxedStream;
 use crate::ProbeError;
@@ -31,7 +31,7 @@ type ProxyCredentials = (Vec<u8>, Vec<u8>);
 
 /// Why there is no tunnel.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum TunnelError {
+pub(crate) enum TunnelError {
     /// The connection to the proxy itself failed.
     #[error("{0}")]
     Connection(String),
@@ -77,20 +77,19 @@ impl From<std::io::Error> for TunnelError {
     }
 }
 
-pub(super) async fn request_http_connect_tunnel(
-    stream: &mut BoxedStream,
+/// Returns the value of the `Proxy-Authorization` header.
+pub(super) fn basic_authorization((user, password): &ProxyCredentials) -> String {
+    format!("Basic {}", STANDARD.encode([user.as_slice(), b":", password.as_slice()].concat()))
+}
+
+pub(crate) async fn request_http_connect_tunnel(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     host: &str,
     port: u16,
-    credentials: Option<&ProxyCredentials>,
+    authorization: Option<&str>,
 ) -> Result<(), TunnelError> {
     let target = join_host_port(host, port);
-    let authorization = match credentials {
-        Some((user, password)) => {
-            let encoded = STANDARD.encode([user.as_slice(), b":", password.as_slice()].concat());
-            format!("Proxy-Authorization: Basic {encoded}\r\n")
-        }
-        None => String::new(),
-    };
+    let authorization = authorization.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
     stream.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{authorization}\r\n").as_bytes()).await?;
     stream.flush().await?;
     // Reads single bytes, because whatever follows the head belongs to the tunnel.
