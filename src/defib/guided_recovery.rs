@@ -31,6 +31,8 @@ pub(crate) enum RecoveryError {
     RevertRefused(#[from] config_revert::Refusal),
     #[error("canceled because the name does not match")]
     NotConfirmed,
+    #[error("this repair needs SSH access to the nodes")]
+    RequiresSsh,
     #[error("{node}")]
     Node { node: String, source: NodeScriptError },
     #[error("{node}")]

@@ -199,6 +199,7 @@ fn exit_code_of(error: &RecoveryError) -> CliExit {
         | RecoveryError::RevertRefused(_)
         | RecoveryError::Unpack { .. }
         | RecoveryError::Node { source: NodeScriptError::Locked { .. } | NodeScriptError::TakenOver, .. }
+        | RecoveryError::RequiresSsh
         | RecoveryError::NotConfirmed => CliExit::Blocked,
         RecoveryError::NotVerified(_) | RecoveryError::TalosRefused { .. } => CliExit::Failure,
         RecoveryError::Talos { .. }

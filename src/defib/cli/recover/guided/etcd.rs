@@ -36,13 +36,16 @@ use crate::guided_recovery::{AdminSshAccess, RecoveryError};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+enum AdminAccess<'a> {
+    Ssh(&'a AdminSshAccess<'a>),
+    Talos(AdminTalosAccess<'a>),
+}
+
 struct Session<'a> {
     args: &'a RecoverArgs,
     config: &'a Config,
     cluster: &'a ClusterConfig,
-    ssh: &'a AdminSshAccess<'a>,
-    /// Takes the place of `ssh`.
-    talos: Option<AdminTalosAccess<'a>>,
+    access: AdminAccess<'a>,
     store: &'a PlanStore,
     runtime: &'a Runtime,
 }
@@ -63,9 +66,10 @@ pub(super) fn run(
             Err(message) => return Ok(report_usage_error(&message)),
         };
     let cluster = ssh.cluster;
-    let talos =
-        credential.map(|credential| AdminTalosAccess { cluster, credential, timeout: ssh.timeout, store, runtime });
-    let session = Session { args, config, cluster, ssh, talos, store, runtime };
+    let access = credential.map_or(AdminAccess::Ssh(ssh), |credential| {
+        AdminAccess::Talos(AdminTalosAccess { cluster, credential, timeout: ssh.timeout, store, runtime })
+    });
+    let session = Session { args, config, cluster, access, store, runtime };
     let exit = session.recover().unwrap_or_else(|error| {
         let exit = report_error(&error, args, store);
         if let RecoveryError::EtcdRefused(refused) = &error {
@@ -108,6 +112,14 @@ fn load_admin_talosconfig(
 }
 
 impl Session<'_> {
+    /// Returns the access for the procedures that have no Talos form.
+    fn ssh(&self) -> Result<&AdminSshAccess<'_>, RecoveryError> {
+        match self.access {
+            AdminAccess::Ssh(ssh) => Ok(ssh),
+            AdminAccess::Talos(_) => Err(RecoveryError::RequiresSsh),
+        }
+    }
+
     fn recover(&self) -> Result<CliExit, RecoveryError> {
         let args = self.args;
         let store = self.store;
@@ -145,11 +157,11 @@ impl Session<'_> {
             let text = etcd_plan_text::describe_step(plan, step, self.store);
             print_line(&format!("[{}/{}] {text}", plan.completed_steps + 1, plan.steps.len()));
         };
-        if let (Some(talos), Procedure::Restore(data)) = (&self.talos, plan.procedure.clone()) {
+        if let (AdminAccess::Talos(talos), Procedure::Restore(data)) = (&self.access, plan.procedure.clone()) {
             let unchecked_apiservers = talos.run(plan, &data, print_step)?;
             talos_plan_text::print_result(plan, &data, &unchecked_apiservers, self.cluster, &self.talosctl());
         } else {
-            self.ssh.run(self.store, plan, print_step)?;
+            self.ssh()?.run(self.store, plan, print_step)?;
             print_wrapped_lines(etcd_plan_text::result_lines(plan).into_iter());
         }
         if plan.is_managed_by_cluster_api {
@@ -161,22 +173,22 @@ impl Session<'_> {
     /// Also prints the evidence for the plan.
     fn make_plan(&self, request: &Request, pause: ClusterApiPause) -> Result<RecoveryPlan, RecoveryError> {
         print_error("… inspecting etcd on each node");
-        let survey = match &self.talos {
-            Some(talos) => talos.survey(&request.declared_failed_nodes)?,
-            None => self.ssh.survey(&request.declared_failed_nodes)?,
+        let survey = match &self.access {
+            AdminAccess::Talos(talos) => talos.survey(&request.declared_failed_nodes)?,
+            AdminAccess::Ssh(ssh) => ssh.survey(&request.declared_failed_nodes)?,
         };
         print_wrapped_lines(etcd_plan_text::node_lines(&survey).into_iter());
         let plan = match &request.repair {
             Repair::Restore => {
                 let restore = Planner::new(&survey, request).restore()?;
                 let data = restore.data(request, self.open_snapshot(request, &survey)?)?;
-                match &self.talos {
-                    Some(talos) => talos.plan_restore(&survey, restore, data)?,
-                    None => self.ssh.plan_restore(&survey, restore, data)?,
+                match &self.access {
+                    AdminAccess::Talos(talos) => talos.plan_restore(&survey, restore, data)?,
+                    AdminAccess::Ssh(ssh) => ssh.plan_restore(&survey, restore, data)?,
                 }
             }
             Repair::ReplaceMember(node) => {
-                let (plan, proof) = self.ssh.plan_replacement(&survey, request, node)?;
+                let (plan, proof) = self.ssh()?.plan_replacement(&survey, request, node)?;
                 print_wrapped_lines([etcd_plan_text::describe_proof_of_damage(node, proof)].into_iter());
                 plan
             }
@@ -228,7 +240,7 @@ impl Session<'_> {
 
     fn print_next_steps(&self, refused: &Refused) {
         for step in &refused.next_steps {
-            if self.talos.is_some()
+            if matches!(self.access, AdminAccess::Talos(_))
                 && talos_plan_text::print_own_step(&refused.reason, step, self.cluster, &self.talosctl())
             {
                 continue;
