@@ -305,7 +305,7 @@ fn usage_errors_exit_with_2_and_give_a_hint() {
     let cases: [(&[&str], &str); 10] = [
         (&["recover"], "--yes"),
         (&["recover", "--output", "json"], "--yes"),
-        (&["recover", "--yes", "--pass-limits"], "--confirm"),
+        (&["recover", "--yes", "--ignore-limits"], "--confirm"),
         (&["recover", "--dry-run", "--node", "cp9"], "did you mean `cp1`?"),
         (&["recover", "--dry-run", "--playbook", "pray"], "restart-kubelet"),
         (&["pause", "--for", "1h"], "--reason"),

@@ -25,8 +25,8 @@ fn placebo_playbook(steady_s: u32) -> String {
     )
 }
 
-/// `--waive-for` skips the `for` duration of the playbook's trigger.
-const RECOVER_PLACEBO_ARGS: &str = "recover --playbook placebo --waive-for";
+/// `--skip-wait` skips the `for` duration of the playbook's trigger.
+const RECOVER_PLACEBO_ARGS: &str = "recover --playbook placebo --skip-wait";
 
 struct SimulatedOutageDaemon {
     _daemon: ChildGuard,
@@ -133,8 +133,8 @@ impl SimulatedOutageDaemon {
 #[test]
 fn one_confirmation_restores_the_cluster() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", None);
-    rehearsal.wait_for_runnable_plans("recover --waive-for", 2);
-    let (code, output) = rehearsal.run_and_confirm("recover --waive-for", || {});
+    rehearsal.wait_for_runnable_plans("recover --skip-wait", 2);
+    let (code, output) = rehearsal.run_and_confirm("recover --skip-wait", || {});
     assert_eq!((code, output.matches("[y/N]").count()), (0, 1), "{output}");
     assert!(output.contains("THEN revive-vip on cp") && output.contains("✓ HEALTHY (cluster \"model\""), "{output}");
     assert_eq!(rehearsal.requested_runs().len(), 1, "repairs that are no longer needed are skipped: {output}");
@@ -174,7 +174,8 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
     // cp1 cools down while the plan is printed, and could run again before the command ends.
-    let finished = rehearsal.spawn(&format!("{RECOVER_PLACEBO_ARGS} --yes --until-well")).wait_with_output().unwrap();
+    let finished =
+        rehearsal.spawn(&format!("{RECOVER_PLACEBO_ARGS} --yes --until-healthy")).wait_with_output().unwrap();
     let code = finished.status.code();
     let output = collapse_whitespace(&exit_code_stdout_stderr(finished).1);
     assert!(
@@ -189,7 +190,7 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
 fn pause_revokes_the_confirmation() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(40)));
     rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO_ARGS, 3);
-    let recovering = rehearsal.spawn(&format!("{RECOVER_PLACEBO_ARGS} --yes --until-well"));
+    let recovering = rehearsal.spawn(&format!("{RECOVER_PLACEBO_ARGS} --yes --until-healthy"));
     wait_until("the first action is done", || {
         exit_code_stdout_stderr(rehearsal.spawn("history --limit 1000").wait_with_output().unwrap())
             .1
@@ -258,7 +259,8 @@ fn regression_revokes_the_confirmation() {
             .incoming()
             .for_each(|client| relay_with_regression(client.unwrap(), &journal_dir.join("defib.sock"), &mut regressed));
     });
-    let recovering = rehearsal.spawn(&format!("--config relayed/defib.yaml {RECOVER_PLACEBO_ARGS} --yes --until-well"));
+    let recovering =
+        rehearsal.spawn(&format!("--config relayed/defib.yaml {RECOVER_PLACEBO_ARGS} --yes --until-healthy"));
     let (code, output, stderr) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     let output = collapse_whitespace(&output);
     assert!(
@@ -296,7 +298,7 @@ fn declared_failure_is_the_second_source_only_on_a_terminal() {
         assert!(code == expected_code && output.contains(expected_text), "{line}: {code}: {output}");
         output
     };
-    let reboot = "recover --playbook reboot --node cp1 --waive-for --pass-limits --confirm cp1";
+    let reboot = "recover --playbook reboot --node cp1 --skip-wait --ignore-limits --confirm cp1";
     let declared_reboot = format!("{reboot} --declare-failed cp1");
     expect_output(&declared_reboot, EXIT_USAGE, "--declare-failed requires a terminal");
     expect_output(&format!("{declared_reboot} --yes"), EXIT_USAGE, "cannot be used with");

@@ -109,7 +109,7 @@ pub(super) struct RehearseArgs {
     #[arg(long)]
     notify: bool,
     /// Also show blocked playbooks and what blocks them
-    #[arg(long = "show-blocked", visible_alias = "holds")]
+    #[arg(long = "show-blocked")]
     show_blockers: bool,
     /// Show every journal entry instead of the condensed timeline
     #[arg(long)]

@@ -69,13 +69,13 @@ pub(in crate::cli) struct RecoverArgs {
     #[arg(short, long)]
     pub(super) yes: bool,
     /// With --yes, run the planned actions one at a time until the cluster is healthy
-    #[arg(long = "until-healthy", visible_alias = "until-well", requires = "yes")]
+    #[arg(long = "until-healthy", requires = "yes")]
     pub(super) until_healthy: bool,
     /// Repair now instead of waiting to see if the problem persists (skips the playbook's `for` delay)
-    #[arg(long = "skip-wait", visible_alias = "waive-for")]
+    #[arg(long = "skip-wait")]
     pub(super) skip_trigger_wait: bool,
     /// Override rate limits and cooldowns (requires typing the node name, or --confirm)
-    #[arg(long = "ignore-limits", visible_alias = "pass-limits")]
+    #[arg(long = "ignore-limits")]
     pub(super) ignore_limits: bool,
     /// Name of the target node, to confirm a reboot or --ignore-limits without a prompt
     #[arg(long, value_name = "NODE")]
