@@ -198,53 +198,50 @@ struct LoadedConfig {
     allowed: Vec<String>,
     /// Warnings about playbooks that are no longer allowed.
     warnings: Vec<String>,
-    /// Warnings about renamed playbook keys.
-    deprecations: Vec<String>,
 }
 
-fn load_release_config(commit: &str) -> LoadedConfig {
+fn load_release_config(dir: &Path) -> LoadedConfig {
     let load = |dir: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir);
     let (config, playbooks) =
-        engine_settings_from_config::load_config_and_playbooks(&fixture_dir(commit).join("defib.yaml"), load).unwrap();
+        engine_settings_from_config::load_config_and_playbooks(&dir.join("defib.yaml"), load).unwrap();
     let allowed = engine_settings_from_config::allowed_playbooks(&config.clusters[0], &playbooks)
         .map(|playbook| playbook.name.clone())
         .collect();
     let warnings = engine_settings_from_config::disallowed_playbook_warnings(&config, &playbooks);
-    let deprecations: Vec<_> = playbooks.iter().filter_map(playbook::deprecation_warning).collect();
-    assert_eq!(
-        engine_settings_from_config::config_warnings(&config, &playbooks),
-        [warnings.clone(), deprecations.clone()].concat()
-    );
-    LoadedConfig { allowed, warnings, deprecations }
+    assert_eq!(engine_settings_from_config::config_warnings(&config, &playbooks), warnings);
+    LoadedConfig { allowed, warnings }
 }
 
 #[test]
 fn old_config_loads_and_warns_about_disallowed_playbooks() {
-    let LoadedConfig { allowed, warnings, deprecations } = load_release_config("360212b");
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = fixture_dir("360212b");
+    let errors = playbook::load_playbooks(&[], Some(&fixture.join("playbooks"))).unwrap_err().to_string();
+    assert_eq!(errors.matches("unknown key `otherwise`").count(), 2, "no playbook is dropped silently: {errors}");
+    // The upgrade step.
+    std::fs::create_dir(dir.path().join("playbooks")).unwrap();
+    for file in ["defib.yaml", "playbooks/wake-kubelet.yaml", "playbooks/restart-apiserver.yaml"] {
+        let text = std::fs::read_to_string(fixture.join(file)).unwrap();
+        std::fs::write(dir.path().join(file), text.replace("otherwise:", "on-failure:")).unwrap();
+    }
+    let LoadedConfig { allowed, warnings } = load_release_config(dir.path());
     assert_eq!(allowed, ["restart-kubelet"], "the other two playbooks are user-defined");
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     // `arm` allows only playbooks that were tested on real components, and `arm-unproven` allows any other.
     assert!(warnings.iter().all(|text| text.contains("move it from `arm` to `arm-unproven`")), "{warnings:?}");
-    assert_eq!(deprecations.len(), 2, "{deprecations:?}");
-    assert!(
-        deprecations
-            .iter()
-            .all(|text| text.contains("`otherwise` is deprecated but still works; rename it to `on-failure`")),
-        "{deprecations:?}"
-    );
 
-    let LoadedConfig { allowed, warnings, deprecations } = load_release_config("bdcaaef6");
+    let LoadedConfig { allowed, warnings } = load_release_config(&fixture_dir("bdcaaef6"));
     assert_eq!(allowed, ["start-kubelet", "restart-kubelet", "restart-apiserver"]);
-    assert!(warnings.is_empty() && deprecations.is_empty(), "{warnings:?} {deprecations:?}");
+    assert!(warnings.is_empty(), "{warnings:?}");
 
-    let LoadedConfig { allowed, warnings, deprecations } = load_release_config("d08f6dbb");
+    let LoadedConfig { allowed, warnings } = load_release_config(&fixture_dir("d08f6dbb"));
     assert_eq!(allowed, ["restart-kubelet", "restart-apiserver"]);
-    assert!(warnings.is_empty() && deprecations.is_empty(), "{warnings:?} {deprecations:?}");
+    assert!(warnings.is_empty(), "{warnings:?}");
 
-    let LoadedConfig { mut allowed, warnings, deprecations } = load_release_config("861a9884");
+    let LoadedConfig { mut allowed, warnings } = load_release_config(&fixture_dir("861a9884"));
     allowed.sort();
     assert_eq!(allowed, ["reclaim-space", "restart-apiserver", "restart-kubelet", "start-kubelet"]);
-    assert!(warnings.is_empty() && deprecations.is_empty(), "{warnings:?} {deprecations:?}");
+    assert!(warnings.is_empty(), "{warnings:?}");
 }
 
 #[test]

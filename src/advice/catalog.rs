@@ -9,6 +9,7 @@ use defib_engine::diagnosis::root_cause_context::Situation;
 use defib_engine::observation::ErrorClass;
 use defib_formats::yaml::YamlErrors;
 
+use crate::commands::PROMPT;
 use crate::conditions::Conditions;
 use crate::parse;
 
@@ -154,8 +155,8 @@ impl Wording {
     pub(crate) fn text_with_command(&self) -> String {
         let Some(command) = &self.command else { return self.text.clone() };
         match self.text.split_once(COMMAND_PLACEHOLDER) {
-            Some((before, after)) => format!("{before}`{command}`{after}"),
-            None => format!("{}: `{command}`.", self.text),
+            Some((before, after)) => format!("{before}`{PROMPT}{command}`{after}"),
+            None => format!("{}: `{PROMPT}{command}`.", self.text),
         }
     }
 }

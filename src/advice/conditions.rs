@@ -1,7 +1,7 @@
 //! The words under `when` and `unless`. Each stands for a value of one of the engine's enums.
 
 use defib_engine::diagnosis::placeholders::{self, Placeholder};
-use defib_engine::diagnosis::{DatastoreLocation, ETCD_VOTER_GONE_FINDING, ObservedNodeCondition as Observed};
+use defib_engine::diagnosis::{DatastoreLocation, ObservedNodeCondition as Observed};
 use defib_engine::interface::settings::VipProvider;
 use defib_engine::observation::{NodeProgram, PodStartFailureKind, ServiceState};
 use defib_engine::platform::Platform;
@@ -22,7 +22,7 @@ pub(crate) enum Condition {
     DefibIsolated,
     /// Every API server has failed.
     NoApiserver,
-    FindingOpen(&'static str),
+    MemberAbsent,
     /// Observed on the finding's node.
     OnNode(&'static [Observed]),
     InCluster(&'static [Observed]),
@@ -58,7 +58,7 @@ pub(crate) const KEYWORDS: &[(&str, Condition)] = &[
     ("only-node", Condition::OnlyNode),
     ("defib-isolated", Condition::DefibIsolated),
     ("no-apiserver", Condition::NoApiserver),
-    ("member-absent", Condition::FindingOpen(ETCD_VOTER_GONE_FINDING)),
+    ("member-absent", Condition::MemberAbsent),
     ("has-cpu-priority", Condition::HasCpuPriority),
     ("repair-failed", Condition::RepairFailed),
     ("node-access-down", Condition::OnNode(&[Observed::NodeAccessDown])),
@@ -162,7 +162,7 @@ impl Condition {
             Condition::OnlyNode => context.is_only_node(),
             Condition::DefibIsolated => status.is_own_network_down,
             Condition::NoApiserver => status.failed_apiserver_nodes().len() == status.apiserver_nodes().count(),
-            Condition::FindingOpen(name) => status.findings.iter().any(|finding| finding.key.rule_name == name),
+            Condition::MemberAbsent => status.has_absent_member(),
             Condition::OnNode(any) => vars.node.is_some() && is_observed(any),
             Condition::InCluster(any) => is_observed(any),
             Condition::Log(programs) => subject.program.is_some_and(|program| programs.contains(&program)),

@@ -5,6 +5,7 @@
 //! advice reaches the engine, so none can start or unblock an action.
 
 mod catalog;
+mod commands;
 mod conditions;
 mod cost;
 mod custom;
@@ -17,6 +18,7 @@ mod step;
 mod tests;
 
 pub use catalog::{GeneralStep, StepKind, builtin_catalog_errors};
+pub use commands::{CommandScope, StepText};
 pub use custom::CustomAdvice;
 pub use messages::classify_log_message;
 pub use placeholders::TemplateVars;

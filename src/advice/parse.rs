@@ -212,7 +212,8 @@ impl Parser<'_> {
 
     fn check_placeholders(&self, node: &YamlNode) {
         let YamlValue::Scalar(template) = &node.value else { return };
-        let text = TemplateVars::default().render(template).replace("${", "");
+        let vars = TemplateVars::default();
+        let text = vars.render(&vars.expand_phrases(template)).replace("${", "");
         let names = text.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
         let is_name =
             |name: &&str| !name.is_empty() && name.chars().all(|letter| letter.is_ascii_lowercase() || letter == '-');

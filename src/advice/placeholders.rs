@@ -5,6 +5,8 @@ use defib_engine::diagnosis::placeholders::{self, Placeholder, PlaceholderValues
 use defib_engine::observation::DefibLocation;
 use defib_engine::platform::Platform;
 
+use crate::CommandScope;
+
 /// Values for the placeholders. An unknown value is rendered as an uppercase word to fill in.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TemplateVars<'a> {
@@ -45,6 +47,7 @@ pub struct TemplateVars<'a> {
     pub platform: Platform,
     /// Leaves out the text between double brackets, which is about other nodes.
     pub is_only_node: bool,
+    pub command_scope: CommandScope<'a>,
 }
 
 /// The values that the engine computes, each with the text to use if it is unknown.
@@ -117,19 +120,10 @@ impl TemplateVars<'_> {
                 "UNIT",
             ),
         ];
-        let how_to_reset = match self.vm_id {
-            Some(_) if self.observed_node_conditions.contains(&ObservedNodeCondition::QemuUnresponsive) => {
-                ": `qm stop {vm}`, then `qm start {vm}` on {own-host}"
-            }
-            Some(_) => ": `qm reset {vm}` on {own-host}",
-            None => " (use its power switch, hypervisor or BMC)",
-        };
-        let mut text = self.resolve_peer_text(text);
         if !text.contains('{') {
-            return text;
+            return text.to_owned();
         }
-        text =
-            text.replace("{how-to-reset}", how_to_reset).replace("{prioritise-defib}", &self.defib_priority_command());
+        let mut text = text.replace("{prioritise-defib}", &self.defib_priority_command());
         for (name, value, fallback) in placeholders {
             text = substitute(text, name, value, fallback);
         }
@@ -138,6 +132,18 @@ impl TemplateVars<'_> {
         }
         let port = |port: Option<u16>| port.unwrap_or(DEFAULT_PORT).to_string();
         text.replace("{port}", &port(self.apiserver_port)).replace("{vip-port}", &port(self.vip_port))
+    }
+
+    /// Chooses the parts of a template that depend on the cluster. They may have commands and placeholders.
+    pub(crate) fn expand_phrases(&self, template: &str) -> String {
+        let how_to_reset = match self.vm_id {
+            Some(_) if self.observed_node_conditions.contains(&ObservedNodeCondition::QemuUnresponsive) => {
+                ": `$ qm stop {vm}`, then `$ qm start {vm}` on {own-host}"
+            }
+            Some(_) => ": `$ qm reset {vm}` on {own-host}",
+            None => " (use its power switch, hypervisor or BMC)",
+        };
+        self.resolve_peer_text(template).replace("{how-to-reset}", how_to_reset)
     }
 
     /// Keeps or removes the text between double brackets. If that began a sentence, the rest of the sentence does.
@@ -210,9 +216,9 @@ mod tests {
     #[test]
     fn a_vm_with_unresponsive_qemu_is_stopped_instead_of_reset() {
         let vars = TemplateVars { vm_id: Some(102), ..TemplateVars::default() };
-        assert!(vars.render("{how-to-reset}").starts_with(": `qm reset 102` on "));
+        assert!(vars.expand_phrases("{how-to-reset}").starts_with(": `$ qm reset {vm}` on "));
         let hung = TemplateVars { observed_node_conditions: &[ObservedNodeCondition::QemuUnresponsive], ..vars };
-        assert!(hung.render("{how-to-reset}").starts_with(": `qm stop 102`, then `qm start 102` on "));
+        assert!(hung.expand_phrases("{how-to-reset}").starts_with(": `$ qm stop {vm}`, then `$ qm start {vm}` on "));
     }
 
     #[test]

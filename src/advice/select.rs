@@ -4,7 +4,7 @@ use defib_engine::diagnosis::{
     ClusterEnvironment, DatastoreLocation, DiagnosisRule, ObservedNodeCondition as Observed,
 };
 use defib_engine::finding::{RuleScope, Severity, StackLayer};
-use defib_engine::interface::status::ClusterStatus;
+use defib_engine::interface::status::{ClusterStatus, PlaybookDecision};
 use defib_engine::observation::NodeName;
 use defib_engine::platform::Platform;
 use defib_engine::reason::join_with_or;
@@ -13,7 +13,7 @@ use crate::catalog::{self, Need, Placement, StepList, StepSpec, Variant, Wording
 use crate::conditions::{Condition, Subject};
 use crate::cost::{self, Cost};
 use crate::step::PassageRole;
-use crate::{GeneralStep, Step, StepKind, TemplateVars, render_steps};
+use crate::{GeneralStep, Step, StepKind, StepText, TemplateVars, render_steps};
 
 /// A chain of `use` variants is never longer.
 const MAX_REDIRECTIONS: usize = 4;
@@ -118,18 +118,23 @@ impl StepContext<'_> {
         let mut passages =
             Vec::from_iter(wording.cost.iter().chain(&wording.intro).map(|text| (PassageRole::Always, text.clone())));
         let mut playbook = None;
+        let mut is_advised = false;
         if !has_failed && !lacks_peers {
             // `defib recover` runs the safety checks itself.
             let effect = wording.effect.filter(|_| spec.playbook.is_none() && spec.kind != StepKind::Restore);
             let cost = effect.map_or(Cost::Affordable, |effect| cost::assess(self.status, effect, self.vars.node));
-            if self.add_cost(&cost, &mut passages) {
+            is_advised = self.add_cost(&cost, &mut passages);
+            if is_advised {
                 self.add_command(wording, &mut passages);
                 playbook = spec.playbook.clone().filter(|_| wording.command.is_some());
             }
         }
         let names_node = passages.iter().any(|(_, template)| template.contains("{node}"));
-        passages.iter_mut().for_each(|(_, template)| *template = self.render(template));
-        let code = passages.iter().flat_map(|(_, text)| text.split('`').skip(1).step_by(2));
+        let mut passages =
+            Vec::from_iter(passages.iter().filter_map(|(role, template)| Some((*role, self.render(template)?))));
+        if is_advised && !passages.is_empty() {
+            passages.extend(self.own_refusal(spec).map(|reason| (PassageRole::Precondition, reason)));
+        }
         let node = self.vars.node.map(str::to_owned);
         let step = Step {
             id: id.to_owned(),
@@ -139,10 +144,21 @@ impl StepContext<'_> {
             unnamed_node: node.clone().filter(|_| !names_node),
             shows_node: false,
             shell_node: node.filter(|_| wording.needs.contains(&Need::Shell)),
-            commands: code.map(str::to_owned).collect(),
             passages,
         };
         (!step.passages.is_empty()).then_some(step)
+    }
+
+    /// Says why defib holds back from the step's action on this node, if the reason is the state of the cluster.
+    fn own_refusal(&self, spec: &StepSpec) -> Option<StepText> {
+        let is_same_action = |decision: &&PlaybookDecision| {
+            self.vars.node == Some(&decision.node)
+                && decision.action.as_ref().is_some_and(|action| spec.actions.contains(action))
+                && !decision.check_results.is_not_applicable()
+        };
+        let decision = self.status.playbook_decisions.iter().find(is_same_action)?;
+        let blocker = decision.check_results.blockers.iter().find(|blocker| blocker.doubts_diagnosis())?;
+        Some(StepText { text: format!("defib itself holds back: {}.", blocker.reason), commands: Vec::new() })
     }
 
     /// Adds what the operator must know about the cost. Returns whether the step may be taken.
@@ -238,14 +254,14 @@ impl StepContext<'_> {
             && !text.contains("{port}")
             && !text.contains("{vip-port}")
         {
-            return text.replace("`kubectl ", "`kubectl -s https://{ready}:{port} ");
+            return text.replace("`$ kubectl ", "`$ kubectl -s https://{ready}:{port} ");
         }
         text
     }
 
-    fn render(&self, template: &str) -> String {
+    fn render(&self, template: &str) -> Option<StepText> {
         let vars = TemplateVars { platform: self.environment.platform, is_only_node: self.is_only_node(), ..self.vars };
-        vars.render(template)
+        StepText::from_template(template, &vars)
     }
 }
 
@@ -255,7 +271,8 @@ fn template_of(step: GeneralStep) -> String {
 
 /// Returns the steps of a rule if nothing is known about the cluster's state, as in a reference.
 pub fn steps_of_rule(rule: &DiagnosisRule, environment: ClusterEnvironment, vars: &TemplateVars<'_>) -> Vec<String> {
-    render_steps(&StepContext { environment, status: &ClusterStatus::default(), vars: *vars }.steps_for_finding(rule))
+    let steps = StepContext { environment, status: &ClusterStatus::default(), vars: *vars }.steps_for_finding(rule);
+    render_steps(&steps).into_iter().map(|step| step.text).collect()
 }
 
 /// Returns the rule's steps under each observed condition that selects other ones, so that tests can check them all.
@@ -288,7 +305,7 @@ pub fn all_steps_of_rule(
 /// Returns the text of every variant of every step, whatever selects it, so that tests can check its commands.
 pub fn all_step_texts(vars: &TemplateVars<'_>) -> Vec<String> {
     let wordings = catalog::builtin().step_specs().flat_map(|(_, spec)| spec.wordings());
-    wordings.map(|wording| vars.render(&wording.all_text())).collect()
+    wordings.filter_map(|wording| Some(StepText::from_template(&wording.all_text(), vars)?.text)).collect()
 }
 
 /// A command of a manual etcd restore.
@@ -303,9 +320,10 @@ pub struct RestoreStep {
 pub fn restore_steps(environment: ClusterEnvironment, vars: &TemplateVars<'_>) -> Vec<RestoreStep> {
     let context = StepContext { environment, status: &ClusterStatus::default(), vars: *vars };
     let subject = Subject { platform: environment.etcd_platform(), program: None };
+    let render = |template: &str| context.render(template).unwrap_or_default().text;
     let to_step = |Selection { wording, .. }: Selection<'_>| RestoreStep {
-        purpose: context.render(&Vec::from_iter(wording.cost.iter().chain([&wording.text]).cloned()).join(" ")),
-        command: context.render(wording.command.as_deref().unwrap_or_default()),
+        purpose: render(&Vec::from_iter(wording.cost.iter().chain([&wording.text]).cloned()).join(" ")),
+        command: render(wording.command.as_deref().unwrap_or_default()),
     };
     context.select_list(&catalog::builtin().restore, subject).into_iter().map(to_step).collect()
 }

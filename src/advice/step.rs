@@ -1,6 +1,6 @@
 //! A selected step, and the text of a list of steps.
 
-use crate::StepKind;
+use crate::{StepKind, StepText};
 
 const PROPER_NOUNS: [&str; 4] = ["Kubernetes", "Linux", "Proxmox", "Talos"];
 
@@ -18,9 +18,7 @@ pub struct Step {
     pub(crate) shows_node: bool,
     /// The node in whose shell the commands run.
     pub(crate) shell_node: Option<String>,
-    /// All inline code, in order.
-    pub(crate) commands: Vec<String>,
-    pub(crate) passages: Vec<(PassageRole, String)>,
+    pub(crate) passages: Vec<(PassageRole, StepText)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,14 +37,19 @@ impl Step {
     }
 
     /// Begins the step with a sentence.
-    pub fn with_introduction(mut self, sentence: String) -> Step {
-        self.passages.insert(0, (PassageRole::Always, sentence));
+    pub fn with_introduction(mut self, text: String) -> Step {
+        self.passages.insert(0, (PassageRole::Always, StepText { text, commands: Vec::new() }));
         self
     }
 
+    fn commands(&self) -> impl Iterator<Item = &String> {
+        self.passages.iter().flat_map(|(_, passage)| &passage.commands)
+    }
+
     fn repeats(&self, earlier: &Step) -> bool {
-        let has_same_commands =
-            !self.commands.is_empty() && self.commands == earlier.commands && self.shell_node == earlier.shell_node;
+        let has_same_commands = self.commands().next().is_some()
+            && self.commands().eq(earlier.commands())
+            && self.shell_node == earlier.shell_node;
         has_same_commands || self.passages == earlier.passages && self.label() == earlier.label()
     }
 
@@ -56,25 +59,28 @@ impl Step {
 }
 
 /// Returns the text of each step that says something new.
-pub fn render_steps(steps: &[Step]) -> Vec<String> {
+pub fn render_steps(steps: &[Step]) -> Vec<StepText> {
     let mut texts = Vec::new();
-    let mut shown: Vec<&String> = Vec::new();
+    let mut shown: Vec<&StepText> = Vec::new();
     for (index, step) in steps.iter().enumerate() {
-        let is_repeated = |(role, text): &&(PassageRole, String)| *role != PassageRole::Always && shown.contains(&text);
+        let is_repeated =
+            |(role, text): &&(PassageRole, StepText)| *role != PassageRole::Always && shown.contains(&text);
         // The rest of such a step refers to the command that was replaced.
         let is_replaced =
             step.passages.first().filter(is_repeated).is_some_and(|(role, _)| *role == PassageRole::Replacement);
         if is_replaced || steps[..index].iter().any(|earlier| step.repeats(earlier)) {
             continue;
         }
-        let passages: Vec<&String> =
+        let passages: Vec<&StepText> =
             step.passages.iter().filter(|entry| !is_repeated(entry)).map(|(_, text)| text).collect();
-        let text = Vec::from_iter(passages.iter().map(|text| text.as_str())).join(" ");
+        let text = Vec::from_iter(passages.iter().map(|passage| passage.text.as_str())).join(" ");
+        let commands = passages.iter().flat_map(|passage| &passage.commands).cloned().collect();
         shown.extend(passages);
-        texts.push(match step.label() {
+        let text = match step.label() {
             Some(node) => format!("For {node}, {}", lowercase_first_word(&text)),
             None => text,
-        });
+        };
+        texts.push(StepText { text, commands });
     }
     texts
 }

@@ -159,7 +159,9 @@ fn leaf_entry(element: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    let mut hasher = fnv::FnvHasher::default();
+    std::hash::Hasher::write(&mut hasher, bytes);
+    std::hash::Hasher::finish(&hasher)
 }
 
 fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {

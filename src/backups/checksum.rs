@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
+use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 
 const READ_BYTES: usize = 256 * 1024;
@@ -15,7 +16,7 @@ pub fn sha256_of(file: &File) -> io::Result<String> {
     let mut offset = 0;
     loop {
         match file.read_at(&mut buffer, offset)? {
-            0 => return Ok(context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()),
+            0 => return Ok(HEXLOWER.encode(context.finish().as_ref())),
             length => {
                 context.update(&buffer[..length]);
                 offset += length as u64;

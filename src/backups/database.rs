@@ -8,6 +8,7 @@ use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::os::unix::fs::FileExt;
 
+use data_encoding::HEXLOWER;
 use defib_engine::observation::ClusterUid;
 use defib_formats::sanitize::sanitize_server_text;
 use prost::Message;
@@ -248,7 +249,7 @@ pub fn verify_trailing_hash(file: &File) -> Result<Option<String>> {
     if context.finish().as_ref() != stored {
         return Err(DatabaseError::HashMismatch);
     }
-    Ok(Some(stored.iter().map(|byte| format!("{byte:02x}")).collect()))
+    Ok(Some(HEXLOWER.encode(&stored)))
 }
 
 #[cfg(test)]

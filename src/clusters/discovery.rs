@@ -214,7 +214,7 @@ impl DiscoveredCluster {
     }
 
     fn apiserver_addresses(&self) -> Vec<SocketAddr> {
-        let nodes = self.nodes.iter().filter(|node| node.runs_apiserver).take(control_plane::MAX_NODES);
+        let nodes = self.nodes.iter().filter(|node| node.runs_apiserver).take(defib_config::MAX_CONTROL_PLANE_NODES);
         nodes.map(|node| SocketAddr::new(node.address, self.apiserver_port)).collect()
     }
 
@@ -407,7 +407,7 @@ impl DiscoveryRun<'_> {
     /// Returns whether any etcd member accepts a connection.
     async fn accepts_etcd_connection(&self, cluster: &DiscoveredCluster) -> bool {
         let deadline = StallExcludingInstant::now() + ETCD_CONNECT_TIMEOUT;
-        let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(control_plane::MAX_NODES);
+        let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(defib_config::MAX_CONTROL_PLANE_NODES);
         let addresses: Vec<SocketAddr> = members.map(|node| SocketAddr::new(node.address, cluster.etcd_port)).collect();
         self.first_passing(addresses, move |client, address| async move {
             client.accepts_connection(address, deadline).await

@@ -404,7 +404,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
         ProbeConfigPrerequisite::EtcdCredential => etcd(),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => etcd().or_else(|| node?.talos.as_ref().and(node_driver())),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
-        ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource => {
+        ProbeConfigPrerequisite::KubernetesObjectAccess => {
             Some(ProbeClient::ControlPlaneObjects(Arc::new(ControlPlaneObjectsProbe::new(cluster))))
         }
         ProbeConfigPrerequisite::EtcdMetricsPort => {

@@ -20,7 +20,7 @@ use super::{
 };
 
 /// With more voters, etcd is slower and no safer.
-pub(super) const MAX_CONTROL_PLANE_NODES: usize = 9;
+pub const MAX_CONTROL_PLANE_NODES: usize = 9;
 /// The same limit as for the files in a playbook directory.
 pub(super) const MAX_ALLOWED_PLAYBOOKS: usize = 64;
 /// The maximum length of `owner` and `runbook`, in characters.
@@ -99,7 +99,6 @@ pub(super) fn parse_cluster(
             cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
             distribution: topology::parse_distribution(reader, &map),
-            is_checked_once: false,
             datastore: topology::parse_datastore(reader, &map),
             is_etcd_service: topology::parse_is_etcd_service(reader, &map),
             vip,

@@ -51,10 +51,8 @@ impl ClusterConfig {
                     || self.etcd_credential.is_some()
                     || self.talos_credential.is_some()
             }
-            ProbeConfigPrerequisite::KubernetesCredential => self.kubernetes_credential.is_some(),
-            ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource => {
-                let has_other_sources = self.talos_credential.is_some() && self.etcd_credential.is_some();
-                self.kubernetes_credential.is_some() && (self.is_checked_once || !has_other_sources)
+            ProbeConfigPrerequisite::KubernetesCredential | ProbeConfigPrerequisite::KubernetesObjectAccess => {
+                self.kubernetes_credential.is_some()
             }
             ProbeConfigPrerequisite::NodeAccess => self.talos_credential.is_some() || self.ssh.is_some(),
             ProbeConfigPrerequisite::SshAccess => self.ssh.is_some(),

@@ -38,6 +38,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfigSettings};
+pub use cluster::MAX_CONTROL_PLANE_NODES;
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode};
 use defib_engine::platform::Platform;
@@ -107,8 +108,6 @@ pub struct Config {
 pub struct ClusterConfig {
     /// Unique within the file.
     pub name: String,
-    /// Set by a one-time check. It has seen no history, so it reads the ages and restart counts that the API holds.
-    pub is_checked_once: bool,
     /// `None` if the file does not specify it; see [`ClusterConfig::platform`].
     pub distribution: Option<Platform>,
     /// `None` if the file does not specify it; see [`ClusterConfig::topology`].
@@ -229,6 +228,10 @@ pub struct KubeconfigSelection {
     pub is_endpoint_only: bool,
     /// Discovery found that a provider runs the control plane, so an unreachable endpoint does not prove an outage.
     pub has_managed_control_plane: bool,
+    /// The flags that select the same cluster in `kubectl`, each after a space.
+    pub kubectl_flags: String,
+    /// `talosctl` has a configuration too, which may be another cluster's.
+    pub has_talosconfig: bool,
 }
 
 impl From<PemFilePaths> for KubernetesCredential {

@@ -22,9 +22,7 @@ use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlError, YamlErrors};
-pub use parse::{
-    deprecation_warning, lint_playbook, override_playbook_setting, parse_playbook, verification_timeout_too_short_error,
-};
+pub use parse::{lint_playbook, override_playbook_setting, parse_playbook, verification_timeout_too_short_error};
 pub use schema::playbook_schema;
 
 /// The built-in playbooks by name. [`load_playbooks`] sorts them; this order breaks ties.

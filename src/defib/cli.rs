@@ -55,7 +55,6 @@ pub use exit_code::CliExit;
 use invocation::program_name;
 use kubeconfig_args::KubeconfigArgs;
 use output::{print_error, print_line, print_styled_line, print_wrapped_lines, print_wrapped_text, report_usage_error};
-pub use recover::{RepairOffer, applicable_guided_repairs};
 pub use status::render_status;
 
 use crate::engine_settings_from_config;
@@ -77,7 +76,7 @@ const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(
                   defib check       Check the cluster of the current context\n  \
                   defib init        Write defib.yaml for continuous monitoring\n\nDuring an outage:\n  \
                   defib top         Show a live view of the root cause and next steps\n  \
-                  defib check       Run the same diagnosis once, without a daemon\n  \
+                  defib check       Watch for a few seconds and diagnose, without a daemon\n  \
                   defib recover     Show a repair plan and run it after confirmation\n\nWithout a cluster:\n  \
                   defib rehearse    Run a ten-second outage simulation\n\nUse \"defib help COMMAND\" for more \
                   information about a command.\n\nExit codes:\n  \
@@ -105,8 +104,8 @@ struct CliArgs {
 enum CliCommand {
     /// Check all clusters once and show problems and root causes
     ///
-    /// This command is read-only and does not require the daemon. It usually finishes within 5 seconds (slightly longer
-    /// if Proxmox rejects a token).
+    /// This command is read-only and does not require the daemon. It watches a healthy cluster for a few seconds, and
+    /// a suspected fault for up to 20.
     ///
     /// If there is no defib.yaml, or you pass --kubeconfig, --context or --node, defib uses your kubeconfig. It
     /// discovers the control plane nodes and caches their addresses for use when the API is down.

@@ -99,7 +99,6 @@ pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettin
         network_check_addresses: config.network_check_addresses.iter().map(ToString::to_string).collect(),
         playbooks,
         disruption_limits: config.disruption_limits,
-        is_one_shot_check: false,
         enabled_safety_checks: EnabledSafetyChecks::default(),
     }
 }
@@ -179,7 +178,6 @@ fn has_vm_write_token(cluster: &ClusterConfig) -> bool {
 /// Returns warnings about a valid configuration and its playbooks. Reads their directories.
 pub fn config_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let mut warnings = disallowed_playbook_warnings(config, playbooks);
-    warnings.extend(playbooks.iter().filter_map(playbook::deprecation_warning));
     warnings.extend(superseded_playbook_warnings(playbooks));
     warnings.extend(config.playbooks_dir.as_deref().and_then(playbook::skipped_playbook_files_warning));
     warnings.extend(config.warnings());
@@ -301,6 +299,10 @@ pub(crate) fn to_monitored_cluster_info(cluster: &ClusterConfig, has_other_clust
         allowed_playbooks: Vec::new(),
         playbooks: PlaybookCatalog::default(),
         has_other_clusters,
+        discovered_from: match &cluster.kubernetes_credential {
+            Some(KubernetesCredential::KubectlContext(selection)) => Some(selection.clone()),
+            _ => None,
+        },
         owner_contact: cluster.owner_contact.clone(),
         runbook: cluster.runbook.clone(),
         custom_advice: CustomAdvice::default(),

@@ -19,8 +19,10 @@ mod component_reports;
 mod diagnose;
 mod escalation;
 mod finding_context;
+mod finding_history;
 mod finding_recurrence;
 mod finding_table;
+mod first_look;
 mod follow_up_probes;
 mod incident_updates;
 mod journal_outbox;
@@ -35,6 +37,7 @@ mod post_repair_checks;
 mod preflight;
 pub(crate) mod probe_burst;
 mod reconfigure;
+mod remedies;
 mod renewal_verification;
 mod rule_applicability;
 mod run_phases;
@@ -102,6 +105,7 @@ pub(crate) struct ClusterEngine {
     observation_state: ObservationState,
     tracked_findings: FindingTable,
     incidents: IncidentTracker,
+    guided_repair: remedies::GuidedRepairTracker,
     run_state: RunState,
     past_runs: PastRunState,
     operator_commands: CommandQueue,
@@ -117,8 +121,6 @@ pub(crate) struct ClusterEngine {
 /// What defib may do.
 struct ActionPolicy {
     mode: OperatingMode,
-    /// One-shot mode: no debouncing and no actions.
-    is_one_shot_check: bool,
     safety_checks: EnabledSafetyChecks,
     playbooks: Arc<[Arc<Playbook>]>,
 }
@@ -139,6 +141,7 @@ struct ObservationState {
 impl ObservationState {
     fn starting_at(etcd_data_version: Option<EtcdDataVersion>, now: MonotonicTime) -> ObservationState {
         let mut state = ObservationState::default();
+        state.store.watched_since = now;
         state.store.etcd_data_history = EtcdDataHistory::starting_at(etcd_data_version, now);
         state
     }
@@ -197,7 +200,6 @@ pub(crate) struct RestoredClusterState {
     pub(crate) id: ClusterId,
     pub(crate) settings: ClusterSettings,
     pub(crate) mode: OperatingMode,
-    pub(crate) is_one_shot_check: bool,
     pub(crate) safety_checks: EnabledSafetyChecks,
     pub(crate) playbooks: Arc<[Arc<Playbook>]>,
     pub(crate) action_ledger: ActionLedger,
@@ -224,14 +226,10 @@ impl ClusterEngine {
             route_selector: RouteSelector::from_saved_route(&restored.api_route, &restored.settings.nodes),
             id: restored.id,
             settings: restored.settings,
-            action_policy: ActionPolicy {
-                mode: restored.mode,
-                is_one_shot_check: restored.is_one_shot_check,
-                safety_checks: restored.safety_checks,
-                playbooks,
-            },
+            action_policy: ActionPolicy { mode: restored.mode, safety_checks: restored.safety_checks, playbooks },
             observation_state: ObservationState::starting_at(restored.etcd_data_version, restored.now.monotonic),
             incidents: IncidentTracker::restore(restored.last_incident_number, restored.open_incidents),
+            guided_repair: remedies::GuidedRepairTracker::default(),
             run_state: RunState { last_run_number: restored.last_run_number, ..RunState::default() },
             past_runs: PastRunState {
                 action_ledger: restored.action_ledger,
@@ -303,7 +301,7 @@ impl ClusterEngine {
         }
         if observation.kind == ProbeKind::ComponentReport {
             self.record_component_report(observation, now);
-            return false;
+            return self.observation_state.store.is_first_look(now.monotonic) && !self.status.findings.is_empty();
         }
         let previous = self.observation_state.store.latest_observation(&observation.target, observation.kind);
         let change = observation_significance::classify_change(previous, &observation);
@@ -404,26 +402,29 @@ impl ClusterEngine {
         let incident_records = self.update_incidents(&mut status, &open_findings, &exhausted, &poll);
         poll.journal_batch.records.splice(incident_records_at..incident_records_at, incident_records);
         self.update_component_evidence(&mut status, &mut poll);
+        let status = status.with_verdict(self.settings.platform);
         self.request_power_probes(&mut poll);
+        self.request_second_samples(&mut poll);
         let PollContext { journal_batch: batch, mut output, .. } = poll;
         self.flush_replies(&mut output);
-        if !self.action_policy.is_one_shot_check {
-            let bursts = &mut self.observation_state.probe_bursts;
-            let store = &self.observation_state.store;
-            let due = bursts.due_probes(&self.id, store, &self.settings, rate_limiter, now.monotonic);
-            output.probes_to_send.extend(due);
-            output.probes_to_send.extend(bursts.due_expired_certificate_probes(store, now));
-            self.request_follow_up_probes(&mut output, now.monotonic);
-        }
+        let ObservationState { probe_bursts, store, .. } = &mut self.observation_state;
+        output.probes_to_send.extend(probe_bursts.due_probes(
+            &self.id,
+            store,
+            &self.settings,
+            rate_limiter,
+            now.monotonic,
+        ));
+        output.probes_to_send.extend(probe_bursts.due_expired_certificate_probes(store, now));
+        self.request_follow_up_probes(&mut output, now.monotonic);
         // A different timestamp alone is not a status change.
         self.status.evaluated_at = status.evaluated_at;
         output.has_status_changed = status != self.status;
         self.status = status;
         output.changed_blocking_evidence = self.take_changed_blocking_facts(now.monotonic);
         output.journal_batch = self.journal_outbox.mark_sent_unless_empty(batch, now.monotonic);
-        self.poll_schedule.can_defer_insignificant_results &= self.run_state.active_run.is_none()
-            && self.observation_state.probe_bursts.next_probe_round_at().is_none()
-            && !self.action_policy.is_one_shot_check;
+        self.poll_schedule.can_defer_insignificant_results &=
+            self.run_state.active_run.is_none() && self.observation_state.probe_bursts.next_probe_round_at().is_none();
         self.update_steady_state(fleet, now.monotonic);
         self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
         Some(output)
@@ -484,11 +485,7 @@ impl ClusterEngine {
     }
 
     fn debounce_timing(&self, rule: &DiagnosisRule) -> DebounceTiming {
-        if self.action_policy.is_one_shot_check {
-            DebounceTiming::IMMEDIATE
-        } else {
-            rule.configured_debounce_timing(&self.settings.threshold_overrides)
-        }
+        rule.configured_debounce_timing(&self.settings.threshold_overrides)
     }
 
     fn cluster_view(&self, poll: &PollContext) -> ClusterView<'_> {
@@ -504,7 +501,6 @@ impl ClusterEngine {
             fleet,
             now: now.monotonic,
             wall_clock_now: now.wall,
-            is_one_shot_check: self.action_policy.is_one_shot_check,
             rejects_stale_observations: self.action_policy.safety_checks.requires_fresh_data(),
             extends_max_age_of_timeouts: false,
             unauthenticated_kernel_log: None,

@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use self::fault_scope::FaultScope;
 use self::usual_templates::UsualTemplates;
+use crate::diagnosis;
 use crate::finding::{FindingKey, Severity, StackLayer};
-use crate::interface::component_evidence::ComponentEvidence;
+use crate::interface::component_evidence::{ComponentEvidence, DifferenceKind};
 use crate::interface::status::ClusterStatus;
 use crate::observation::{
     ClusterChange, ClusterChangeKind, ComponentReport, ConfigSummary, Consumers, ErrorClass, EtcdStatus, LogMessage,
@@ -51,6 +52,8 @@ pub(crate) struct EvidenceTracker {
     last_outage_or_degradation_at: Option<UnixMs>,
     /// The open findings that have already caused a request.
     noticed_findings: BTreeSet<FindingKey>,
+    /// What the evidence knows to have worked: the root cause's component until when, and how many API servers.
+    successes: (Option<UnixMs>, usize),
     is_outdated: bool,
     evidence: Arc<ComponentEvidence>,
 }
@@ -139,7 +142,10 @@ impl EvidenceTracker {
             self.fault_changed_at = now.monotonic;
             self.is_outdated = true;
         }
+        let ready_nodes = &status.api_route.ready_apiserver_nodes;
         if let Some(fault) = &fault {
+            let successes = (fault.last_success_at, ready_nodes.len());
+            self.is_outdated |= std::mem::replace(&mut self.successes, successes) != successes;
             let is_over = |series: &FaultSeries| now.wall > series.last_present_at.later_by(MAX_GAP_IN_SERIES);
             self.fault_series.take_if(|series| is_over(series));
             let series = self.fault_series.get_or_insert_with(|| FaultSeries::beginning_at(now.wall));
@@ -155,21 +161,28 @@ impl EvidenceTracker {
         if std::mem::take(&mut self.is_outdated) {
             let consumers = consumers::find_consumers(status, &self.nodes, store);
             self.evidence =
-                Arc::new(ComponentEvidence { consumers, ..self.collect_evidence(store).unwrap_or_default() });
+                Arc::new(ComponentEvidence { consumers, ..self.collect_evidence(store, now).unwrap_or_default() });
         }
         Arc::clone(&self.evidence)
     }
 
-    fn collect_evidence(&self, store: &ObservationStore) -> Option<ComponentEvidence> {
+    fn collect_evidence(&self, store: &ObservationStore, now: ClockReading) -> Option<ComponentEvidence> {
         let fault = self.fault.as_ref()?;
         let nodes = &self.nodes;
         let background = usual_templates::find_background(fault, self.fault_series.as_ref()?, nodes);
-        let log_quotes = log_quotes::select_quotes(fault, &background, nodes, store);
+        let log_quotes = log_quotes::select_quotes(fault, &background, nodes, store, now);
+        let mut differences = differences::compare_with_healthy_nodes(fault, nodes, store);
+        // That finding's evidence has the offset.
+        differences.retain(|difference| {
+            !matches!(difference.kind, DifferenceKind::ClockOffset { .. })
+                || fault.root.rule_name != diagnosis::CLOCK_SKEWED_FINDING
+                || fault.root.subject.node() != Some(&difference.node)
+        });
         Some(ComponentEvidence {
             is_cause_invalid_setting: log_quotes.first().is_some_and(|quote| log_quotes::is_cause(quote, fault, nodes)),
             exit: new_log_lines::find_unexplained_exit(fault, &log_quotes, nodes),
             new_log_lines: new_log_lines::select_new_lines(fault, &background, nodes),
-            differences: differences::compare_with_healthy_nodes(fault, nodes, store),
+            differences,
             log_quotes,
             consumers: Vec::new(),
         })
@@ -224,7 +237,6 @@ impl EvidenceTracker {
         &mut self,
         node: &NodeName,
         store: &ObservationStore,
-        is_one_shot_check: bool,
         now: MonotonicTime,
     ) -> bool {
         if store.latest_node_data::<NodeServices>(node).is_none() {
@@ -233,7 +245,7 @@ impl EvidenceTracker {
         let reports = self.nodes.get(node);
         let event_at = reports.and_then(|reports| reports.unread_event_at);
         let is_due = match reports.and_then(|reports| reports.requested_at) {
-            None => self.fault.is_some() || event_at.is_some() || !is_one_shot_check,
+            None => true,
             Some(requested_at) => {
                 let after_event =
                     |at: MonotonicTime| (at + DELAY_AFTER_EVENT).max(requested_at + MIN_INTERVAL_AFTER_EVENT);
@@ -276,7 +288,7 @@ mod tests {
         store.observe(node_observation("cp1", ProbeKind::NodeServices, MonotonicTime(0), services));
         let mut tracker = EvidenceTracker { fault, ..EvidenceTracker::default() };
         let times = (0..3_600).map(|second| MonotonicTime(second * 1_000));
-        times.filter(|now| tracker.take_due_report_request(&"cp1".to_owned(), &store, false, *now)).count()
+        times.filter(|now| tracker.take_due_report_request(&"cp1".to_owned(), &store, *now)).count()
     }
 
     #[test]
@@ -309,6 +321,8 @@ mod tests {
             relevant_logs: [(("cp1".to_owned(), NodeProgram::Etcd), fault_scope::LogRelevance::RootCause)].into(),
             began_at: UnixMs(0),
             predates_monitoring: false,
+            last_success_at: None,
+            root: diagnosis::machine::kubelet_down::RULE.finding_key(&"cp1".to_owned()),
         };
         assert_eq!(requests_in_an_hour(responding(), None), 1);
         assert!((20..=30).contains(&requests_in_an_hour(responding(), Some(fault()))));

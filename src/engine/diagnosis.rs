@@ -32,7 +32,7 @@ pub use causal_map::{Component, FailureMode};
 pub use environment::{ClusterEnvironment, DatastoreLocation, adapt_title_to_platform, name_kubelet_service};
 pub(crate) use observed_node_condition::observed_node_conditions;
 pub use observed_node_condition::{ObservedNodeCondition, WorkingApiEvidence};
-pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag};
+pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag, VmSetting, WorkerImpact};
 pub use workers::worker_placeholder_values;
 
 /// Every rule, from the lowest layer up. Within one [`Component`], a finding can explain those listed after it.
@@ -201,44 +201,21 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &vip::flapping::RULE,
 ];
 
-/// Notifications or the API fallback (defib's local proxy to a ready API server) do not work. Only the daemon can open
-/// this finding, so a one-shot check gets it from there.
-pub const ALERTING_OR_FALLBACK_BROKEN_FINDING: &str = defib_self::alerting_or_fallback_broken::RULE.name;
-
-/// While this finding is open, no etcd member serves reads, and defib works out which snapshot a restore would use.
-pub const ETCD_QUORUM_LOST_FINDING: &str = etcd::quorum_lost::RULE.name;
-
-/// While this finding is open, defib also works out which member has the best data.
-pub const ETCD_DATA_LOST_FINDING: &str = etcd::data_lost::RULE.name;
-
-pub const ETCD_NO_LEADER_FINDING: &str = etcd::no_leader::RULE.name;
-
-pub const NODE_NOT_READY_FINDING: &str = machine::node_not_ready::RULE.name;
-pub const OBSERVER_ISOLATED_FINDING: &str = defib_self::network_isolated::RULE.name;
-pub const APISERVER_DOWN_FINDING: &str = apiserver::down::RULE.name;
-pub const APISERVER_OVERLOADED_FINDING: &str = apiserver::request_handling::OVERLOAD_RULE.name;
-pub const NODES_FLAPPING_FINDING: &str = workers::flapping::RULE.name;
-pub const NODES_LOST_FINDING: &str = workers::many_not_reporting::RULE.name;
-pub const WORKERS_MEMORY_SHORT_FINDING: &str = workers::memory_short::RULE.name;
-pub const CLOCK_SKEWED_FINDING: &str = machine::clock_skewed::RULE.name;
-pub const ETCD_VOTER_GONE_FINDING: &str = etcd::voter_gone::RULE.name;
-pub const ETCD_QUORUM_THIN_FINDING: &str = etcd::no_failure_tolerance::RULE.name;
-pub const CERTIFICATE_FILE_EXPIRING_FINDING: &str = machine::certificate_file_expiring::CONTROL_PLANE_RULE.name;
-pub const CERTIFICATE_EXPIRING_FINDING: &str = apiserver::certificate_expiring::RULE.name;
-pub const VM_UNPRIORITISED_FINDING: &str = host::vm_lacks_cpu_priority::RULE.name;
-pub const VM_MEMORY_RECLAIMED_FINDING: &str = host::vm_memory_reclaimed::RULE.name;
-pub const VM_BALLOONING_FINDING: &str = host::vm_ballooning_enabled::RULE.name;
-pub const HOST_HEADROOM_LOW_FINDING: &str = host::memory_headroom_low::RULE.name;
-pub const VOTERS_SHARE_HOST_FINDING: &str = host::voters_share_host::RULE.name;
-pub const VM_MEMORY_SMALL_FINDING: &str = host::vm_memory_small::RULE.name;
-pub const LOGS_NOT_SHIPPED_FINDING: &str = machine::logs_not_shipped::RULE.name;
-pub const KUBELET_CERTIFICATE_EXPIRING_FINDING: &str = machine::certificate_file_expiring::KUBELET_RULE.name;
-pub const KUBELET_DOWN_FINDING: &str = machine::kubelet_down::RULE.name;
-pub const ETCD_VOTER_NEVER_STARTED_FINDING: &str = etcd::voter_never_started::RULE.name;
-pub const ETCD_CORRUPT_FINDING: &str = etcd::corrupt::RULE.name;
-pub const ETCD_MEMBER_REMOVED_FINDING: &str = etcd::member_removed::RULE.name;
-pub const ETCD_MEMBER_DOWN_FINDING: &str = etcd::member_down::RULE.name;
-pub const VIP_LOST_FINDING: &str = vip::lost::RULE.name;
+pub(crate) const ETCD_QUORUM_LOST_FINDING: &str = etcd::quorum_lost::RULE.name;
+pub(crate) const ETCD_DATA_LOST_FINDING: &str = etcd::data_lost::RULE.name;
+pub(crate) const ETCD_QUORUM_THIN_FINDING: &str = etcd::no_failure_tolerance::RULE.name;
+pub(crate) const ETCD_VOTER_GONE_FINDING: &str = etcd::voter_gone::RULE.name;
+pub(crate) const ETCD_VOTER_NEVER_STARTED_FINDING: &str = etcd::voter_never_started::RULE.name;
+pub(crate) const ETCD_CORRUPT_FINDING: &str = etcd::corrupt::RULE.name;
+pub(crate) const ETCD_MEMBER_REMOVED_FINDING: &str = etcd::member_removed::RULE.name;
+pub(crate) const ETCD_MEMBER_DOWN_FINDING: &str = etcd::member_down::RULE.name;
+pub(crate) const APISERVER_DOWN_FINDING: &str = apiserver::down::RULE.name;
+pub(crate) const NODE_NOT_READY_FINDING: &str = machine::node_not_ready::RULE.name;
+pub(crate) const CLOCK_SKEWED_FINDING: &str = machine::clock_skewed::RULE.name;
+pub(crate) const CERTIFICATE_FILE_EXPIRING_FINDING: &str = machine::certificate_file_expiring::CONTROL_PLANE_RULE.name;
+pub(crate) const CERTIFICATE_EXPIRING_FINDING: &str = apiserver::certificate_expiring::RULE.name;
+pub(crate) const KUBELET_CERTIFICATE_EXPIRING_FINDING: &str = machine::certificate_file_expiring::KUBELET_RULE.name;
+pub(crate) const KUBELET_DOWN_FINDING: &str = machine::kubelet_down::RULE.name;
 
 /// Looks up a rule by its public name.
 pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
@@ -252,7 +229,12 @@ pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
     SORTED_RULES.get(index).copied()
 }
 
+/// Whether the finding with this public name has the tag.
+pub fn finding_has_tag(name: &str, tag: RuleTag) -> bool {
+    find_rule(name).is_some_and(|rule| rule.has_tag(tag))
+}
+
 /// Whether the finding with this public name has [`RuleTag::PreventsObservingCluster`].
 pub fn finding_prevents_observing(name: &str) -> bool {
-    find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::PreventsObservingCluster))
+    finding_has_tag(name, RuleTag::PreventsObservingCluster)
 }

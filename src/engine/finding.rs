@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::UnknownVerdictReason;
+use crate::time::{MonotonicTime, UnixMs};
 
 /// How serious a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +152,13 @@ pub struct FindingKey {
     pub subject: FindingSubject,
 }
 
+impl FindingKey {
+    /// Whether both are the same fault, on any node.
+    pub fn has_same_rule(&self, other: &FindingKey) -> bool {
+        self.rule_name == other.rule_name
+    }
+}
+
 impl fmt::Display for FindingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.subject {
@@ -185,6 +193,25 @@ pub struct Evidence {
     pub keeps_finding_pending: bool,
     /// For a risk with a deadline: little time or space is left.
     pub is_deadline_near: bool,
+    /// For a condition that consists of repeated events: their times. The finding recovers when they have stopped.
+    pub event_times: Vec<MonotonicTime>,
+    /// How long the condition has lasted by the cluster's own records. Counts only if defib never saw it absent.
+    pub recorded_duration: Duration,
+}
+
+/// Where a finding stands, according to its history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// The condition is present, but has not lasted long enough for the finding to open.
+    Pending,
+    /// The finding is open, and its current episode began at this time.
+    Present(UnixMs),
+    /// The condition is absent at the moment, but keeps returning.
+    Intermittent,
+    /// The finding is open only for lack of newer data. It was last observed at this time.
+    Stale(UnixMs),
+    /// The condition kept returning, and last occurred at this time. The finding is closed, and only a note.
+    Recovered(UnixMs),
 }
 
 /// How a finding's evidence narrows or widens its links in the causal map.
@@ -228,6 +255,16 @@ impl RuleVerdict {
             evidence.onset_age = evidence.onset_age.max(age);
             evidence.time_since_last_severe = Some(age);
         })
+    }
+
+    /// See [`Evidence::event_times`].
+    pub fn with_event_times(self, times: impl IntoIterator<Item = MonotonicTime>) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.event_times = times.into_iter().collect())
+    }
+
+    /// See [`Evidence::recorded_duration`].
+    pub fn with_recorded_duration(self, duration: Option<Duration>) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.recorded_duration = duration.unwrap_or_default())
     }
 
     /// See [`Evidence::is_deadline_near`].

@@ -360,7 +360,6 @@ fn restore_cluster_state(
         id: id.clone(),
         settings: settings.clusters.get(id).cloned().unwrap_or_default(),
         mode: settings.mode,
-        is_one_shot_check: settings.is_one_shot_check,
         safety_checks: settings.enabled_safety_checks,
         playbooks: Arc::clone(playbooks),
         action_ledger: ActionLedger::from_saved_reservations(reservations, &acks, now),

@@ -45,21 +45,18 @@ pub use self::inherited::InheritedFindingState;
 pub use self::messages::UNCONFIRMED_RECOVERY_MESSAGE;
 use self::messages::{describe_changes, incident_record};
 use self::repairs::ExpectedEffect;
-pub use self::repairs::StartedRepair;
+pub use self::repairs::{RunningGuidedRepair, StartedRepair};
 use self::root_cause::find_root;
 use crate::diagnosis::{self, Component};
 use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{Explanation, IncidentState, JournalRecord, OutagePeriod};
 use crate::interface::saved_state::OpenIncident;
+use crate::time::episodes::RECURRENCE_WINDOW;
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 /// A change is written when it has lasted this long. If defib's own network is down, every node stops responding within
 /// 1.2 s, and 1.8 s later defib knows that its own connectivity checks fail too.
 const WRITE_DELAY: Duration = Duration::from_secs(5);
-
-/// A finding that returns within this time, or appears on another node within it, has the same cause. A kubelet waits
-/// up to 5 minutes before it starts a container again.
-const RECURRENCE_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// A running process recovers within this time after a problem on another node has ended.
 const EFFECT_RECOVERY_TIME: Duration = Duration::from_secs(30);
@@ -84,6 +81,8 @@ pub struct Incident {
     /// When it first opened.
     pub first_opened_at: MonotonicTime,
     pub explanation: Arc<Explanation>,
+    /// All its open findings are steps of a guided repair.
+    pub is_effect_of_guided_repair: bool,
 }
 
 impl Incident {
@@ -127,6 +126,7 @@ pub struct GroupingInput {
     pub graph: FindingGraph,
     /// The run whose action is running or being verified.
     pub repair: Option<StartedRepair>,
+    pub guided_repair: Option<RunningGuidedRepair>,
     /// The earliest possible time of the latest configuration change.
     pub last_config_change_at: Option<UnixMs>,
 }
@@ -257,7 +257,7 @@ impl IncidentTracker {
                 }
             }
             tracked.record_findings(&joined, graph, now);
-            tracked.update_root(graph, now);
+            tracked.update_root(graph, input.guided_repair.as_ref(), now);
         }
     }
 
@@ -384,11 +384,10 @@ impl IncidentTracker {
     }
 
     /// Returns the records to write. `state_of` returns an incident's repair state. `finding_state` is called for the
-    /// findings of inherited incidents. `one_shot` is set for a one-shot check, which writes at once.
+    /// findings of inherited incidents.
     pub fn take_records(
         &mut self,
         now: ClockReading,
-        one_shot: bool,
         state_of: impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
         finding_state: impl Fn(&FindingKey) -> InheritedFindingState,
     ) -> Vec<JournalRecord> {
@@ -408,7 +407,7 @@ impl IncidentTracker {
                 continue;
             }
             let since = *tracked.dirty_since.get_or_insert(now);
-            if one_shot || tracked.needs_immediate_write() || now.duration_since(since) >= WRITE_DELAY {
+            if tracked.needs_immediate_write() || now.duration_since(since) >= WRITE_DELAY {
                 let text = match &tracked.last_journaled_state {
                     Some(written) => describe_changes(written, &tracked.current),
                     None => tracked.opening_message(),

@@ -8,3 +8,4 @@ pub mod record;
 pub mod saved_state;
 pub mod settings;
 pub mod status;
+pub mod verdict;

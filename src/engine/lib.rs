@@ -54,3 +54,4 @@ pub mod state;
 #[cfg(test)]
 mod testing;
 pub mod time;
+pub mod verdict;

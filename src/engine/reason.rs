@@ -56,6 +56,11 @@ pub enum UnknownVerdictReason {
 }
 
 impl UnknownVerdictReason {
+    /// Returns the reason without the node that it is on.
+    pub fn innermost(&self) -> &UnknownVerdictReason {
+        if let UnknownVerdictReason::OnNode(_, reason) = self { reason.innermost() } else { self }
+    }
+
     /// Attributes the reason to a node.
     pub fn on_node(self, node: &NodeName) -> UnknownVerdictReason {
         UnknownVerdictReason::OnNode(node.clone(), Box::new(self))
@@ -153,6 +158,8 @@ pub struct ReasonMessage {
 pub enum MessageValue {
     /// A name, or a text from another program.
     Text(String),
+    /// A command line of defib, without the flag that selects the cluster.
+    Command(String),
     /// A number of things.
     Count(u64),
     /// An age or a duration.
@@ -173,6 +180,16 @@ impl ReasonMessage {
     /// Adds a value that the JSON output has, but the text does not show.
     pub(crate) fn with_hidden_value(mut self, name: &'static str, value: impl ToMessageValue) -> ReasonMessage {
         self.values.insert(0, (name, value.to_value()));
+        self
+    }
+
+    /// Returns the message with each of its commands replaced.
+    pub fn map_commands(mut self, replace: impl Fn(&str) -> String) -> ReasonMessage {
+        for (_, value) in &mut self.values {
+            if let MessageValue::Command(command) = value {
+                *command = replace(command);
+            }
+        }
         self
     }
 
@@ -206,7 +223,7 @@ impl fmt::Display for ReasonMessage {
 impl fmt::Display for MessageValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MessageValue::Text(text) => f.write_str(text),
+            MessageValue::Text(text) | MessageValue::Command(text) => f.write_str(text),
             MessageValue::Count(count) => count.fmt(f),
             MessageValue::Duration(time) => HumanDuration(*time).fmt(f),
             MessageValue::Unknown(cause) => cause.fmt(f),
@@ -219,6 +236,11 @@ impl fmt::Display for MessageValue {
             }
         }
     }
+}
+
+/// Returns `defib recover`, followed by `arguments`.
+pub(crate) fn recover_command(arguments: &str) -> MessageValue {
+    MessageValue::Command(format!("defib recover {arguments}").trim_end().to_owned())
 }
 
 /// Types that can be values in a message.

@@ -48,6 +48,7 @@ mod talos_reachable;
 mod two_sources_confirm_fault;
 mod vip_held_without_lease;
 mod vip_not_flapping;
+mod vip_provider;
 mod vip_service_stuck;
 mod vip_unannounced;
 mod vm_cpu_starved;

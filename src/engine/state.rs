@@ -12,6 +12,7 @@ pub mod etcd_membership;
 mod etcd_read_stalls;
 pub(crate) mod node_baselines;
 pub(crate) mod node_map;
+mod pod_restarts;
 pub mod pod_start_failures;
 pub mod probe_history;
 pub(crate) mod probe_lookup;

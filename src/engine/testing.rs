@@ -77,7 +77,6 @@ pub(crate) fn cluster_view<'a>(
         fleet: CrossClusterContext::default(),
         now: now.monotonic,
         wall_clock_now: now.wall,
-        is_one_shot_check: false,
         rejects_stale_observations: true,
         extends_max_age_of_timeouts: false,
         unauthenticated_kernel_log: None,

@@ -4,14 +4,14 @@
 //! the process.
 
 pub mod debounce;
-pub(crate) mod flapping;
+pub(crate) mod episodes;
 pub mod probe_schedule;
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-pub use flapping::MIN_CLOSES_FOR_RECURRING;
+pub use episodes::MIN_REPEATS;
 
 /// Milliseconds on a monotonic clock. The caller chooses the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

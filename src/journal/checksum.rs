@@ -7,39 +7,34 @@
 //! The `intent` table has one row per playbook step, written before the step starts. The `record` table is the event
 //! log: findings, decisions and so on.
 
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row, Statement};
 
 use super::row::{INTENT_READ_COLUMNS, RECORD_READ_COLUMNS};
 
-/// 64-bit FNV-1a (Fowler, Noll, Vo): changing a single byte always changes the hash.
-const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
-
 /// Returns the checksum of the first `column_count` columns. Skips NULLs, so that a column can be added later.
 fn row_checksum(row: &Row<'_>, column_count: usize) -> rusqlite::Result<i64> {
-    let mut hash = FNV_OFFSET_BASIS;
-    let mut hash_bytes = |bytes: &[u8]| {
-        for byte in bytes {
-            hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
-        }
-    };
+    // With FNV-1a, changing a single byte always changes the hash.
+    let mut hasher = FnvHasher::default();
     for column in 0..column_count {
         let value = row.get_ref(column)?;
         if value != ValueRef::Null {
-            hash_bytes(&[u8::try_from(column).unwrap_or(u8::MAX)]);
+            hasher.write(&[u8::try_from(column).unwrap_or(u8::MAX)]);
         }
         match value {
             ValueRef::Null => {}
-            ValueRef::Integer(number) => hash_bytes(&number.to_le_bytes()),
-            ValueRef::Real(number) => hash_bytes(&number.to_le_bytes()),
+            ValueRef::Integer(number) => hasher.write(&number.to_le_bytes()),
+            ValueRef::Real(number) => hasher.write(&number.to_le_bytes()),
             ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
-                hash_bytes(&bytes.len().to_le_bytes());
-                hash_bytes(bytes);
+                hasher.write(&bytes.len().to_le_bytes());
+                hasher.write(bytes);
             }
         }
     }
-    Ok(hash.cast_signed())
+    Ok(hasher.finish().cast_signed())
 }
 
 /// Returns whether the row matches its checksum, which follows the first `column_count` columns. A row without a

@@ -13,6 +13,7 @@ mod import;
 
 use std::collections::BTreeMap;
 
+use data_encoding::HEXLOWER;
 use defib_system::input_file::decode_utf8_or_utf16;
 pub use export::export_cluster;
 pub(crate) use import::apply_staged_imports;
@@ -144,5 +145,5 @@ impl ClusterExport {
 
 fn checksum_of(state: &Value) -> String {
     let hash = digest(&SHA256, state.to_string().as_bytes());
-    hash.as_ref().iter().take(CHECKSUM_BYTES).map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&hash.as_ref()[..CHECKSUM_BYTES])
 }

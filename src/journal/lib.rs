@@ -60,7 +60,7 @@ pub use notification::{
     NotificationLineKind,
 };
 pub use reader::{JournalReader, RecordFilter, RowPage, UnreadableRows};
-pub use record_body::RecordBody;
+pub use record_body::{FindingSteps, GuidedRepairOffer, RecordBody};
 pub use row::{NewRecord, RECORD_VERSION, RecordRow, StepIntentOutcome, StepIntentRow, StepOutcomeRow, WriteBatch};
 pub use startup_state::JournalStartupState;
 pub use store::{Journal, OpenedJournal};

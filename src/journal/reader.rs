@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use defib_engine::observation::EtcdDataVersion;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi, params_from_iter};
@@ -402,13 +403,6 @@ fn has_wal(file: &Path) -> bool {
 /// The path as a `file:` URI. Everything except the plainest bytes is escaped, because `?`, `#` and `%` have a meaning
 /// there.
 fn immutable_uri(file: &Path) -> String {
-    let mut uri = String::from("file:");
-    for byte in file.as_os_str().as_encoded_bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'.' | b'-' | b'_' => uri.push(char::from(*byte)),
-            _ => uri.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    uri.push_str("?immutable=1");
-    uri
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+    format!("file:{}?immutable=1", percent_encoding::percent_encode(file.as_os_str().as_encoded_bytes(), ESCAPED))
 }

@@ -17,7 +17,7 @@ mod explanation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use cluster_state::{ClusterStateBody, FindingRef, PauseEntry};
+pub use cluster_state::{ClusterStateBody, FindingRef, FindingSteps, GuidedRepairOffer, PauseEntry};
 pub use command::{OperatorCommandKind, OperatorCommandRecordBody};
 pub use condition_change::ConditionChange;
 pub use explanation::{ExplainedFindingEntry, ExplanationBody, OutageEntry, RepairEntry};

@@ -177,6 +177,12 @@ impl RecordedRow {
         self.kind == "incident"
     }
 
+    /// Whether the row is about a recommendation, which belongs to no incident and decides nothing.
+    pub fn is_advice(&self) -> bool {
+        let rule = self.body["finding"].as_str().and_then(defib_engine::diagnosis::find_rule);
+        self.kind == "finding" && rule.is_some_and(|rule| rule.severity == defib_engine::finding::Severity::Advice)
+    }
+
     /// Whether a version that recorded no explanations opened or changed an incident.
     pub fn is_incident_without_explanation(&self) -> bool {
         self.is_incident() && self.body["root"].is_string() && self.body["explanation"].is_null()

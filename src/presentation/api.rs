@@ -30,6 +30,7 @@ mod postmortem;
 mod preflight;
 mod reason;
 mod restore_plan;
+mod route;
 mod runs;
 mod state;
 mod status_cell;
@@ -47,13 +48,9 @@ pub use cluster_info::MonitoredClusterInfo;
 pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
 pub use command_response::{CommandOutcome, CommandResponse, RecoverPlanJson, recovery_preview_to_json};
 pub use display_text::DisplayText;
-pub use headline::{
-    CauseConfidence, ClusterHeadline, OutagePeriodJson, SuggestedRepair, build_headline, next_steps_for_finding,
-};
-pub(crate) use headline::{
-    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_within_debounce_delay, rule_only_restates_outage,
-};
-pub(crate) use headline::{describe_approved_follow_ups, evidence_against_api_outage};
+pub(crate) use headline::describe_approved_follow_ups;
+pub use headline::{ClusterHeadline, OutagePeriodJson, SuggestedRepair, build_headline, next_steps_for_finding};
+pub(crate) use headline::{UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, rule_only_restates_outage};
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, describe_missing_credentials, missing_credentials};
 pub use node_metrics::NodeMetricsJson;
@@ -64,12 +61,14 @@ pub use preflight::{PreflightAnswer, PreflightCheckJson, PreflightJson, Prefligh
 pub use reason::{UnblockConditionJson, UnknownReasonJson};
 pub(crate) use restore_plan::build_restore_plan;
 pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson, etcd_backup_file};
+pub use route::ApiRouteJson;
 pub use runs::{ActiveRunJson, FollowUpRunJson, ProposedRunJson};
 pub(crate) use state::pause_to_json;
 pub use state::{
-    ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson, IncidentJson,
-    OpenFindingJson, RepairRegressionJson, RunLimitJson, build_cluster_state, record_to_json,
+    ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson, IncidentJson, OpenFindingJson,
+    RepairRegressionJson, RunLimitJson, build_cluster_state, record_to_json,
 };
+pub(crate) use state::{findings_to_json, incident_to_json, repair_regression_to_json};
 pub(crate) use status_cell::{StatusCell, is_finding_in_layer, unconfigured_probe};
 pub use topology::ClusterTopologyJson;
 pub use workers::WorkersJson;
@@ -269,8 +268,17 @@ fn unknown_finding_to_json(unknown: &defib_engine::interface::status::Unevaluate
     }
 }
 
-fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> PlaybookDecisionJson {
+fn decision_to_json(
+    context: ClusterWithOperatingMode<'_>,
+    decision: &PlaybookDecision,
+    now: MonotonicTime,
+) -> PlaybookDecisionJson {
     let passed = decision.check_results.passed_checks.iter();
+    let with_cluster_flag = |blocker: &Blocker| {
+        let mut blocker = blocker.clone();
+        blocker.reason = blocker.reason.map_commands(|command| context.add_cluster_flag_if_needed(command));
+        blocker
+    };
     PlaybookDecisionJson {
         playbook: decision.playbook.clone(),
         node: decision.node.clone(),
@@ -279,7 +287,12 @@ fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> Playbook
         is_read_only: decision.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly,
         is_only_tested_in_simulation: !decision.test_evidence.is_lab_tested_or_read_only(),
         passed_checks: passed.map(passed_check_to_json).collect(),
-        blockers: decision.check_results.blockers.iter().map(|blocker| blocker_to_json(blocker, now)).collect(),
+        blockers: decision
+            .check_results
+            .blockers
+            .iter()
+            .map(|blocker| blocker_to_json(&with_cluster_flag(blocker), now))
+            .collect(),
     }
 }
 

@@ -283,7 +283,3 @@ fn read_rows(journal_dir: &Path) -> Vec<RecordRow> {
         }
     }
 }
-
-pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}

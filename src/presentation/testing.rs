@@ -2,7 +2,7 @@
 
 use defib_config::playbook::{BUILTIN_PLAYBOOKS, load_playbooks};
 use defib_engine::diagnosis::{self, ObservedNodeCondition, WorkingApiEvidence};
-use defib_engine::finding::{FindingKey, FindingSubject};
+use defib_engine::finding::{FindingKey, FindingSubject, Standing};
 use defib_engine::incident::Incident;
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::{ClusterStatus, Finding, NodeMetrics};
@@ -18,6 +18,17 @@ pub(crate) fn node_finding_key(rule_name: &'static str, node: &str) -> FindingKe
     FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) }
 }
 
+/// Adds the verdict, as the engine would.
+pub(crate) fn judged(status: &ClusterStatus) -> ClusterStatus {
+    status.clone().with_verdict(Default::default())
+}
+
+/// Marks an open finding as absent at the moment.
+pub(crate) fn between_episodes(mut status: ClusterStatus, key: &FindingKey) -> ClusterStatus {
+    status.findings.iter_mut().filter(|open| open.key == *key).for_each(|open| open.standing = Standing::Intermittent);
+    status
+}
+
 /// Builds a finding with the layer and severity of its rule. No other finding explains it.
 pub(crate) fn open_finding(key: FindingKey, evidence: &str) -> Finding {
     let rule = diagnosis::find_rule(key.rule_name).expect("the rule should exist");
@@ -26,7 +37,7 @@ pub(crate) fn open_finding(key: FindingKey, evidence: &str) -> Finding {
         layer: rule.layer(),
         severity: rule.severity,
         started_at: UnixMs(0),
-        last_observed_at_if_stale: None,
+        standing: Standing::Present(UnixMs(0)),
         evidence_text: evidence.to_owned(),
         explained_by: Vec::new(),
     }
@@ -42,6 +53,7 @@ pub(crate) fn open_incident(root_cause: FindingKey, findings: &[Finding]) -> Inc
         open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
         state: IncidentState::Open,
         times_opened: 1,
+        is_effect_of_guided_repair: false,
         first_opened_at: MonotonicTime(0),
     }
 }
@@ -57,4 +69,5 @@ pub(crate) fn status_with_closed_apiserver_port(evidence: Option<WorkingApiEvide
         node_metrics: [("cp1".to_owned(), NodeMetrics { observed_node_conditions, ..NodeMetrics::default() })].into(),
         ..ClusterStatus::default()
     }
+    .with_verdict(Default::default())
 }

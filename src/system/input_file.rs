@@ -48,32 +48,14 @@ pub fn read_with_size_limit(path: &Path, max_bytes: u64) -> Result<Vec<u8>> {
     }
 }
 
-/// Decodes UTF-8, or UTF-16 as a Windows shell writes it. Strips a byte order mark.
+/// Decodes UTF-8, or what a byte order mark announces, as a Windows shell writes one. Strips the mark.
 ///
 /// # Errors
 /// The valid text before the first invalid byte.
 pub fn decode_utf8_or_utf16(bytes: &[u8]) -> std::result::Result<String, String> {
-    // UTF-16 starts with a byte order mark, or with ASCII characters in which every other byte is zero.
-    let decode_unit: Option<fn([u8; 2]) -> u16> = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    let (text, is_valid) = match decode_unit {
-        Some(decode_unit) => {
-            let (pairs, rest) = bytes.as_chunks();
-            let characters = char::decode_utf16(pairs.iter().copied().map(decode_unit));
-            let text: String = characters.map_while(std::result::Result::ok).collect();
-            let is_valid = rest.is_empty() && text.encode_utf16().count() == pairs.len();
-            (text, is_valid)
-        }
-        None => {
-            let text = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-            (text.to_owned(), text.len() == bytes.len())
-        }
-    };
-    let text = text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text);
-    if is_valid { Ok(text) } else { Err(text) }
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    let valid_prefix = || text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default().to_owned();
+    if has_errors { Err(valid_prefix()) } else { Ok(text.into_owned()) }
 }
 
 /// Returns whether the character is invisible or looks like an ordinary space. Web pages contain such characters.

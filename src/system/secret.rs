@@ -140,10 +140,10 @@ mod tests {
             format!("tk_abc123\n{}", "ä".repeat(9_000)).into(),
             utf16("\u{feff}tk_abc123\r\n", u16::to_le_bytes),
             utf16("\u{feff}tk_abc123\r\n", u16::to_be_bytes),
-            utf16("tk_abc123\n", u16::to_le_bytes),
         ] {
             assert_eq!(read_bytes(&bytes, SecretKind::HttpHeaderToken).as_deref(), Ok("tk_abc123"), "{bytes:?}");
         }
+        assert!(read_bytes(&utf16("tk_abc123\n", u16::to_le_bytes), SecretKind::HttpHeaderToken).is_err());
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use data_encoding::HEXLOWER;
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
 use x509_parser::asn1_rs::Tag;
@@ -74,7 +75,7 @@ pub fn describe_issuer(certificate: &[u8]) -> Option<String> {
         _ => None,
     });
     let Some(key_id) = key_id else { return Some(name) };
-    let prefix: String = key_id.0.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let prefix: String = HEXLOWER.encode(key_id.0.get(..4).unwrap_or(key_id.0));
     Some(format!("{name} (key {prefix})"))
 }
 

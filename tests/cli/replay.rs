@@ -229,9 +229,11 @@ fn invalid_recordings_and_overrides_are_reported() {
 
 #[test]
 fn wording_of_an_older_version_is_no_difference_and_hides_none() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/d08f6dbb/lab-I-1.recording");
-    let (_, report) = replay(&file, &[]);
-    assert!(report["row_differs"].is_null() && report["text_differs"].is_object(), "{report:#}");
-    let (_, report) = replay(&file, &["--mode", "observe"]);
+    let recording =
+        |commit| Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/older/{commit}/lab-I-1.recording"));
+    let (_, report) = replay(&recording("3b99c0c9"), &[]);
+    assert!(report["row_differs"].is_null() && report["rows_same"].as_u64() > Some(10), "{report:#}");
+    let (_, report) = replay(&recording("360212b"), &[]);
+    assert!(report["text_differs"].is_object(), "{report:#}");
     assert!(report["row_differs"]["at_ms"].as_i64() > report["text_differs"]["at_ms"].as_i64(), "{report:#}");
 }

@@ -82,7 +82,7 @@ fn slow_disk_is_the_cause_and_failed_requests_are_not_ruled_out() {
     let dir = tempfile::tempdir().unwrap();
     let journal = journal_of_simulated_outage(dir.path(), &["slow-disk"]);
     let stdout = collapse_whitespace(&run_defib_in(&journal, &["report"]).1);
-    assert!(stdout.contains("- Root cause: etcd on cp1 has high disk latency."), "{stdout}");
+    assert!(stdout.contains("- Root cause: etcd on cp1 had high disk latency."), "{stdout}");
     assert!(stdout.contains("requests repeatedly failed") && !stdout.contains("remained available"), "{stdout}");
 }
 

@@ -238,6 +238,10 @@ pub(crate) fn restores_for_one_operator() {
     });
 }
 
+pub(crate) fn reports_recovery_after_restore() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, etcd_recovery::restore_ends_the_incident);
+}
+
 /// A daemon with every playbook allowed runs beside the first restore, and must not interfere.
 pub(crate) fn restores_etcd() {
     run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {

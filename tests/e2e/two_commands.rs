@@ -16,7 +16,7 @@ use crate::terminal::{OperatorBehavior, run_on_terminal};
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Starts a webhook receiver on the defib host. Returns its URL and the notifications.
-fn start_receiver(lab: &Lab) -> (String, mpsc::Receiver<Value>) {
+pub(crate) fn start_receiver(lab: &Lab) -> (String, mpsc::Receiver<Value>) {
     let namespace = std::fs::File::open(lab.layout().namespace_file(LabNamespace::DefibHost)).unwrap();
     let bind = move || {
         nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();

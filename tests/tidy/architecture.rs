@@ -81,7 +81,7 @@ pub(crate) fn engine_depends_on_nothing(manifest: &str) -> Vec<String> {
 /// The engine's modules, lowest layer first. Each may use only those listed before it. A module that is not listed
 /// counts as its parent.
 const ENGINE_LAYERS: &[&str] = &[
-    "time time::probe_schedule observation time::debounce time::flapping reason etcd_copies reviewed_versions",
+    "time time::probe_schedule observation time::debounce time::episodes reason etcd_copies reviewed_versions",
     // Domain types: actions, findings, blockers, records, events.
     "action platform::systemd platform::talos platform",
     "safety::rate_limit safety::playbook_test_evidence finding::threshold finding",
@@ -90,14 +90,14 @@ const ENGINE_LAYERS: &[&str] = &[
     // Action history and settings.
     "safety::action_ledger interface::saved_state safety::maintenance_window interface::settings",
     // Observed state.
-    "state::node_map state::endpoint_history",
+    "state::node_map state::endpoint_history state::pod_restarts",
     "state::quantile state::probe_history state::apiserver_etcd_access_failures",
     "state::apiserver_exits state::etcd_read_stalls state::etcd_data_history",
     "state::counter_streaks state::node_baselines",
     "state::etcd_member_liveness state::apiserver_failures state::etcd_membership state::pod_start_failures",
     "state::store state::probe_lookup state::view",
     "diagnosis incident incident::etcd_restore_plan interface::component_evidence",
-    "interface::maintenance_gate interface::status",
+    "interface::maintenance_gate interface::verdict interface::status verdict",
     "safety_check playbook playbook::finish_interrupted_restart",
     "maintenance_gate component_evidence cluster",
     "fleet",

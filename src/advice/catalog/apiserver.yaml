@@ -217,7 +217,7 @@ steps:
     kind: inspect
     text: >-
       If the node cannot be recovered, find the container ID of a failing API server: {command}. Then check its logs:
-      `talosctl -n {any} logs -k ID`.
+      `$ talosctl -n {any} logs -k ID`.
     command: talosctl -n {any} containers -k
     needs: [any-talos-api]
   reorder-etcd-servers:
@@ -301,7 +301,7 @@ steps:
     actions: [restart-container kube-apiserver]
     text: >-
       If the process is an old API server, find its container ID on {node}: {command}. Then stop the container:
-      `talosctl -n {address} restart -k ID` (despite its name, this command only stops it).
+      `$ talosctl -n {address} restart -k ID` (despite its name, this command only stops it).
     command: talosctl -n {address} containers -k
     needs: [talos-api]
   find-port-owner:
@@ -325,15 +325,16 @@ steps:
   talos-find-apiserver-logs:
     kind: inspect
     text: >-
-      Find the API server's container ID on {node}: {command}. Then check its logs: `talosctl -n {address} logs -k ID`.
+      Find the API server's container ID on {node}: {command}. Then check its logs: `$ talosctl -n {address} logs -k
+      ID`.
     command: talosctl -n {address} containers -k
     needs: [talos-api]
   talos-restart-apiserver:
     kind: fix
     actions: [restart-container kube-apiserver]
     text: >-
-      Find the API server's container ID on {node}: {command}, and restart the container: `talosctl -n {address} restart
-      -k ID`.
+      Find the API server's container ID on {node}: {command}, and restart the container: `$ talosctl -n {address}
+      restart -k ID`.
     command: talosctl -n {address} containers -k
     needs: [talos-api]
     stops: apiserver
@@ -411,8 +412,8 @@ steps:
     kind: inspect
     if-cause-unknown: true
     text: >-
-      If there is no container or the logs show no cause, check the services and disk space: {command}, `df -h`. Then
-      check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+      If there is no container or the logs show no cause, check the services and disk space: {command}, `$ df -h`. Then
+      check the service logs: `$ journalctl -u kubelet -u containerd -n 100 --no-pager`.
     command: systemctl is-active kubelet containerd
     needs: [shell]
     variants:
@@ -443,7 +444,7 @@ steps:
     actions: [restart-container kube-apiserver]
     text: >-
       Restart the API servers[[ one at a time]]. Find the container ID on {node}: {command}. Then restart the container:
-      `talosctl -n {address} restart -k ID`.
+      `$ talosctl -n {address} restart -k ID`.
     command: talosctl -n {address} containers -k
     needs: [talos-api]
     stops: apiserver
@@ -507,7 +508,7 @@ steps:
     command: qm list
   add-worker-memory:
     kind: fix
-    text: Give {worker} more memory{memory-figures}. On {own-host}, run {command}, then `qm reboot {worker-vm}`.
+    text: Give {worker} more memory{memory-figures}. On {own-host}, run {command}, then `$ qm reboot {worker-vm}`.
     command: qm set {worker-vm} --memory {mib}
     variants:
       - { when: [enough-memory], omit: true }
@@ -605,7 +606,7 @@ steps:
     needs: [shell]
     variants:
       - when: [k3s-or-rke2]
-        text: "On a server node, as root, check which certificates have expired: `{binary} certificate check`."
+        text: "On a server node, as root, check which certificates have expired: `$ {binary} certificate check`."
       - when: [k0s]
         text: On a controller node, as root, check whether the CA has expired
         command: openssl x509 -noout -enddate -in /var/lib/k0s/pki/ca.crt
@@ -650,7 +651,7 @@ steps:
   talos-find-controller-manager-logs:
     kind: inspect
     text: >-
-      Find the kube-controller-manager container ID: {command}. Then check its logs: `talosctl -n {any} logs -k ID`.
+      Find the kube-controller-manager container ID: {command}. Then check its logs: `$ talosctl -n {any} logs -k ID`.
     command: talosctl -n {any} containers -k
     needs: [any-talos-api]
   talos-restart-hung-controller:
@@ -662,7 +663,7 @@ steps:
   find-controller-manager-logs:
     kind: inspect
     text: >-
-      On each control plane node, as root, look for exited containers: {command}. Then check the logs: `crictl logs
+      On each control plane node, as root, look for exited containers: {command}. Then check the logs: `$ crictl logs
       --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system)`.
     command: crictl ps -a --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system
     needs: [shell]
@@ -672,7 +673,7 @@ steps:
     kind: fix
     actions: [restart-container kube-controller-manager, restart-container kube-scheduler]
     intro: >-
-      If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl
+      If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `$ systemctl
       restart kubelet`.
     text: If the container is running but hangs, stop it, and the kubelet starts a new one.
     needs: [shell]
@@ -686,13 +687,13 @@ steps:
     needs: [talos-api]
   talos-find-scheduler-logs:
     kind: inspect
-    text: "Find the kube-scheduler container ID: {command}. Then check its logs: `talosctl -n {any} logs -k ID`."
+    text: "Find the kube-scheduler container ID: {command}. Then check its logs: `$ talosctl -n {any} logs -k ID`."
     command: talosctl -n {any} containers -k
     needs: [any-talos-api]
   find-scheduler-logs:
     kind: inspect
     text: >-
-      On each control plane node, as root, look for exited containers: {command}. Then check the logs: `crictl logs
+      On each control plane node, as root, look for exited containers: {command}. Then check the logs: `$ crictl logs
       --tail 50 $(crictl ps -l -q --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system)`.
     command: crictl ps -a --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system
     needs: [shell]

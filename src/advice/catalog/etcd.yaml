@@ -209,7 +209,7 @@ steps:
   find-disk-users:
     kind: inspect
     text: >-
-      Find other workloads that use {node}'s disk (for a VM, run `iostat -x 5` on its host), or move etcd to a faster
+      Find other workloads that use {node}'s disk (for a VM, run `$ iostat -x 5` on its host), or move etcd to a faster
       disk.
   verify-fsync-latency:
     kind: inspect
@@ -226,7 +226,7 @@ steps:
   find-busy-workloads:
     kind: inspect
     text: >-
-      Find the workloads with high CPU or disk usage on {node} and its host: {command}, `iostat -x 1 5` (package
+      Find the workloads with high CPU or disk usage on {node} and its host: {command}, `$ iostat -x 1 5` (package
       sysstat).
     command: top
   set-up-etcdctl:
@@ -272,7 +272,7 @@ steps:
     actions: [move-leader]
     text: >-
       If {node} is the etcd leader and stays overloaded, move the leadership to another node. On {node}, run {command},
-      then `etcdctl move-leader ID`.
+      then `$ etcdctl move-leader ID`.
     command: etcdctl member list
     needs: [etcd, peers]
   recover-removed-member:
@@ -292,7 +292,7 @@ steps:
     kind: fix
     actions: [replace-member]
     intro: >-
-      Back up the etcd data of {node}: `talosctl -n {address} read /var/lib/etcd/member/snap/db > etcd-{node}.db`.
+      Back up the etcd data of {node}: `$ talosctl -n {address} read /var/lib/etcd/member/snap/db > etcd-{node}.db`.
     text: >-
       If the other members have your objects, erase the data on {node} so that it rejoins: {command}. If etcd has a
       dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
@@ -384,7 +384,7 @@ steps:
     if-cause-unknown: true
     text: >-
       If there is no container or the logs show no cause, check that the kubelet and containerd are running: {command}.
-      Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+      Then check their logs: `$ journalctl -u kubelet -u containerd -n 100 --no-pager`.
     command: systemctl is-active kubelet containerd
     needs: [shell]
     variants:
@@ -392,7 +392,7 @@ steps:
   talos-reboot-for-hung-etcd:
     kind: fix
     actions: [reboot-node default]
-    intro: "Check {node} for disk errors: `talosctl -n {address} dmesg`."
+    intro: "Check {node} for disk errors: `$ talosctl -n {address} dmesg`."
     text: "If there are none, reboot the node: {command}. A reboot preserves the etcd data."
     command: talosctl -n {address} reboot
     needs: [talos-api]
@@ -435,17 +435,17 @@ steps:
   check-etcd-disk:
     kind: inspect
     about: etcd
-    text: "If etcd hangs again, check the disk on {node}: {command} and `dmesg -T | tail`."
+    text: "If etcd hangs again, check the disk on {node}: {command} and `$ dmesg -T | tail`."
     command: df -h /var/lib/etcd
     needs: [shell]
     variants:
       - { when: [sql-datastore], use: check-sql-datastore }
       - when: [k3s-or-rke2]
-        text: "If etcd hangs again, check the disk on {node}: {command} and `dmesg -T | tail`."
+        text: "If etcd hangs again, check the disk on {node}: {command} and `$ dmesg -T | tail`."
         command: df -h /var/lib/rancher/{binary}/server/db/etcd
         needs: [shell]
       - when: [k0s]
-        text: "If etcd hangs again, check the disk on {node}: {command} and `dmesg -T | tail`."
+        text: "If etcd hangs again, check the disk on {node}: {command} and `$ dmesg -T | tail`."
         command: df -h /var/lib/k0s/etcd
         needs: [shell]
       - unless: [talos, kubeadm]
@@ -606,12 +606,12 @@ steps:
   talos-replace-corrupt-member:
     kind: fix
     actions: [replace-member]
-    intro: "Once you have a snapshot, find the corrupt member's ID: `talosctl -n {other} etcd alarm list`."
+    intro: "Once you have a snapshot, find the corrupt member's ID: `$ talosctl -n {other} etcd alarm list`."
     text: >-
-      Remove the member: {command}. If `talosctl -n {address} get volumestatus` shows ETCD as a partition, use that
-      label instead of EPHEMERAL to erase the node's data, so that it rejoins: `talosctl -n {address} reset
-      --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear the alarm: `talosctl -n {other} etcd
-      alarm disarm`.
+      Remove the member: {command}. If `$ talosctl -n {address} get volumestatus` shows ETCD as a partition, use that
+      label instead of EPHEMERAL to erase the node's data, so that it rejoins: `$ talosctl -n {address} reset
+      --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear the alarm: `$ talosctl -n {other}
+      etcd alarm disarm`.
     command: talosctl -n {other} etcd remove-member ID
     needs: [any-talos-api, talos-api, peers]
     erases: etcd-data
@@ -674,8 +674,8 @@ steps:
     kind: inspect
     actions: [remove-learner]
     text: >-
-      If the learner does not catch up, find its member ID: {command}. Then remove the member: `talosctl -n {other} etcd
-      remove-member ID`.
+      If the learner does not catch up, find its member ID: {command}. Then remove the member: `$ talosctl -n {other}
+      etcd remove-member ID`.
     command: talosctl -n {other} etcd members
     needs: [any-talos-api, any-etcd, peers]
   talos-reset-learner:
@@ -689,7 +689,7 @@ steps:
   promote-learner:
     kind: inspect
     actions: [promote-learner]
-    intro: "Find the learner's member ID: `etcdctl member list`."
+    intro: "Find the learner's member ID: `$ etcdctl member list`."
     text: Then promote it to a voting member
     command: etcdctl member promote ID
     needs: [etcd]
@@ -707,7 +707,8 @@ steps:
     kind: fix
     actions: [reclaim-space etcd]
     text: >-
-      Defragment etcd on each node[[ in turn]]: {command}. Then clear the alarm: `talosctl -n {any} etcd alarm disarm`.
+      Defragment etcd on each node[[ in turn]]: {command}. Then clear the alarm: `$ talosctl -n {any} etcd alarm
+      disarm`.
     command: talosctl -n {address} etcd defrag
     note: If defragmenting frees too little space, raise `quota-backend-bytes` under `cluster.etcd.extraArgs`.
     needs: [talos-api, any-talos-api, any-etcd]
@@ -728,7 +729,7 @@ steps:
   defragment-and-disarm:
     kind: fix
     text: >-
-      Defragment etcd on each control plane node: {command}. Then clear the alarm from any one node: `etcdctl alarm
+      Defragment etcd on each control plane node: {command}. Then clear the alarm from any one node: `$ etcdctl alarm
       disarm`. If the alarm returns, raise `quota-backend-bytes` and delete unneeded objects.
     command: etcdctl defrag --command-timeout 120s
     needs: [etcd]
@@ -819,7 +820,7 @@ steps:
     kind: inspect
     text: >-
       List the etcd members: {command}. If a member's node no longer exists and all other members respond, remove that
-      member: `etcdctl member remove ID`.
+      member: `$ etcdctl member remove ID`.
     command: etcdctl member list
     needs: [etcd, peers]
   talos-use-secure-metrics:
@@ -880,7 +881,7 @@ steps:
         text: If the etcd CA has expired, do not restart anything. Replace the CA first.
   renew-etcd-certificates:
     kind: fix
-    intro: If the CA is still valid, run `kubeadm certs renew all` on every control plane node.
+    intro: If the CA is still valid, run `$ kubeadm certs renew all` on every control plane node.
     text: Then restart the static pods on every node
     command: >-
       crictl stop $(crictl ps -q --name '^(etcd|kube-(apiserver|controller-manager|scheduler|vip))$' --label

@@ -65,7 +65,7 @@ steps:
     kind: fix
     text: >-
       [[If etcd is healthy on all other nodes, ]]clear the error state (this stops the VM if it is running): {command},
-      then `ha-manager set vm:{vm} --state started`.
+      then `$ ha-manager set vm:{vm} --state started`.
     command: ha-manager set vm:{vm} --state disabled
     stops: node
   find-who-destroyed-vm:
@@ -89,7 +89,7 @@ steps:
   restart-crashed-vm:
     kind: fix
     intro: Check the last messages on the VM console.
-    text: "Then restart the VM on {own-host}: {command}, then `qm start {vm}`."
+    text: "Then restart the VM on {own-host}: {command}, then `$ qm start {vm}`."
     command: qm stop {vm}
     stops: node
   check-storage-space:
@@ -103,11 +103,12 @@ steps:
     command: qm resume {vm}
   check-host-storage:
     kind: inspect
-    text: "On {own-host}, check the storage first: {command} and `dmesg -T | tail`."
+    text: "On {own-host}, check the storage first: {command} and `$ dmesg -T | tail`."
     command: pvesm status
   restart-hung-vm:
     kind: fix
-    text: "If the storage recovers but the VM does not, restart the VM on {own-host}: {command}, then `qm start {vm}`."
+    text: >-
+      If the storage recovers but the VM does not, restart the VM on {own-host}: {command}, then `$ qm start {vm}`.
     command: qm stop {vm}
     stops: node
   stop-network-rollout:
@@ -152,7 +153,7 @@ steps:
     kind: fix
     text: >-
       On {own-host}, raise the VM's CPU weight: {command}. Set the weight of each worker VM on that host to 100, for
-      example: `qm set {guest} --cpuunits 100`.
+      example: `$ qm set {guest} --cpuunits 100`.
     command: qm set {vm} --cpuunits 1024
   change-cpu-weight-in-iac:
     kind: fix

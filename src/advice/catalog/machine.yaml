@@ -168,7 +168,7 @@ steps:
         needs: [shell]
       - when: [rke2]
         text: >-
-          On the affected node, as root, check the RKE2 and kubelet logs: {command} and `tail -n 100
+          On the affected node, as root, check the RKE2 and kubelet logs: {command} and `$ tail -n 100
           /var/lib/rancher/rke2/agent/logs/kubelet.log`.
         command: journalctl -u rke2-server -u rke2-agent -n 100 --no-pager
         needs: [shell]
@@ -191,13 +191,13 @@ steps:
       - when: [k3s-or-rke2]
         text: >-
           Check the status of {distribution}, which runs the kubelet and containerd: {command}. Also check the disk
-          space: `df -h`.
+          space: `$ df -h`.
         command: systemctl status {unit} --no-pager
         needs: [shell]
       - when: [k0s]
         text: >-
           Check the status of k0s, which runs the kubelet and containerd if the node is also a worker: {command}. Also
-          check the disk space: `df -h`.
+          check the disk space: `$ df -h`.
         command: systemctl status k0scontroller --no-pager
         needs: [shell]
       - unless: [talos, kubeadm]
@@ -329,7 +329,7 @@ steps:
   check-power-state:
     kind: fix
     actions: [reboot-node powercycle, power-cycle]
-    intro: Check the power state and console of {node} (for a VM, run `qm status {vm}` on {own-host}).
+    intro: Check the power state and console of {node} (for a VM, run `$ qm status {vm}` on {own-host}).
     text: If the node is frozen, power-cycle it.
     stops: node
     variants:
@@ -409,9 +409,8 @@ steps:
     variants:
       - unless: [proxmox]
         text: >-
-          If {node} stays frozen, press its reset button or reset the VM in your hypervisor. Do not use {command}, which
-          erases the node.
-        command: talosctl reset
+          If {node} stays frozen, press its reset button or reset the VM in your hypervisor. Do not use
+          `talosctl reset`, which erases the node.
         stops: node
   check-storage-after-freeze:
     kind: inspect
@@ -463,7 +462,7 @@ steps:
     stops: node
   talos-check-kubelet-wait:
     kind: inspect
-    text: "Check what the kubelet is waiting for: {command} and `talosctl -n {address} dmesg`."
+    text: "Check what the kubelet is waiting for: {command} and `$ talosctl -n {address} dmesg`."
     command: talosctl -n {address} service kubelet
     needs: [talos-api]
   check-kubelet-image:
@@ -473,7 +472,7 @@ steps:
       the registry.
   talos-check-services:
     kind: inspect
-    text: "Check what Talos is waiting for: {command} and `talosctl -n {address} dmesg`."
+    text: "Check what Talos is waiting for: {command} and `$ talosctl -n {address} dmesg`."
     command: talosctl -n {address} services
     needs: [talos-api]
   talos-interpret-boot-wait:
@@ -502,8 +501,8 @@ steps:
   fix-extension:
     kind: fix
     text: >-
-      If the service belongs to a system extension, configure or remove the extension.[[ Do not roll this Talos image out
-      to other nodes.]]
+      If the service belongs to a system extension, configure or remove the extension.[[ Do not roll this Talos image
+      out to other nodes.]]
   check-power-supply:
     kind: inspect
     text: >-
@@ -549,8 +548,8 @@ steps:
     kind: fix
     intro: Give {node} more memory{memory-figures}.
     text: >-
-      On {own-host}, run {command}, then `qm reboot {vm}`. Resize one node[[ at a time, failed nodes first,]] and wait
-      until `defib check` shows `✓ ok`.
+      On {own-host}, run {command}, then `$ qm reboot {vm}`. Resize one node[[ at a time, failed nodes first,]] and wait
+      until `$ defib check` shows `✓ ok`.
     command: qm set {vm} --memory {mib}
     stops: node
     variants:
@@ -608,7 +607,7 @@ steps:
     text: Free up space now, or expand the disk.
   reboot-for-filesystem:
     kind: fix
-    intro: Run `defib snapshot`.
+    intro: Run `$ defib snapshot`.
     text: >-
       If the filesystem is shut down or read-only[[ and the other nodes are healthy]], force a reboot of
       {node}{how-to-reset}. A clean reboot may hang.
@@ -698,7 +697,7 @@ steps:
     command: date
   talos-check-runtime-logs:
     kind: inspect
-    text: "Check the logs of the failing service: {command} or `talosctl -n {address} logs containerd`."
+    text: "Check the logs of the failing service: {command} or `$ talosctl -n {address} logs containerd`."
     command: talosctl -n {address} logs cri
     needs: [talos-api]
   talos-wipe-runtime-state:
@@ -788,7 +787,7 @@ steps:
   talos-check-kubelet-service:
     kind: inspect
     text: >-
-      Check the service status: {command}. If the kubelet was running earlier, check its logs: `talosctl -n {address}
+      Check the service status: {command}. If the kubelet was running earlier, check its logs: `$ talosctl -n {address}
       logs kubelet`.
     command: talosctl -n {address} service kubelet
     needs: [talos-api]
@@ -939,8 +938,8 @@ steps:
   talos-add-watchdog:
     kind: fix
     intro: >-
-      Check for a watchdog device: `talosctl -n {address} ls /sys/class/watchdog`. If there is none, add one on
-      {own-host}: `qm set {vm} --watchdog model=i6300esb,action=reset`.
+      Check for a watchdog device: `$ talosctl -n {address} ls /sys/class/watchdog`. If there is none, add one on
+      {own-host}: `$ qm set {vm} --watchdog model=i6300esb,action=reset`.
     text: Then stop and start the VM.
     stops: node
     variants:
@@ -952,7 +951,7 @@ steps:
       - when: [node-access-down]
         intro: >-
           The Talos API on {node} is not responding, so check the node's console for errors. If there is none, add one
-          on {own-host}: `qm set {vm} --watchdog model=i6300esb,action=reset`.
+          on {own-host}: `$ qm set {vm} --watchdog model=i6300esb,action=reset`.
         text: Then stop and start the VM.
         stops: node
   talos-enable-watchdog:

@@ -210,8 +210,8 @@ steps:
     kind: fix
     intro: The API server has no container and therefore no logs.
     text: >-
-      Check that its static pod is listed, and why the kubelet has not started it: {command} and `talosctl -n {address}
-      logs kubelet`.
+      Check that its static pod is listed, and why the kubelet has not started it: {command} and `$ talosctl -n
+      {address} logs kubelet`.
     command: talosctl -n {address} get staticpods
     needs: [talos-api]
   talos-restart-kubelet-for-static-pod:

@@ -67,7 +67,7 @@ steps:
   remove-stale-vip:
     kind: inspect
     actions: [remove-vip]
-    intro: "If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`."
+    intro: "If you use kube-vip, find the lease holder: `$ kubectl -n kube-system get lease plndr-cp-lock`."
     text: Remove the VIP from the other node.
     needs: [peers]
     variants:
@@ -85,7 +85,7 @@ steps:
     actions: [restart-service haproxy]
     intro: >-
       Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host:
-      `systemctl status haproxy keepalived`.
+      `$ systemctl status haproxy keepalived`.
     text: If HAProxy hangs, restart it
     command: systemctl restart haproxy
     needs: [shell]
@@ -115,7 +115,7 @@ steps:
       that it announces the address again.
   talos-check-kube-vip-logs:
     kind: inspect
-    text: "Find a kube-vip container ID: {command}. Then check its logs: `talosctl -n {address} logs -k ID`."
+    text: "Find a kube-vip container ID: {command}. Then check its logs: `$ talosctl -n {address} logs -k ID`."
     command: talosctl -n {addresses} containers -k
     needs: [any-talos-api, talos-api]
   interpret-vip-logs:
@@ -126,7 +126,7 @@ steps:
   check-vip-manager-logs:
     kind: inspect
     text: >-
-      Check the logs of the VIP manager. For keepalived, run {command}. For kube-vip, run `crictl logs --tail 50
+      Check the logs of the VIP manager. For keepalived, run {command}. For kube-vip, run `$ crictl logs --tail 50
       $(crictl ps -l -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
     command: journalctl -u keepalived -n 50
     needs: [shell]
@@ -137,13 +137,13 @@ steps:
         needs: [shell]
       - when: [k3s, kube-vip]
         text: >-
-          Check the logs of kube-vip: `k3s crictl logs --tail 50 $(k3s crictl ps -l -q --name '^kube-vip$' --label
+          Check the logs of kube-vip: `$ k3s crictl logs --tail 50 $(k3s crictl ps -l -q --name '^kube-vip$' --label
           io.kubernetes.pod.namespace=kube-system)`.
         needs: [shell]
       - when: [k3s]
         text: >-
-          Check the logs of the VIP manager. For keepalived, run {command}. For kube-vip, run `k3s crictl logs --tail 50
-          $(k3s crictl ps -l -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
+          Check the logs of the VIP manager. For keepalived, run {command}. For kube-vip, run `$ k3s crictl logs --tail
+          50 $(k3s crictl ps -l -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
         command: journalctl -u keepalived -n 50
         needs: [shell]
       - when: [rke2, keepalived]
@@ -156,7 +156,7 @@ steps:
         needs: [shell]
       - when: [rke2]
         text: >-
-          Check the logs of the VIP manager. For keepalived, run {command}. For kube-vip, run `tail -n 50
+          Check the logs of the VIP manager. For keepalived, run {command}. For kube-vip, run `$ tail -n 50
           /var/log/pods/kube-system_kube-vip-*/kube-vip/*.log`.
         command: journalctl -u keepalived -n 50
         needs: [shell]
@@ -227,7 +227,7 @@ steps:
     actions: [restart-container kube-vip]
     text: >-
       If you use kube-vip, find its container ID on the node that holds the VIP: {command}. Then restart the container:
-      `talosctl -n {holder} restart -k ID`.
+      `$ talosctl -n {holder} restart -k ID`.
     command: talosctl -n {holder} containers -k
     needs: [holder-talos-api]
     variants:
@@ -236,8 +236,8 @@ steps:
     kind: fix
     text: >-
       On the node that holds the VIP, force a failover. For keepalived, run {command}, and start it again once the
-      node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$' --label
-      io.kubernetes.pod.namespace=kube-system)`.
+      node's API server is ready. For kube-vip, run `$ crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$'
+      --label io.kubernetes.pod.namespace=kube-system)`.
     command: systemctl stop keepalived
     needs: [shell]
     variants:
@@ -249,13 +249,13 @@ steps:
         needs: [shell]
       - when: [k3s, kube-vip]
         text: >-
-          On the node that holds the VIP, force a failover: `k3s crictl stop --timeout 10 $(k3s crictl ps -q --name
+          On the node that holds the VIP, force a failover: `$ k3s crictl stop --timeout 10 $(k3s crictl ps -q --name
           '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
         needs: [shell]
       - when: [k3s]
         text: >-
           On the node that holds the VIP, force a failover. For keepalived, run {command}, and start it again once the
-          node's API server is ready. For kube-vip, run `k3s crictl stop --timeout 10 $(k3s crictl ps -q --name
+          node's API server is ready. For kube-vip, run `$ k3s crictl stop --timeout 10 $(k3s crictl ps -q --name
           '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
         command: systemctl stop keepalived
         needs: [shell]
@@ -274,7 +274,7 @@ steps:
       - when: [rke2]
         text: >-
           On the node that holds the VIP, force a failover. For keepalived, run {command}, and start it again once the
-          node's API server is ready. For kube-vip, run `export PATH=$PATH:/var/lib/rancher/rke2/bin
+          node's API server is ready. For kube-vip, run `$ export PATH=$PATH:/var/lib/rancher/rke2/bin
           CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop --timeout 10 $(crictl ps -q --name
           '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
         command: systemctl stop keepalived

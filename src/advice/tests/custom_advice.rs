@@ -30,6 +30,7 @@ fn a_known_message_gets_its_step_and_its_runbook() {
     let vars = TemplateVars { node: Some("cp1"), ..TemplateVars::default() };
     let context = StepContext { environment: ClusterEnvironment::default(), status: &ClusterStatus::default(), vars };
     let steps = render_steps(&[context.step_for_quote(&quote, &advice).unwrap()]);
+    let steps = Vec::from_iter(steps.into_iter().map(|step| step.text));
     assert!(steps[0].ends_with("show that Vault is sealed. Unseal it on cp1: `vault operator unseal`."), "{steps:?}");
     assert_eq!(advice.runbook("apiserver-down", &[quote]), Some("https://wiki.example/vault"));
     assert_eq!(advice.runbook("apiserver-down", &[]), Some("https://wiki.example/api"));

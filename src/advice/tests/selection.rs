@@ -20,7 +20,8 @@ fn steps(rule: &DiagnosisRule, environment: ClusterEnvironment, status: &Cluster
         observed_node_conditions: &status.node_metrics["cp1"].observed_node_conditions,
         ..TemplateVars::default()
     };
-    render_steps(&StepContext { environment, status, vars }.steps_for_finding(rule))
+    let steps = render_steps(&StepContext { environment, status, vars }.steps_for_finding(rule));
+    steps.into_iter().map(|step| step.text).collect()
 }
 
 fn talos_steps(name: &str, status: &ClusterStatus) -> String {

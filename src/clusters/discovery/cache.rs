@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use defib_system::{input_file, private_files};
 use serde::{Deserialize, Serialize};
 
-use super::{DiscoveredCluster, NodeSource, config_entry, control_plane};
+use super::{DiscoveredCluster, NodeSource, config_entry};
 use crate::client::kubectl::KubectlClient;
 use crate::client::kubernetes::sha256_hex;
 
@@ -93,7 +93,7 @@ fn is_plausible(cluster: &DiscoveredCluster) -> bool {
     });
     let has_apiserver = cluster.endpoint_only_reason.is_some() || cluster.nodes.iter().any(|node| node.runs_apiserver);
     let has_ports = cluster.apiserver_port != 0 && cluster.etcd_port != 0;
-    has_valid_nodes && has_apiserver && has_ports && cluster.nodes.len() <= control_plane::MAX_NODES
+    has_valid_nodes && has_apiserver && has_ports && cluster.nodes.len() <= defib_config::MAX_CONTROL_PLANE_NODES
 }
 
 fn remove_oldest_files(dir: &Path) -> io::Result<()> {

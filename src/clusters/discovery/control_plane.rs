@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use defib_config::MAX_CONTROL_PLANE_NODES;
 use defib_engine::platform::Platform;
 use serde_json::Value;
 
@@ -11,8 +12,6 @@ use super::api_objects::{
 };
 use super::{DatastoreKind, DiscoveredCluster, DiscoveredNode, EndpointOnlyReason, ManagedProvider, NodeSource};
 
-/// The most nodes that a cluster in `defib.yaml` can have.
-pub(super) const MAX_NODES: usize = 9;
 /// At most this many objects of one kind are interpreted.
 const MAX_OBJECTS: usize = 64;
 /// A node that left the EndpointSlice is down or was removed. The API does not show which, so it counts as down for
@@ -250,14 +249,14 @@ fn datastore_from_flags(cluster: &mut DiscoveredCluster, objects: &ClusterObject
     datastore
 }
 
-/// Omits duplicates and the nodes beyond [`MAX_NODES`]. A partial member list would give a wrong quorum, so etcd is
-/// then not monitored.
+/// Omits duplicates and the nodes beyond [`MAX_CONTROL_PLANE_NODES`]. A partial member list would give a wrong quorum,
+/// so etcd is then not monitored.
 pub(super) fn omit_unsupported_nodes(cluster: &mut DiscoveredCluster) {
     let mut candidates = std::mem::take(&mut cluster.nodes);
     candidates.sort_by_key(|node| !node.runs_apiserver);
     for node in candidates {
         let is_duplicate = cluster.nodes.iter().any(|kept| kept.address == node.address || kept.name == node.name);
-        if is_duplicate || cluster.nodes.len() == MAX_NODES {
+        if is_duplicate || cluster.nodes.len() == MAX_CONTROL_PLANE_NODES {
             cluster.omitted_nodes.push(node.name);
         } else {
             cluster.nodes.push(node);

@@ -67,7 +67,6 @@ pub struct SshDriver {
     counters: tokio::sync::Mutex<counters::NodeCounterTracker>,
     last_disk_usage: tokio::sync::Mutex<Option<(Instant, String)>>,
     last_boot_response: tokio::sync::Mutex<Option<(Instant, Option<String>)>>,
-    is_checked_once: bool,
 }
 
 impl SshDriver {
@@ -86,7 +85,6 @@ impl SshDriver {
             counters: Default::default(),
             last_disk_usage: Default::default(),
             last_boot_response: Default::default(),
-            is_checked_once: cluster.is_checked_once,
             vip: cluster.vip.as_ref().and_then(VipConfig::ip),
             slow_query_session: fast_query_session.new_session_to_same_node(),
             fast_query_session,
@@ -103,11 +101,7 @@ impl SshDriver {
     }
 
     fn start_session(&self, role: SshRole) -> Result<NodeScriptSession, ProbeError> {
-        self.start_session_as(role, role.user())
-    }
-
-    fn start_session_as(&self, role: SshRole, user: &str) -> Result<NodeScriptSession, ProbeError> {
-        let command = login::login_command(&self.config, self.node.address, role, user);
+        let command = login::login_command(&self.config, self.node.address, role);
         let command = command.map_err(ProbeError::from_local_error)?;
         NodeScriptSession::spawn(command, self.node.address, role, self.expected_hostnames()?)
     }
@@ -157,7 +151,7 @@ impl SshDriver {
     /// `connect` starts a session with the operator key, as the given user.
     async fn send_operation(
         &self,
-        connect: impl Fn(&str) -> Result<NodeScriptSession, ProbeError>,
+        connect: impl Fn() -> Result<NodeScriptSession, ProbeError>,
         request: NodeOperationRequest,
     ) -> StepOutcome {
         let verb = match self.script_request(request.operation) {
@@ -199,30 +193,14 @@ fn describe_renewal_undo(output: &str) -> String {
     )
 }
 
-/// An older installation has only the reader's user, with both keys.
-async fn log_in_as_operator(
-    connect: impl Fn(&str) -> Result<NodeScriptSession, ProbeError>,
-) -> Result<NodeScriptSession, ProbeError> {
-    let mut session = connect(SshRole::Operator.user())?;
-    let Err(error) = session.log_in().await else { return Ok(session) };
-    if !session.was_key_rejected {
-        return Err(error);
-    }
-    let mut session = connect(SshRole::Reader.user())?;
-    match session.log_in().await {
-        Ok(()) => Ok(session),
-        Err(_) if session.was_key_rejected => Err(error),
-        Err(error) => Err(error),
-    }
-}
-
 async fn log_in_before(
-    connect: impl Fn(&str) -> Result<NodeScriptSession, ProbeError>,
+    connect: impl Fn() -> Result<NodeScriptSession, ProbeError>,
     deadline: Instant,
 ) -> Result<NodeScriptSession, String> {
-    let login = tokio::time::timeout_at(deadline.into(), log_in_as_operator(connect)).await;
+    let mut session = connect().map_err(|error| error.to_string())?;
+    let login = tokio::time::timeout_at(deadline.into(), session.log_in()).await;
     let login = login.ok().filter(|_| Instant::now() < deadline).ok_or("the SSH login took too long")?;
-    login.map_err(|error| error.to_string())
+    login.map(|_| session).map_err(|error| error.to_string())
 }
 
 impl NodeDriver for SshDriver {
@@ -243,6 +221,6 @@ impl NodeDriver for SshDriver {
 
     fn perform_operation(&self, request: NodeOperationRequest) -> DriverFuture<'_, StepOutcome> {
         let request = NodeOperationRequest { send_before: request.send_before + LOGIN_GRACE_PERIOD, ..request };
-        Box::pin(self.send_operation(|user| self.start_session_as(SshRole::Operator, user), request))
+        Box::pin(self.send_operation(|| self.start_session(SshRole::Operator), request))
     }
 }

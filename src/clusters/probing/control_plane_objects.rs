@@ -26,6 +26,8 @@ use crate::client::kubernetes::ApiServerClient;
 use crate::client::object_reads::ObjectReader;
 use crate::fleet_clients::ClusterClients;
 
+/// etcd shows how old a lease is only from defib's first read on. Until it has watched this long, the API is read too.
+const LEASE_HANDOVER_TIME: Duration = Duration::from_secs(120);
 /// An older `apiserver` probe result is stale: it is from an earlier pass of a one-shot check, or the next probe hangs.
 const READINESS_MAX_AGE: Duration = Duration::from_secs(2);
 
@@ -46,6 +48,7 @@ pub(super) struct ControlPlaneObjectsProbe {
     readiness: watch::Sender<ReadinessByNode>,
     /// The poller, and the index of the API server to try first.
     state: Mutex<(ObjectPoller, usize)>,
+    etcd_reports_leases_from: Option<Instant>,
 }
 
 impl ControlPlaneObjectsProbe {
@@ -56,12 +59,11 @@ impl ControlPlaneObjectsProbe {
         };
         let ssh_access = cluster.config.ssh.as_ref().map(defib_config::SshConfig::access_level);
         let can_remove_vip = cluster.config.vip.is_some() && ssh_access > Some(NodeAccessLevel::Read);
-        // The first read from etcd cannot show how old the node leases are.
-        let reads_leases_from_etcd = cluster.etcd_credential.is_some() && !cluster.config.is_checked_once;
         ControlPlaneObjectsProbe {
             apiservers: cluster.config.nodes.iter().filter_map(with_client).collect(),
             readiness: watch::Sender::new(BTreeMap::new()),
-            state: Mutex::new((ObjectPoller::new(reads_leases_from_etcd, can_remove_vip), 0)),
+            state: Mutex::new((ObjectPoller::new(can_remove_vip), 0)),
+            etcd_reports_leases_from: cluster.etcd_credential.as_ref().map(|_| Instant::now() + LEASE_HANDOVER_TIME),
         }
     }
 
@@ -86,6 +88,7 @@ impl ControlPlaneObjectsProbe {
         if poller.is_in_rbac_denial_backoff(Instant::now()) {
             return ProbeOutcome::Succeeded(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
         }
+        poller.reads_leases_from_etcd = self.etcd_reports_leases_from.is_some_and(|from| Instant::now() >= from);
         let readiness = self.wait_for_readiness(started, timeout).await;
         let is_ready = |name: &NodeName| readiness.get(name).is_some_and(|(_, failure)| failure.is_none());
         let mut rotated = self.apiservers.iter().enumerate().cycle().skip(*first_index).take(self.apiservers.len());

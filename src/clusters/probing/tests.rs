@@ -19,7 +19,6 @@ pub(crate) fn minimal_cluster_config(name: &str, nodes: Vec<NodeConfig>, ports: 
         distribution: None,
         datastore: None,
         is_etcd_service: false,
-        is_checked_once: false,
         defragment_window: None,
         vip: None,
         nodes,
@@ -105,6 +104,7 @@ fn lists_all_configured_probes() {
         "own LocalDisk safety-nets",
         "own NodeAddress workers",
         "own NodeAddress etcd.workloads",
+        "own NodeAddress apiserver.objects",
         "canary 127.0.0.1:9 ExternalAddress canary",
     ];
     assert_eq!(probe_names(&observer), all_probes);

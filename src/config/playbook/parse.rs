@@ -14,7 +14,7 @@
 //! ```
 //!
 //! A playbook whose steps change nothing has no `limits`, `veto`, `verify` and `on-failure`: it runs once on a node
-//! while its finding is open. `otherwise` is the old name of `on-failure`, and still read: see [`deprecation_warning`].
+//! while its finding is open.
 
 use std::path::Path;
 use std::time::Duration;
@@ -79,30 +79,17 @@ pub(super) fn parse_playbook_with_source(
 pub(super) const PLAYBOOK_KEYS: [&str; 8] =
     ["name", "when", "require", "limits", "veto", "steps", "verify", "on-failure"];
 
-/// A renamed key: its old name, which is still read, and its new name.
-pub(super) const DEPRECATED_KEY_AND_REPLACEMENT: (&str, &str) = ("otherwise", "on-failure");
+/// The name of `on-failure` in the playbooks of the oldest recordings.
+pub(super) const RECORDED_ON_FAILURE_KEY: &str = "otherwise";
 
-/// Replaces a deprecated key name with the new one. If both are present, the old one stays and is rejected as unknown.
-fn migrate_renamed_key(mut root: YamlNode) -> YamlNode {
-    let (old, new) = DEPRECATED_KEY_AND_REPLACEMENT;
-    if let YamlValue::Map(entries) = &mut root.value
-        && !entries.iter().any(|entry| entry.key == new)
-    {
-        for entry in entries.iter_mut().filter(|entry| entry.key == old) {
-            new.clone_into(&mut entry.key);
-        }
+fn migrate_recorded_key(mut root: YamlNode, origin: PlaybookOrigin) -> YamlNode {
+    if let (YamlValue::Map(entries), PlaybookOrigin::Recording) = (&mut root.value, origin) {
+        entries
+            .iter_mut()
+            .filter(|entry| entry.key == RECORDED_ON_FAILURE_KEY)
+            .for_each(|entry| entry.key = "on-failure".into());
     }
     root
-}
-
-/// Returns a warning if a valid playbook still uses a deprecated key name.
-pub fn deprecation_warning(playbook: &Playbook) -> Option<String> {
-    let (old, new) = DEPRECATED_KEY_AND_REPLACEMENT;
-    let root = yaml::parse_yaml(&YamlReader::new(Path::new(&playbook.name), &playbook.source_yaml))?;
-    let YamlValue::Map(entries) = &root.value else { return None };
-    let line = entries.iter().find(|entry| entry.key == old)?.position.line;
-    let name = &playbook.name;
-    Some(format!("playbook {name}, line {line}: `{old}` is deprecated but still works; rename it to `{new}`"))
 }
 
 /// Returns the playbook and the positions of its `when` and `on-failure` keys.
@@ -110,7 +97,7 @@ fn parse_document(
     reader: &YamlReader<'_>,
     origin: PlaybookOrigin,
 ) -> Option<(Playbook, SourcePosition, SourcePosition)> {
-    let root = migrate_renamed_key(yaml::parse_yaml(reader)?);
+    let root = migrate_recorded_key(yaml::parse_yaml(reader)?, origin);
     let map = reader.read_map(&root, "a playbook", &PLAYBOOK_KEYS)?;
     let name = reader.required_value(&map, "name").and_then(|node| reader.read_name(node, "name"));
     let when_node = reader.required_value(&map, "when");

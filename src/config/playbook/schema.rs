@@ -11,16 +11,12 @@ use defib_engine::safety_check::{OPT_IN_SAFETY_CHECKS, SafetyCheck};
 use defib_formats::yaml::{CONFIG_NAME_PATTERN, DURATION_PATTERN, RATE_LIMIT_PATTERN};
 use serde_json::{Value, json};
 
-use super::parse::{
-    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_FINDINGS_TO_VERIFY, MAX_REQUIREMENTS, MAX_STEPS,
-    PLAYBOOK_KEYS,
-};
+use super::parse::{DEFAULT_VETO_WINDOW, MAX_FINDINGS_TO_VERIFY, MAX_REQUIREMENTS, MAX_STEPS, PLAYBOOK_KEYS};
 
 /// The schema, as JSON Schema 2020-12.
 pub fn playbook_schema() -> Value {
     let findings: Vec<&str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
     let requirements: Vec<Value> = OPT_IN_SAFETY_CHECKS.iter().map(|check| requirement_schema(check)).collect();
-    let (deprecated_key, _) = DEPRECATED_KEY_AND_REPLACEMENT;
     let required: Vec<&str> = PLAYBOOK_KEYS
         .into_iter()
         .filter(|key| !["require", "limits", "veto", "verify", "on-failure"].contains(key))
@@ -74,11 +70,6 @@ pub fn playbook_schema() -> Value {
             "on-failure": {
                 "$ref": "#/$defs/name",
                 "description": "the playbook to escalate to if verification fails, or notify",
-            },
-            (deprecated_key): {
-                "$ref": "#/$defs/name",
-                "deprecated": true,
-                "description": "deprecated alias for on-failure",
             },
         },
     })
@@ -269,8 +260,6 @@ mod tests {
         let schema = playbook_schema();
         for (name, text) in BUILTIN_PLAYBOOKS {
             assert_eq!(validate(&yaml_to_json(text), &schema, &schema), Ok(()), "{name}");
-            let older = text.replace("on-failure:", "otherwise:");
-            assert_eq!(validate(&yaml_to_json(&older), &schema, &schema), Ok(()), "{name} with the old name of a key");
         }
     }
 

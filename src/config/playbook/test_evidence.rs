@@ -9,7 +9,7 @@ use defib_engine::playbook::Playbook;
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 
 use super::builtin_playbook_yaml;
-use super::parse::DEPRECATED_KEY_AND_REPLACEMENT;
+use super::parse::RECORDED_ON_FAILURE_KEY;
 
 /// A change to a built-in playbook. A user's copy of the released text still counts as tested.
 struct PlaybookChange {
@@ -171,11 +171,10 @@ pub(super) fn is_unmodified_builtin(name: &str, text: &str) -> bool {
     })
 }
 
-/// Returns the tokens without comments, and with a renamed key under its new name. An old copy therefore compares
+/// Returns the tokens without comments, and with a renamed key under its new name. A recorded copy therefore compares
 /// equal, even with different line breaks.
 fn normalized_tokens(text: &str) -> impl Iterator<Item = &str> {
-    let (old, new) = DEPRECATED_KEY_AND_REPLACEMENT;
-    let normalize = move |token| if token == old { new } else { token };
+    let normalize = |token| if token == RECORDED_ON_FAILURE_KEY { "on-failure" } else { token };
     text.lines()
         .filter(|line| !line.starts_with('#'))
         .flat_map(|line| line.split([' ', ':']))

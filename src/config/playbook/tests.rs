@@ -261,28 +261,12 @@ fn validates_escalations_and_conflicts() {
 }
 
 #[test]
-fn accepts_deprecated_key_with_warning() {
+fn only_a_recording_may_have_the_former_name_of_a_key() {
     let text = builtin_playbook_yaml("restart-kubelet").unwrap();
-    let old = text.replace("on-failure: ", "otherwise: ");
-    let old = parse_playbook(Path::new("p"), &old).unwrap();
-    let new = parse_playbook(Path::new("p"), text).unwrap();
-    assert_eq!(old.next_playbook_on_failure.as_deref(), Some("reboot-unrevived"));
-    assert!(
-        new.test_evidence.is_lab_tested_or_read_only() && old.test_evidence == new.test_evidence,
-        "a copy with the deprecated key must keep its test evidence"
-    );
-    let warning = deprecation_warning(&old).unwrap();
-    let line = text.lines().position(|line| line.starts_with("on-failure: ")).unwrap() + 1;
-    assert!(
-        warning.starts_with(&format!(
-            "playbook restart-kubelet, line {line}: `otherwise` is deprecated but still works; rename it"
-        )),
-        "{warning}"
-    );
-    assert_eq!(deprecation_warning(&new), None);
-
-    let both = error_lines(&with_replaced("on-failure: notify", "on-failure: notify\notherwise: notify"));
-    assert!(both.len() == 1 && both[0].contains("unknown key `otherwise` in a playbook"), "{both:?}");
+    let text = text.replace("on-failure: reboot-unrevived", "otherwise: notify");
+    let errors = parse_playbook(Path::new("p"), &text).unwrap_err().to_string();
+    assert!(errors.contains("unknown key `otherwise` in a playbook"), "{errors}");
+    assert_eq!(load_playbooks_from_recording(&[("restart-kubelet", &text)], None).unwrap().len(), 1);
 }
 
 #[test]

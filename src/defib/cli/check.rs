@@ -10,9 +10,9 @@ use defib_engine::playbook::Playbook;
 use defib_engine::time::HumanDuration;
 use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
 use defib_presentation::report::status_screen;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use self::checker::MAX_RESAMPLES;
+use self::checker::PATIENCE;
 pub(super) use self::checker::{ClusterChecker, fetch_daemon_states, probe_and_diagnose_once};
 use super::discovered_config::DiscoveredConfig;
 use super::kubeconfig_args::KubeconfigArgs;
@@ -46,7 +46,7 @@ pub(super) struct CheckArgs {
     /// Also exit with code 5 if a cluster is at risk
     #[arg(long)]
     strict: bool,
-    /// Repeat the check every 3 to 15 seconds until all clusters reach this state
+    /// Keep watching until all clusters reach this state
     #[arg(long, value_name = "STATE", value_enum)]
     wait: Option<WaitCondition>,
     /// Timeout for --wait, such as 90s or 1h (default: 10m)
@@ -74,6 +74,11 @@ impl CheckArgs {
     fn exit_code(&self, report: &CheckReport) -> CliExit {
         match report.state.headline.health_level {
             HealthLevel::Risk | HealthLevel::Degraded if self.wait == Some(WaitCondition::Usable) => CliExit::Success,
+            HealthLevel::Healthy | HealthLevel::Risk
+                if self.wait == Some(WaitCondition::Healthy) && report.has_pending_failure =>
+            {
+                CliExit::StateUnknown
+            }
             level => CliExit::from_health_level(level, self.strict),
         }
     }
@@ -153,14 +158,12 @@ async fn check_until_condition(
     has_multiple_clusters: bool,
     playbooks: Vec<Playbook>,
 ) -> Vec<CheckReport> {
-    let mut config = config.clone();
-    config.clusters.iter_mut().for_each(|cluster| cluster.is_checked_once = true);
-    let mut checker = ClusterChecker::new(&config, has_multiple_clusters, playbooks);
+    let mut checker = ClusterChecker::start(config, has_multiple_clusters, playbooks);
     let started = Instant::now();
     let limit = args.timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT);
     let mut last_printed = None;
     loop {
-        let reports = checker.check_once(MAX_RESAMPLES).await;
+        let reports = checker.check(PATIENCE).await;
         if args.wait.is_none() {
             return reports;
         }
@@ -185,7 +188,7 @@ async fn check_until_condition(
             ));
         }
         last_printed = current;
-        sleep(wait_interval(started.elapsed()).min(remaining)).await;
+        checker.watch(wait_interval(started.elapsed()).min(remaining)).await;
     }
 }
 

@@ -3,8 +3,6 @@
 //! The discovered cluster is rendered as YAML and parsed, so it is validated like `defib.yaml`. It has no journal and
 //! no playbooks.
 
-mod suggested_steps;
-
 use std::path::Path;
 
 use defib_clusters::discovery::{
@@ -12,7 +10,6 @@ use defib_clusters::discovery::{
 };
 use defib_config::{Config, KubeconfigSelection, KubernetesCredential, UnvalidatedConfig};
 use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
-use suggested_steps::adapt_steps_to_kubeconfig;
 
 use super::kubeconfig_args::KubeconfigArgs;
 use super::{CliExit, build_tokio_runtime, init, print_error, report_usage_error};
@@ -27,7 +24,6 @@ pub(super) struct DiscoveredConfig {
     pub(super) command_prefix: String,
     /// What defib cannot see, and why.
     pub(super) notes: Vec<String>,
-    kubectl_flags: String,
     /// Why defib can probe only the kubeconfig's server and no nodes.
     endpoint_only_reason: Option<EndpointOnlyReason>,
 }
@@ -52,7 +48,6 @@ impl DiscoveredConfig {
             config: build_config(&cluster, args.selection())?,
             command_prefix: args.command_prefix(),
             notes,
-            kubectl_flags: args.kubectl_flags(),
             endpoint_only_reason: cluster.endpoint_only_reason,
         })
     }
@@ -64,13 +59,6 @@ impl DiscoveredConfig {
     /// Makes the suggestions of a report work without `defib.yaml`.
     pub(super) fn adapt_suggestions_to_kubeconfig(&self, report: &mut CheckReport) {
         self.adapt_state_suggestions_to_kubeconfig(&mut report.state);
-        report.advice.iter_mut().for_each(|advice| {
-            adapt_steps_to_kubeconfig(
-                &mut advice.next_steps,
-                &self.kubectl_flags,
-                init::init_subcommand_for_kubeconfig(),
-            )
-        });
         let is_healthy = matches!(report.state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
         report.next_command_override = Some(if is_healthy && !self.is_endpoint_only() {
             (init::init_subcommand_for_kubeconfig(), "writes defib.yaml, for continuous monitoring and notifications")
@@ -87,19 +75,6 @@ impl DiscoveredConfig {
         if let Some(reason) = self.endpoint_only_reason {
             replace_steps_for_endpoint(state, reason);
         }
-        adapt_steps_to_kubeconfig(
-            &mut state.headline.next_steps,
-            &self.kubectl_flags,
-            init::init_subcommand_for_kubeconfig(),
-        );
-        for finding in &mut state.open_findings {
-            adapt_steps_to_kubeconfig(
-                &mut finding.next_steps,
-                &self.kubectl_flags,
-                init::init_subcommand_for_kubeconfig(),
-            );
-        }
-        state.api_route.kubectl_flags.clone_from(&self.kubectl_flags);
         // A restore plan compares the members' data, which requires an etcd credential.
         state.etcd_restore_plan = None;
     }

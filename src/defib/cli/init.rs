@@ -195,7 +195,7 @@ pub(super) fn init_subcommand_for_kubeconfig() -> &'static str {
 }
 
 /// The talosconfig that `talosctl` would read.
-fn default_talosconfig() -> Option<PathBuf> {
+pub(super) fn default_talosconfig() -> Option<PathBuf> {
     let from_env = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
     from_env.or_else(|| path_in_home_dir(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))))
 }

@@ -10,13 +10,13 @@ use defib_clusters::client::kubectl::{KubectlClient, KubectlError, kubeconfig_fi
 use defib_clusters::discovery::cache::DiscoveryCache;
 use defib_clusters::discovery::{self, DiscoveredCluster, UserSpecifiedNode};
 use defib_config::KubeconfigSelection;
+use defib_config::MAX_CONTROL_PLANE_NODES;
 use defib_system::clock::Clock;
 use defib_transport::dns::resolve_host;
 
 use super::invocation::program_name;
 use super::{CliExit, print_error, report_usage_error, shell_quote};
 
-const MAX_NODE_FLAGS: usize = 9;
 const NODE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -94,7 +94,13 @@ impl KubeconfigArgs {
     /// Returns the kubeconfig files and the context that the flags select.
     pub(super) fn selection(&self) -> KubeconfigSelection {
         let files = kubeconfig_files(self.kubeconfig.as_deref());
-        KubeconfigSelection { files, context: self.context.clone(), ..Default::default() }
+        KubeconfigSelection {
+            files,
+            context: self.context.clone(),
+            kubectl_flags: self.kubectl_flags(),
+            has_talosconfig: super::init::default_talosconfig().is_some(),
+            ..Default::default()
+        }
     }
 
     /// An inaccessible file counts as existing, so that the error says why it cannot be read.
@@ -108,7 +114,7 @@ impl KubeconfigArgs {
     }
 
     /// Returns the flags that select the same cluster in `kubectl`, each after a space.
-    pub(super) fn kubectl_flags(&self) -> String {
+    fn kubectl_flags(&self) -> String {
         let file = self.kubeconfig.iter().map(|file| format!(" --kubeconfig {}", shell_quote(file)));
         let context = self.context.iter().map(|name| format!(" --context {}", shell_quote(Path::new(name))));
         file.chain(context).collect()
@@ -149,8 +155,8 @@ impl KubeconfigArgs {
     }
 
     async fn resolve_nodes(&self) -> Result<Vec<UserSpecifiedNode>, String> {
-        if self.nodes.len() > MAX_NODE_FLAGS {
-            return Err(format!("too many --node flags ({}, maximum {MAX_NODE_FLAGS})", self.nodes.len()));
+        if self.nodes.len() > MAX_CONTROL_PLANE_NODES {
+            return Err(format!("too many --node flags ({}, maximum {MAX_CONTROL_PLANE_NODES})", self.nodes.len()));
         }
         let mut ports = self.nodes.iter().filter_map(|node| node.port);
         if let Some(first) = ports.next()

@@ -6,7 +6,7 @@ use defib_config::Config;
 use defib_engine::time::{HumanDuration, UnixMs};
 use defib_presentation::api::{PreflightAnswer, PreflightCheckJson, PreflightJson, PreflightResult};
 use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::check::{ClusterChecker, DEFAULT_WAIT_TIMEOUT, fetch_daemon_states, wait_interval};
 use super::{
@@ -59,9 +59,8 @@ impl PreflightArgs {
 
 pub(super) fn main(args: &PreflightArgs, mut config: Config) -> Result<CliExit, CliExit> {
     reject_simulation_journal(&config)?;
-    let mut cluster = select_cluster(args.cluster.as_deref(), &config)?.clone();
+    let cluster = select_cluster(args.cluster.as_deref(), &config)?.clone();
     require_configured_node(&args.node, &cluster)?;
-    cluster.is_checked_once = true;
     config.clusters = vec![cluster];
     let preflight = build_tokio_runtime()?.block_on(check_until_yes(args, &config)).ok_or(CliExit::StateUnknown)?;
     if args.output == OutputFormat::Json {
@@ -73,19 +72,27 @@ pub(super) fn main(args: &PreflightArgs, mut config: Config) -> Result<CliExit, 
 
 async fn check_until_yes(args: &PreflightArgs, config: &Config) -> Option<PreflightJson> {
     let has_multiple_clusters = false;
-    let mut checker = ClusterChecker::new(config, has_multiple_clusters, Vec::new());
+    let start_checker = || ClusterChecker::start(config, has_multiple_clusters, Vec::new());
+    let mut checker = start_checker();
+    let mut has_waited = false;
     let started = Instant::now();
     let limit = if args.wait { args.timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT) } else { Duration::ZERO };
     let mut printed_checks = Vec::new();
     loop {
-        let report = checker.check_once(0).await.pop()?;
+        let report = checker.check(Duration::ZERO).await.pop()?;
         let mut preflight = report.preflight.into_iter().find(|preflight| preflight.node == args.node)?;
         let state = fetch_daemon_states(config).await.into_iter().find(|state| state.cluster == preflight.cluster);
         if let Some(run) = state.and_then(|state| state.active_run).filter(|run| run.modifies_node) {
             preflight.refuse("other-work", format!("defib is running {} on {}", run.playbook, run.node));
         }
         let remaining = limit.saturating_sub(started.elapsed());
-        if args.exit_code(&preflight) == CliExit::Success || remaining.is_zero() {
+        let is_yes = args.exit_code(&preflight) == CliExit::Success;
+        // The probes keep the answers that are costly for a node for a while, and a yes must not rest on those.
+        if is_yes && std::mem::take(&mut has_waited) {
+            checker = start_checker();
+            continue;
+        }
+        if is_yes || remaining.is_zero() {
             return Some(preflight);
         }
         let checks = Vec::from_iter(preflight.problems().map(|problem| problem.check.clone()));
@@ -93,7 +100,8 @@ async fn check_until_yes(args: &PreflightArgs, config: &Config) -> Option<Prefli
             print_error(&format!("defib: waiting, because {}", problem.text));
         }
         printed_checks = checks;
-        sleep(wait_interval(started.elapsed()).min(remaining)).await;
+        checker.watch(wait_interval(started.elapsed()).min(remaining)).await;
+        has_waited = true;
     }
 }
 

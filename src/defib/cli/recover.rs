@@ -10,7 +10,6 @@ mod args;
 mod consent;
 mod guided;
 pub(super) mod plan_display;
-mod repair_offers;
 mod run_progress;
 mod talos_manual_steps;
 mod workflow;
@@ -30,7 +29,6 @@ use defib_presentation::api::{
 };
 use defib_presentation::report::status_screen;
 use plan_display::PlanFilter;
-pub use repair_offers::{RepairOffer, applicable_guided_repairs};
 use serde::Serialize;
 
 use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable};
@@ -406,7 +404,9 @@ impl<'a> RecoverSession<'a> {
             print_wrapped_lines(plan_display::render_blocked_plans(&diagnosis.plans).into_iter());
         }
         if !has_filter && chosen.is_none_or(consent::is_read_only) {
-            for RepairOffer { condition, arguments } in applicable_guided_repairs(&diagnosis.cluster_state) {
+            for defib_journal::GuidedRepairOffer { condition, arguments } in
+                &diagnosis.cluster_state.headline.guided_repairs
+            {
                 print_styled_line(&format!("If {condition}, run:"));
                 print_styled_line(&format!(
                     "    {} recover {arguments} --cluster {}",

@@ -307,7 +307,6 @@ fn notices_not_in_activity_row(state: &ClusterStateJson) -> Vec<String> {
     if state.headline.health_level != HealthLevel::Healthy && state.active_run.is_none() {
         unreported.repair_regression = None;
         unreported.proposed_run.take_if(|_| state.is_approval_first_step());
-        unreported.observe_only_reason.take_if(|reason| state.headline.current_activity_text.contains(reason.as_str()));
     }
     recover::plan_display::render_daemon_notices(&unreported)
 }
@@ -499,8 +498,6 @@ mod tests {
         state.observe_only_reason = Some("cannot read the key".to_owned());
         let notices = |state: &ClusterStateJson| notices_not_in_activity_row(state).join("\n");
         assert!(notices(&state).contains("observing only") && !notices(&state).contains("SUSPENDED"));
-        state.headline.current_activity_text = "is only observing (cannot read the key).".to_owned();
-        assert!(!notices(&state).contains("observing only"));
         state.headline.health_level = HealthLevel::Healthy;
         assert!(notices(&state).contains("observing only") && notices(&state).contains("SUSPENDED"));
     }

@@ -22,7 +22,7 @@ use defib_journal::state_transfer_on_rename::{ClusterRenameMapping, KnownNode, R
 use defib_journal::{RecordBody, WriteBatch, engine_output_to_rows, restore, state_transfer_on_rename};
 use defib_system::clock::boot_id_and_uptime;
 
-pub use self::host_names::map_host_names_to_nodes;
+pub use self::host_names::HostNameMapper;
 use super::ClusterBackend;
 use super::engine_io::DaemonEngineIo;
 use crate::engine_driver::EngineDriver;

@@ -421,6 +421,7 @@ fn hub_settings(rehearsal: &RehearsalConfig) -> StatusHubSettings {
         allowed_playbooks: cluster.allowed_playbooks.iter().cloned().collect(),
         playbooks: PlaybookCatalog::new(&settings.playbooks),
         has_other_clusters: settings.clusters.len() > 1,
+        discovered_from: None,
         owner_contact: None,
         runbook: None,
         custom_advice: Default::default(),

@@ -97,7 +97,6 @@ pub fn settings_from_recording(header: &RecordingHeader, playbooks: Vec<Playbook
         network_check_addresses: header.network_check_addresses.clone(),
         playbooks,
         disruption_limits: header.settings.disruption_limits,
-        is_one_shot_check: false,
         enabled_safety_checks: EnabledSafetyChecks::for_recording(
             &header.settings.cluster.enabled_probes,
             header.rereads_services,
@@ -136,8 +135,9 @@ pub fn replay_recording(
         }
         // A version without explanations grouped the same findings differently, which decided nothing.
         has_older_incidents |= engine.recorded.rows.iter().any(RecordedRow::is_incident_without_explanation);
-        let [recorded, replayed] = [&engine.recorded.rows, &engine.replayed.rows]
-            .map(|rows| Vec::from_iter(rows.iter().filter(|row| !(has_older_incidents && row.is_incident()))));
+        let is_compared = |row: &&RecordedRow| !(row.is_advice() || has_older_incidents && row.is_incident());
+        let [recorded, replayed] =
+            [&engine.recorded.rows, &engine.replayed.rows].map(|rows| Vec::from_iter(rows.iter().filter(is_compared)));
         compare_rows(&mut result, at, &recorded, &replayed);
         let Some((recorded_action, replayed_action)) =
             compare_actions(&mut result, at, &engine.recorded.actions, &engine.replayed.actions)

@@ -136,7 +136,7 @@ impl RouteSelector {
         ready.sort_by_key(|node| readiness_of(node) == ServerReadiness::Unknown);
         self.ready_since
             .retain(|node, _| matches!(readiness_of(node), ServerReadiness::Ready(_)) && !ready.contains(node));
-        let join_immediately = ready.is_empty() || view.is_one_shot_check;
+        let join_immediately = ready.is_empty() || view.is_first_look();
         let mut joining: Vec<NodeName> = Vec::new();
         for (&node, readiness) in readiness {
             if matches!(readiness, ServerReadiness::Ready(_)) && !ready.contains(node) {

@@ -10,7 +10,6 @@
 //!
 //! Each follow-up gets its run ID at the approval, so the journal shows what was approved and why it did not run.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use super::active_run::ActiveRun;
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
 use crate::finding::FindingKey;
-use crate::incident::{FindingGraph, is_outage_or_degraded};
+use crate::incident::FindingGraph;
 use crate::interface::command::{ChecksRelaxedForOperator, ManualRunOptions, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::status::FollowUpRun;
@@ -27,6 +26,7 @@ use crate::playbook::Playbook;
 use crate::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
 use crate::safety_check::SafetyCheckContext;
 use crate::time::{HumanDuration, MonotonicTime};
+use crate::verdict::{CausedFinding, KnownCauses};
 
 /// How long an approval covers its follow-up runs.
 const PLAN_TTL: Duration = Duration::from_secs(30 * 60);
@@ -56,10 +56,7 @@ pub(super) struct ApprovedPlan {
     awaited_run_id: Option<String>,
     /// When a run was last in progress, or a follow-up last waited only for time to pass.
     last_progress_at: MonotonicTime,
-    /// The findings that were open at the approval.
-    known_findings: BTreeSet<FindingKey>,
-    /// The rules of those findings that had no cause. The same fault on another node is not a new root cause.
-    known_root_cause_rules: BTreeSet<&'static str>,
+    known_causes: KnownCauses,
 }
 
 /// Why a follow-up does not run.
@@ -104,15 +101,15 @@ pub(super) fn clears_before_approval_expires(blocker: &Blocker, approved_at: Mon
     matches!(blocker.unblock_condition, UnblockCondition::AtTime(at) if at < approved_at + PLAN_TTL)
 }
 
+fn caused_finding(key: &FindingKey, causes: &[FindingKey]) -> CausedFinding {
+    let named = |key: &FindingKey| (key.rule_name.to_owned(), key.subject.to_string());
+    CausedFinding { key: named(key), causes: causes.iter().map(named).collect() }
+}
+
 impl ApprovedPlan {
-    /// Returns a finding that has no cause, is or explains a failure, and was unknown at the approval.
-    fn find_new_root_cause<'a>(&self, open_findings: &'a FindingGraph) -> Option<&'a FindingKey> {
-        open_findings.keys().find(|key| {
-            !self.known_findings.contains(key)
-                && !self.known_root_cause_rules.contains(key.rule_name)
-                && open_findings.causes(key).is_empty()
-                && open_findings.finding_and_all_effects(key).into_iter().any(is_outage_or_degraded)
-        })
+    fn find_new_root_cause<'a>(&self, open: &'a FindingGraph) -> Option<&'a FindingKey> {
+        let findings = Vec::from_iter(open.keys().map(|key| caused_finding(key, open.causes(key))));
+        open.keys().nth(self.known_causes.find_new_root_cause(&findings)?)
     }
 }
 
@@ -155,16 +152,15 @@ impl ClusterEngine {
             };
             queued_runs.push(QueuedRun { run_id, follow_up, options });
         }
-        let findings = &self.status.findings;
-        let root_causes = findings.iter().filter(|finding| finding.explained_by.is_empty());
+        let findings =
+            Vec::from_iter(self.status.findings.iter().map(|open| caused_finding(&open.key, &open.explained_by)));
         self.run_state.approved_plan = Some(ApprovedPlan {
             requested_at: run_options.requested_at,
             approved_at: poll.now.monotonic,
             queued_runs,
             awaited_run_id: Some(first_run_id),
             last_progress_at: poll.now.monotonic,
-            known_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
-            known_root_cause_rules: root_causes.map(|finding| finding.key.rule_name).collect(),
+            known_causes: KnownCauses::new(&findings),
         });
     }
 

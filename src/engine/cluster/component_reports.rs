@@ -29,9 +29,8 @@ impl ClusterEngine {
         if is_postponed || !self.settings.enabled_probes.contains(&ProbeKind::ComponentReport) {
             return;
         }
-        let is_one_shot_check = self.action_policy.is_one_shot_check;
         for node in &self.settings.nodes {
-            if component_evidence.take_due_report_request(node, store, is_one_shot_check, poll.now.monotonic) {
+            if component_evidence.take_due_report_request(node, store, poll.now.monotonic) {
                 let target = ProbeTarget::Node(self.id.clone(), node.clone());
                 poll.output.probes_to_send.push((target, ProbeKind::ComponentReport));
             }

@@ -5,15 +5,13 @@
 
 use std::time::Duration;
 
-use super::finding_table::FindingTable;
 use super::rule_applicability::{applies_to_roles, is_about_nonexistent_server, is_rule_applicable};
 use super::tracked_finding::TrackedFinding;
-use super::{ClusterEngine, PollContext, node_metrics};
+use super::{ClusterEngine, PollContext, first_look, node_metrics};
 use crate::action::{ActionOnNode, ActionRiskLevel};
 use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::apiserver::not_ready;
-use crate::diagnosis::machine::{booting, unreachable};
-use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
+use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer, Standing};
 use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, GroupingInput, StartedRepair};
 use crate::interface::record::JournalRecord;
 use crate::interface::status;
@@ -22,7 +20,6 @@ use crate::observation::{ClusterChangeKind, NodeName, ProbeKind, ProbeScope, Pro
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::{ClusterView, ProbeLookup};
-use crate::time::{ClockReading, MonotonicTime};
 
 /// A fault that begins on most nodes within this window is one shared fault.
 pub(super) const MAJORITY_FAULT_ONSET_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -107,12 +104,6 @@ fn evidence_from_forwarded_logs(
     })
 }
 
-/// Returns when the last of the machines that are restarting or unreachable went down.
-fn last_machine_down_at(findings: &FindingTable) -> Option<MonotonicTime> {
-    let is_down = |rule: &DiagnosisRule| [booting::RULE.name, unreachable::RULE.name].contains(&rule.name);
-    findings.active_or_recent().filter_map(|(_, tracked)| tracked.open_since().filter(|_| is_down(tracked.rule))).max()
-}
-
 impl ClusterEngine {
     /// Re-evaluates every rule.
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
@@ -121,8 +112,7 @@ impl ClusterEngine {
         let mut tracker = std::mem::take(&mut self.tracked_findings);
         let view =
             ClusterView { extends_max_age_of_timeouts: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
-        let memory_increases = view.observations.memory_histories.memory_increases();
-        let machine_went_down_at = last_machine_down_at(&tracker);
+        let changes = self.recent_remedies(&view, &tracker);
         let mut newly_suspect_targets = Vec::new();
         let mut unmonitored = Vec::new();
         tracker.update_all(|key, tracked| {
@@ -140,15 +130,19 @@ impl ClusterEngine {
                     FindingSubject::Node(node) => view.node_probe_target(node),
                 });
             }
-            // The machine was given more memory. Only what happens from then on shows whether that helped.
-            if let Some((_, at)) = memory_increases.iter().find(|(node, _)| key.subject.node() == Some(node)) {
-                tracked.forget_flaps_before(*at);
-            }
-            tracked.forget_flaps_before_restart(machine_went_down_at);
+            changes
+                .iter()
+                .filter(|change| change.concerns(key, rule))
+                .for_each(|change| tracked.note_change(change.at));
             let log_evidence = evidence_from_forwarded_logs(&view, rule, &key.subject, &verdict);
             let timing = || self.debounce_timing(rule);
             if let Some(record) = tracked.apply_verdict(key, verdict, log_evidence, timing, now) {
                 poll.journal_batch.records.push(record);
+            }
+            if tracked.is_pending_since_first_look()
+                && first_look::opening_time(&view, rule).is_some_and(|at| at <= view.now)
+            {
+                poll.journal_batch.records.push(tracked.open_early(key, now));
             }
         });
         for key in &unmonitored {
@@ -159,6 +153,16 @@ impl ClusterEngine {
         }
         poll.journal_batch.records.extend(tracker.open_pending_causes_early(self.node_with_service_repair(), now));
         self.tracked_findings = tracker;
+        self.add_placeholder_values(first_new_record, poll);
+        let is_pending_fault = |(_, tracked): (&FindingKey, &TrackedFinding)| {
+            tracked.rule.severity.is_outage_or_degraded() && tracked.debouncer().pending_since().is_some()
+        };
+        self.poll_schedule.can_defer_insignificant_results =
+            !self.tracked_findings.active_or_recent().any(is_pending_fault);
+    }
+
+    /// Completes the records of the findings that have just opened.
+    fn add_placeholder_values(&self, first_new_record: usize, poll: &mut PollContext) {
         for index in first_new_record..poll.journal_batch.records.len() {
             let Some(JournalRecord::FindingChanged { key, is_open: true, .. }) = poll.journal_batch.records.get(index)
             else {
@@ -178,11 +182,6 @@ impl ClusterEngine {
                 *template_vars = values;
             }
         }
-        let is_pending_fault = |(_, tracked): (&FindingKey, &TrackedFinding)| {
-            tracked.rule.severity.is_outage_or_degraded() && tracked.debouncer().pending_since().is_some()
-        };
-        self.poll_schedule.can_defer_insignificant_results =
-            !self.tracked_findings.active_or_recent().any(is_pending_fault);
     }
 
     /// Returns the node on which defib has started or restarted a service and is still verifying the result.
@@ -208,7 +207,7 @@ impl ClusterEngine {
                 .map(|(key, masked_by)| (key.clone(), masked_by.cloned()))
                 .collect(),
             open_entries()
-                .filter(|(_, tracked, _)| tracked.is_flapping_and_absent())
+                .filter(|(_, tracked, _)| tracked.standing() == Some(Standing::Intermittent))
                 .map(|(key, ..)| key.clone())
                 .collect(),
         );
@@ -226,11 +225,12 @@ impl ClusterEngine {
             failed_etcd_check: &failed_etcd_check,
         };
         let open = open.with_causal_links(&causal_nodes, topology);
-        self.tracked_findings.record_causes(&open);
+        self.tracked_findings.record_causes(&open, poll.now.monotonic);
         let changes = self.observation_state.store.change_tracker.history();
         let config_changes = changes.iter().filter(|change| change.kind == ClusterChangeKind::MachineConfig);
         let last_config_change_at = config_changes.map(|change| change.earliest_at).max();
-        let input = GroupingInput { graph: open, repair: self.started_repair(), last_config_change_at };
+        let guided_repair = self.guided_repair.running(poll.now.monotonic).cloned();
+        let input = GroupingInput { graph: open, repair: self.started_repair(), guided_repair, last_config_change_at };
         self.incidents.group_findings(&input, poll.now);
         input.graph
     }
@@ -250,37 +250,30 @@ impl ClusterEngine {
         })
     }
 
-    /// Returns the findings for the status: the open ones, and recurring ones as risks.
-    pub(super) fn findings_for_status(&self, open: &FindingGraph, now: ClockReading) -> Vec<status::Finding> {
+    /// Returns the open findings, and those that have recovered lately.
+    pub(super) fn findings_for_status(&self, open: &FindingGraph) -> (Vec<status::Finding>, Vec<status::Finding>) {
         let finding = |(key, tracked): (&FindingKey, &TrackedFinding)| {
-            let (severity, text, explained_by) = match tracked.open_since() {
-                Some(_) => (tracked.rule.severity, tracked.evidence_text(), open.direct_causes(key)),
-                None => {
-                    let text = tracked.evidence_if_recurring(now.monotonic)?;
-                    (
-                        Severity::Risk,
-                        text,
-                        tracked
-                            .history()
-                            .causes_since_opening
-                            .iter()
-                            .filter(|cause| open.contains_key(cause))
-                            .cloned()
-                            .collect(),
-                    )
-                }
-            };
+            let standing = tracked.standing().filter(|standing| *standing != Standing::Pending)?;
+            let history = tracked.history();
+            let recovery_note = history.recovery.as_ref().map(|(_, note)| note.clone());
+            let is_only_expected_back = standing == Standing::Intermittent && !open.contains_key(key);
+            let earlier_causes = || history.causes_since_opening.iter().filter(|cause| open.contains_key(cause));
             Some(status::Finding {
                 key: key.clone(),
                 layer: tracked.rule.layer(),
-                severity,
-                started_at: tracked.history().started_at,
-                last_observed_at_if_stale: tracked.last_seen_if_stale().map(|time| time.wall),
-                evidence_text: text,
-                explained_by,
+                severity: if is_only_expected_back { Severity::Risk } else { tracked.rule.severity },
+                started_at: history.started_at,
+                standing,
+                evidence_text: recovery_note.unwrap_or_else(|| tracked.evidence_text()),
+                explained_by: if is_only_expected_back {
+                    earlier_causes().cloned().collect()
+                } else {
+                    open.direct_causes(key)
+                },
             })
         };
-        self.tracked_findings.active_or_recent().filter_map(finding).collect()
+        let findings = self.tracked_findings.active_or_recent().filter_map(finding);
+        findings.partition(|finding| !matches!(finding.standing, Standing::Recovered(_)))
     }
 
     /// Returns the nodes that share this root cause, if they are a majority, it began on them together, and nothing
@@ -296,7 +289,7 @@ impl ClusterEngine {
         }
         let began = |key: &FindingKey| {
             let is_root = self.tracked_findings.get(key).is_some_and(|tracked| {
-                tracked.history().causes_since_opening.is_empty() && !tracked.is_flapping_and_absent()
+                tracked.history().causes_since_opening.is_empty() && tracked.standing() != Some(Standing::Intermittent)
             });
             if is_root && key.subject != FindingSubject::Cluster { open.onset_at(key) } else { None }
         };

@@ -17,14 +17,16 @@ const RELATED_FINDING_WINDOW: Duration = Duration::from_secs(10 * 60);
 const MIN_FAILURE_GAP: Duration = Duration::from_secs(15);
 
 impl ClusterEngine {
-    /// Returns the context of every open or recurring finding that nothing explains.
+    /// Returns the context of every open finding that nothing explains.
     pub(super) fn finding_facts_and_steps(&self, open: &FindingGraph, poll: &PollContext) -> Vec<FindingContext> {
         let view = self.cluster_view(poll);
         let mut contexts = Vec::new();
         for (key, tracked) in self.tracked_findings.active_or_recent() {
             let rule = tracked.rule;
-            let is_shown = open.contains_key(key) || tracked.evidence_if_recurring(view.now).is_some();
-            if !is_shown || rule.failure_mode == FailureMode::UnrelatedToOtherFindings || !open.causes(key).is_empty() {
+            if !open.contains_key(key)
+                || rule.failure_mode == FailureMode::UnrelatedToOtherFindings
+                || !open.causes(key).is_empty()
+            {
                 continue;
             }
             let finding = RootCauseCandidate {

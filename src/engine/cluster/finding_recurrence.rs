@@ -12,10 +12,8 @@ use crate::finding::FindingKey;
 use crate::observation::NodeName;
 use crate::playbook::Playbook;
 use crate::safety::blocking_evidence::{BlockingFact, FactKind};
+use crate::time::episodes::RECURRENCE_WINDOW;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
-
-/// A finding that recurs within this time of a run's end was not repaired.
-const RECURRENCE_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// The runs that succeeded recently. Bounded by the run limits.
 #[derive(Debug, Default)]

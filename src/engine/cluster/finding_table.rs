@@ -12,7 +12,7 @@ use crate::finding::{FindingKey, Severity};
 use crate::incident::FindingGraph;
 use crate::interface::record::JournalRecord;
 use crate::observation::{NodeName, ProbeKind};
-use crate::time::ClockReading;
+use crate::time::{ClockReading, MonotonicTime};
 
 /// A warning last seen within this time before a fault masked it may be the cause of that fault.
 const WARNING_BEFORE_FAULT_WINDOW: Duration = Duration::from_secs(60);
@@ -68,7 +68,7 @@ impl FindingTable {
         self.by_key.iter().filter_map(|&index| self.entries.get(index)).map(|(key, tracked)| (key, tracked))
     }
 
-    /// Iterates in key order over the few findings that are raised, pending or open, or may count as recurring.
+    /// Iterates in key order over the few findings that are raised, pending or open, or have recovered lately.
     pub(crate) fn active_or_recent(&self) -> impl Iterator<Item = (&FindingKey, &TrackedFinding)> {
         self.active_or_recent_by_key
             .iter()
@@ -97,7 +97,9 @@ impl FindingTable {
             let is_under_repair = node_with_service_repair.is_some_and(|node| key.subject.node() == Some(node));
             (tracked.rule.severity == Severity::Risk
                 || tracked.rule.has_tag(RuleTag::OpensWithEffect) && !is_under_repair)
-                && tracked.debouncer().pending_since().is_some()
+                && tracked.debouncer().pending_since().is_some_and(|since| {
+                    now.monotonic.duration_since(since) >= tracked.rule.normal_duration().unwrap_or_default()
+                })
                 && !tracked.is_open_ignoring_flapping()
         };
         let explains = |(key, tracked): &(FindingKey, TrackedFinding)| {
@@ -193,10 +195,12 @@ impl FindingTable {
     }
 
     /// Adds the current causes of each open finding to its `causes_since_opening`.
-    pub(crate) fn record_causes(&mut self, graph: &FindingGraph) {
+    pub(crate) fn record_causes(&mut self, graph: &FindingGraph, now: MonotonicTime) {
+        let repeating = self.active_or_recent().filter(|(_, tracked)| tracked.history().repeating_since.is_some());
+        let expected_back = Vec::from_iter(repeating.map(|(key, _)| key.clone()));
         for &index in &self.active_or_recent_by_key {
             let (key, tracked) = &mut self.entries[index];
-            tracked.record_causes(key, graph);
+            tracked.record_causes(key, graph, &expected_back, now);
         }
     }
 }

@@ -1,16 +1,17 @@
-//! Repeats the infrequent probes ahead of schedule: while their counters are abnormal, once an API server that did not
-//! answer them has become ready, and while the power state of a node is in doubt.
+//! Repeats the infrequent probes ahead of schedule: while their counters are abnormal, once a server that did not
+//! answer them is back, and while the power state of a node is in doubt.
 
 use std::time::Duration;
 
 use super::{ClusterEngine, ObservationState, PollContext};
 use crate::interface::event::PollOutput;
-use crate::observation::{Observation, ProbeData, ProbeKind, ProbeOutcome};
+use crate::observation::{Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
 use crate::state::store::ObservationStore;
 use crate::state::view::ProbeLookup;
 use crate::time::MonotonicTime;
 
-const KINDS: [ProbeKind; 3] = [ProbeKind::ApiserverCounters, ProbeKind::ServiceAccountKeys, ProbeKind::NodeCounters];
+const KINDS: [ProbeKind; 4] =
+    [ProbeKind::ApiserverCounters, ProbeKind::ServiceAccountKeys, ProbeKind::NodeCounters, ProbeKind::MachineMetrics];
 /// An API server that has just become ready first serves the clients that were waiting for it.
 const DELAY_AFTER_READY: Duration = Duration::from_secs(1);
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,9 +33,6 @@ impl ClusterEngine {
     }
 
     pub(super) fn request_power_probes(&mut self, poll: &mut PollContext) {
-        if self.action_policy.is_one_shot_check {
-            return;
-        }
         let view = self.cluster_view(poll);
         let due_probe = |node| {
             let ProbeLookup::Fresh(latest) = view.lookup_node_probe(node, ProbeKind::Power) else { return None };
@@ -61,6 +59,16 @@ fn follow_up_at(store: &ObservationStore, latest: &Observation) -> Option<Monoto
         return Some(latest.finished_at + store.counter_streaks.follow_up_delay(latest)?);
     }
     let node = latest.target.node()?;
+    if latest.kind == ProbeKind::MachineMetrics {
+        // They show a reboot that nothing else does.
+        let services = store.latest_observation(&latest.target, ProbeKind::NodeServices)?;
+        let has_returned =
+            matches!(services.outcome, ProbeOutcome::Succeeded(_)) && latest.finished_at < services.sent_at;
+        let was_refused = matches!(&latest.outcome, ProbeOutcome::Failed(failure)
+            if failure.is_port_closed() || *failure == ProbeFailure::ConnectionReset);
+        let was_silent = store.node_baselines.get(node)?.was_silent_around(latest.finished_at);
+        return (has_returned && was_refused && !was_silent).then_some(services.finished_at);
+    }
     let ready_since = store.probe_history.apiserver_ready_since(node)?;
     // The limit keeps a flapping server from getting a request each time.
     let earliest = (ready_since + DELAY_AFTER_READY).max(latest.sent_at + MIN_RETRY_INTERVAL);

@@ -68,7 +68,7 @@ impl ClusterEngine {
             Some(finding) if finding.lacks_configured_probe() => InheritedFindingState::AwaitingOtherProbes,
             Some(_) => InheritedFindingState::MayBePresent,
         };
-        let records = self.incidents.take_records(now, self.action_policy.is_one_shot_check, state, inherited_state);
+        let records = self.incidents.take_records(now, state, inherited_state);
         status.open_incidents = self.incidents.open_incidents();
         records
     }

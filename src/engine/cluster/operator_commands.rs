@@ -219,6 +219,7 @@ impl ClusterEngine {
                 OperatorCommandPayload::AcceptEtcdData { .. } => self.accept_etcd_data(poll),
                 OperatorCommandPayload::RecordGuidedRepair { mut repair, .. } => {
                     repair.node = repair.node.as_deref().map(sanitize_text);
+                    self.guided_repair.record(&repair, now.monotonic);
                     Ok((RecordedCommand::GuidedRepair(repair), "recorded the repair".to_owned()))
                 }
                 action @ (OperatorCommandPayload::Preview(_)

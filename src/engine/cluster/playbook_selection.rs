@@ -270,13 +270,12 @@ impl ClusterEngine {
             let reason = reason!("routine work waits until {finding} is resolved", finding = fault.to_string());
             return Some(Blocker::not_triggered(reason, UnblockCondition::ClusterStateChange));
         }
-        let open_for = now.monotonic.duration_since(since);
+        let open_for = now.monotonic.duration_since(since) + tracked.history().unobserved_duration;
         // If a run repaired one VIP holder and the VIP moved to another broken one, do not wait a second time.
         let continues_partial_vip_repair = name == holder_apiserver_not_ready::RULE.name
             && self.past_runs.partly_repaired_vip_finding_opened_at == Some(since);
         if open_for >= required
             || continues_partial_vip_repair
-            || self.action_policy.is_one_shot_check
             || operator_request.is_some_and(|request| request.skip_trigger_wait)
         {
             return None;
@@ -284,7 +283,7 @@ impl ClusterEngine {
         let reason =
             reason!("the problem must persist for {asked} first ({open} so far)", open = open_for, asked = required)
                 .with_hidden_value("finding", name);
-        Some(Blocker::not_triggered(reason, UnblockCondition::AtTime(since + required)))
+        Some(Blocker::not_triggered(reason, UnblockCondition::AtTime(now.monotonic + (required - open_for))))
     }
 
     /// Blocks an otherwise unblocked playbook whose open finding is currently clear: it either closes soon or is raised
@@ -349,7 +348,7 @@ impl ClusterEngine {
 
     /// Starts a run for the first evaluation without blockers.
     pub(super) fn start_first_unblocked_run(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
-        if poll.now.monotonic < self.run_state.next_run_not_before || self.action_policy.is_one_shot_check {
+        if poll.now.monotonic < self.run_state.next_run_not_before {
             return;
         }
         let Some(chosen) = evaluations.iter().find(|evaluation| evaluation.check_results.blockers.is_empty()) else {

@@ -28,12 +28,11 @@ impl ClusterEngine {
         poll: &PollContext,
     ) -> ClusterStatus {
         let now = poll.now;
-        let findings = self.findings_for_status(open_findings, now);
-        let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open_findings.contains_key(key));
-        let flapping_absent = open_findings.currently_clear_flapping_findings.iter().chain(absent).cloned().collect();
+        let (findings, recovered_findings) = self.findings_for_status(open_findings);
         let active_run = self.active_run_status();
         let mut status = ClusterStatus {
             evaluated_at: now,
+            verdict: Default::default(),
             topology: ControlPlaneTopology {
                 datastore: Some(self.cluster_view(poll).datastore()),
                 is_etcd_service: self.cluster_view(poll).is_etcd_service(),
@@ -42,7 +41,8 @@ impl ClusterEngine {
             detected_platform: self.cluster_view(poll).detected_platform(),
             findings,
             finding_facts_and_steps: self.finding_facts_and_steps(open_findings, poll),
-            currently_clear_flapping_findings: flapping_absent,
+            recovered_findings,
+            is_undecided: self.is_undecided(&self.cluster_view(poll)),
             fault_on_node_majority: None,
             is_own_network_down: poll.fleet.network_check_address_count > 0
                 && open_findings.keys().any(|key| key.rule_name == network_isolated::RULE.name),
@@ -167,6 +167,7 @@ fn to_playbook_decision(evaluation: PlaybookEvaluation) -> status::PlaybookDecis
         playbook: evaluation.playbook.name.clone(),
         trigger_finding: evaluation.playbook.trigger.rule.finding_key(&evaluation.node),
         node: evaluation.node,
+        action: evaluation.playbook.mutating_step().map(Action::kind),
         check_results: evaluation.check_results,
         test_evidence: evaluation.playbook.test_evidence,
     }

@@ -5,18 +5,18 @@
 //! anybody could have sent them.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use super::finding_history::DetectionHistory;
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
-use crate::finding::{CausalLinkModifiers, Evidence, FindingKey, RuleVerdict, Severity};
-use crate::incident::{CausalGraphNode, FindingGraph, FindingPresence, is_outage_or_degraded};
+use crate::finding::{CausalLinkModifiers, Evidence, FindingKey, RuleVerdict, Severity, Standing};
+use crate::incident::{CausalGraphNode, FindingGraph, FindingPresence};
 use crate::interface::record::JournalRecord;
 use crate::reason::UnknownVerdictReason;
-use crate::time::debounce::{DebounceSignal, DebounceTiming, DebounceTransition, Debouncer};
-use crate::time::flapping::{FlapTracker, RecurrenceTracker};
-use crate::time::{ClockReading, HumanDuration, MonotonicTime, SignedMonotonicTime, UnixMs};
+use crate::time::debounce::{DebounceSignal, DebounceTiming, Debouncer};
+use crate::time::episodes::RECURRENCE_WINDOW;
+use crate::time::{ClockReading, HumanDuration, MonotonicTime, SignedMonotonicTime};
 
 /// The history of a finding that was never detected.
 static EMPTY_HISTORY: LazyLock<DetectionHistory> = LazyLock::new(DetectionHistory::default);
@@ -33,37 +33,10 @@ pub(crate) struct TrackedFinding {
     was_known_clear: bool,
     /// The condition held at the last evaluation.
     pub(super) is_raised: bool,
+    /// See [`Evidence::keeps_finding_pending`].
+    pub(super) is_kept_pending: bool,
     /// Allocated at the first detection, because a cluster has hundreds of findings that are never detected.
     history: Option<Box<DetectionHistory>>,
-}
-
-/// The timers and the evidence of a finding that was detected at least once.
-#[derive(Default)]
-pub(super) struct DetectionHistory {
-    debouncer: Debouncer,
-    /// Opens the finding ahead of `debouncer` when something that it explains has failed. Not read by playbooks.
-    early_open_debouncer: Debouncer,
-    /// Since when the finding has been shown only because of unauthenticated log lines. Not read by playbooks.
-    open_from_unauthenticated_logs_since: Option<MonotonicTime>,
-    /// The wall-clock start time, fixed when the finding opened.
-    pub(super) started_at: UnixMs,
-    /// When the condition began according to its evidence, and when it was last severe. `None` unless open or pending.
-    onset_and_last_severe_at: Option<(SignedMonotonicTime, SignedMonotonicTime)>,
-    causal_link_modifiers: CausalLinkModifiers,
-    /// Every finding that has explained this one since it last opened. Bounded by the cluster's rules and nodes.
-    pub(super) causes_since_opening: BTreeSet<FindingKey>,
-    recurrences: RecurrenceTracker,
-    /// The newest evidence.
-    pub(super) latest_evidence: String,
-    is_deadline_near: bool,
-    /// When the condition was last seen.
-    pub(super) last_seen_at: ClockReading,
-    /// A fault of another component is among `causes_since_opening`.
-    pub(super) had_cause_in_other_component: bool,
-    /// When the finding last closed.
-    pub(super) closed_at: Option<ClockReading>,
-    /// Set for a condition that may flap faster than its finding opens.
-    flaps: Option<FlapTracker>,
 }
 
 impl TrackedFinding {
@@ -75,6 +48,7 @@ impl TrackedFinding {
             unknown_since: None,
             was_known_clear: false,
             is_raised: false,
+            is_kept_pending: false,
             history: None,
         }
     }
@@ -93,10 +67,7 @@ impl TrackedFinding {
     }
 
     fn history_mut(&mut self) -> &mut DetectionHistory {
-        self.history.get_or_insert_with(|| {
-            let flaps = self.rule.has_tag(RuleTag::MayFlap).then(FlapTracker::default);
-            Box::new(DetectionHistory { flaps, ..DetectionHistory::default() })
-        })
+        self.history.get_or_insert_default()
     }
 
     pub(super) fn debouncer(&self) -> &Debouncer {
@@ -105,31 +76,46 @@ impl TrackedFinding {
 
     /// Returns since when the finding is shown as open, whether persistent or flapping. Repairs use only `debouncer`.
     pub(crate) fn open_since(&self) -> Option<MonotonicTime> {
-        let flapping_since = self.history().flaps.as_ref().and_then(FlapTracker::flapping_since);
-        [
-            self.debouncer().open_since(),
-            self.history().early_open_debouncer.open_since(),
-            self.history().open_from_unauthenticated_logs_since,
-            flapping_since,
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        self.history().confirmed_since().into_iter().chain(self.history().held_open_since).min()
+    }
+
+    /// Returns `None` if the finding is neither pending nor open, and has not recovered lately.
+    pub(crate) fn standing(&self) -> Option<Standing> {
+        let history = self.history();
+        if self.open_since().is_none() {
+            if history.repeating_since.is_some() {
+                return Some(Standing::Intermittent);
+            }
+            let recovered = history.recovery.as_ref().map(|(last_seen, _)| Standing::Recovered(last_seen.wall));
+            return if self.is_raised { Some(Standing::Pending) } else { recovered };
+        }
+        Some(match self.last_seen_if_stale() {
+            Some(last_seen) => Standing::Stale(last_seen.wall),
+            None if self.is_raised || self.is_open_ignoring_flapping() => Standing::Present(history.present_since),
+            None => Standing::Intermittent,
+        })
+    }
+
+    /// Whether defib has ever known the condition to be absent.
+    pub(super) fn was_ever_absent(&self) -> bool {
+        self.last_absent_at.is_some()
+    }
+
+    /// Whether the condition has been present whenever defib could tell, and the finding is not open yet.
+    pub(super) fn is_pending_since_first_look(&self) -> bool {
+        self.is_raised && !self.was_ever_absent() && !self.is_open_ignoring_flapping() && !self.is_kept_pending
     }
 
     /// Whether the rule must treat the finding as open. A warning that opened early keeps its opening threshold.
     pub(super) fn is_open_for_rule(&self) -> bool {
         let is_open_early = self.history().early_open_debouncer.open_since().is_some();
-        self.debouncer().open_since().is_some() || is_open_early && self.rule.has_tag(RuleTag::OpensWithEffect)
+        let keeps_threshold = self.rule.severity == Severity::Risk && !self.rule.has_tag(RuleTag::OpensWithEffect);
+        self.debouncer().open_since().is_some() || is_open_early && !keeps_threshold
     }
 
     /// Whether the finding is open for a reason other than flapping.
     pub(super) fn is_open_ignoring_flapping(&self) -> bool {
-        self.debouncer()
-            .open_since()
-            .or(self.history().early_open_debouncer.open_since())
-            .or(self.history().open_from_unauthenticated_logs_since)
-            .is_some()
+        self.history().confirmed_since().is_some()
     }
 
     /// Whether the last evaluation showed the condition.
@@ -154,24 +140,18 @@ impl TrackedFinding {
     pub(super) fn presence(&self) -> FindingPresence {
         if self.last_seen_if_stale().is_some() {
             FindingPresence::Stale
-        } else if self.history().flaps.as_ref().is_some_and(|flaps| flaps.flapping_since().is_some()) {
+        } else if self.history().held_open_since.is_some() {
             FindingPresence::Intermittent(self.history().last_seen_at.monotonic.into())
         } else {
             FindingPresence::Observed
         }
     }
 
-    /// Returns the last evidence if the finding has recurred repeatedly. For findings that are closed now.
-    pub(crate) fn evidence_if_recurring(&self, now: MonotonicTime) -> Option<String> {
-        let recurrences = self.history().recurrences.describe_if_recurring(now)?;
-        Some(format!("the check failed {recurrences}; the last error was \"{}\"", self.history().latest_evidence))
-    }
-
     /// Returns the latest evidence as display text.
     pub(crate) fn evidence_text(&self) -> String {
         // The debouncer closes only after the condition has been clear for a while.
         let is_clearing = self.is_open_ignoring_flapping() && !self.is_raised && self.last_unknown_reason.is_none();
-        match self.history().flaps.as_ref().and_then(FlapTracker::describe_if_flapping) {
+        match self.history().describe_repeats() {
             _ if is_clearing => {
                 format!("just cleared (was \"{}\")", self.history().latest_evidence)
             }
@@ -209,7 +189,7 @@ impl TrackedFinding {
 
     /// Whether a fault is raised now but has not lasted long enough to open.
     pub(crate) fn is_pending(&self) -> bool {
-        self.is_raised && self.rule.severity != Severity::Advice && self.open_since().is_none()
+        self.is_raised && self.open_since().is_none() && self.rule.severity != Severity::Advice
     }
 
     /// Whether the finding is open only because of unauthenticated log lines.
@@ -230,46 +210,24 @@ impl TrackedFinding {
         self.last_unknown_reason.as_ref().is_some_and(|reason| reason.unconfigured_probe().is_some())
     }
 
-    /// Whether the finding is raised, pending or open, or has closed before and may count as recurring.
+    /// Whether the finding is raised, pending or open, or has recovered lately.
     pub(super) fn is_active_or_recent(&self) -> bool {
         let Some(history) = &self.history else { return false };
         self.is_raised
             || history.debouncer.pending_since().is_some()
             || self.open_since().is_some()
-            || !history.recurrences.is_empty()
+            || history.repeating_since.is_some()
+            || history.recovery.is_some()
     }
 
-    /// Whether the finding has no running timer: it was never detected, or it is neither open nor pending and its rule
-    /// does not count flaps.
+    /// Whether the finding has no running timer.
     fn is_idle(&self) -> bool {
-        let Some(history) = &self.history else { return true };
-        history.flaps.is_none() && history.debouncer.pending_since().is_none() && !self.is_open_ignoring_flapping()
+        !self.is_active_or_recent()
     }
 
-    /// Whether the finding is flapping and currently absent.
-    pub(crate) fn is_flapping_and_absent(&self) -> bool {
-        self.open_since().is_some() && !self.is_open_ignoring_flapping() && !self.is_open_pending_or_unknown()
-    }
-
-    /// Discards the flaps and recurrences before `at`, when their cause was repaired.
-    pub(crate) fn forget_flaps_before(&mut self, at: MonotonicTime) {
-        let Some(history) = &mut self.history else { return };
-        if let Some(flaps) = &mut history.flaps {
-            flaps.forget_before(at);
-        }
-        history.recurrences.forget_before(at);
-    }
-
-    /// Each restart of a node can cause an election and a flap on every node. Those of a rolling restart must not add
-    /// up. An outage, or a finding that is flapping already, keeps its count.
-    pub(crate) fn forget_flaps_before_restart(&mut self, restarted_at: Option<MonotonicTime>) {
-        if let Some(at) = restarted_at
-            && let Some(flaps) = self.history.as_mut().and_then(|history| history.flaps.as_mut())
-            && flaps.flapping_since().is_none()
-            && self.rule.severity != Severity::Outage
-        {
-            flaps.forget_before(at);
-        }
+    /// See [`DetectionHistory::note_change`].
+    pub(super) fn note_change(&mut self, at: MonotonicTime) {
+        self.history.iter_mut().for_each(|history| history.note_change(at));
     }
 
     /// Applies a verdict, and the evidence from unauthenticated logs if it is unknown. Returns a record if the finding
@@ -282,10 +240,14 @@ impl TrackedFinding {
         timing: impl FnOnce() -> DebounceTiming,
         now: ClockReading,
     ) -> Option<JournalRecord> {
-        let stays_pending = matches!(&verdict, RuleVerdict::Raised(evidence) if evidence.keeps_finding_pending);
+        self.is_kept_pending = matches!(&verdict, RuleVerdict::Raised(evidence) if evidence.keeps_finding_pending);
         let (signal, unknown) = match verdict {
+            RuleVerdict::Raised(evidence) if self.have_events_stopped(&evidence, now) => (DebounceSignal::Clear, None),
             RuleVerdict::Raised(evidence) => {
-                self.apply_evidence(evidence, now);
+                let recorded_duration =
+                    if self.was_ever_absent() { Duration::ZERO } else { evidence.recorded_duration };
+                self.history_mut().apply_evidence(evidence, now);
+                self.history_mut().seed_age(recorded_duration, now);
                 (DebounceSignal::Raised, None)
             }
             RuleVerdict::ConditionAbsent => (DebounceSignal::Clear, None),
@@ -311,13 +273,20 @@ impl TrackedFinding {
         let finding_was_open = self.open_since().is_some();
         self.apply_log_evidence(log_evidence, now);
         let mut timing = timing();
-        if stays_pending {
+        if self.is_kept_pending {
             timing.open_after = Duration::MAX;
         }
-        self.history_mut().advance_timers(signal, timing, now);
+        let rule = self.rule;
+        let history = self.history_mut();
+        let repeats = history.describe_repeats();
+        history.advance_timers(signal, timing, now);
+        if rule.severity.is_outage_or_degraded() {
+            history.update_episodes(rule, now);
+        }
+        history.recovery.take_if(|(last_seen, _)| now.monotonic > last_seen.monotonic + RECURRENCE_WINDOW);
         let record = match (finding_was_open, self.open_since()) {
             (false, Some(_)) => Some(self.on_open(key, now)),
-            (true, None) => Some(self.on_close(key, now)),
+            (true, None) => Some(self.on_close(key, repeats, now)),
             _ => None,
         };
         if self.open_since().or(self.debouncer().pending_since()).is_none() {
@@ -333,42 +302,22 @@ impl TrackedFinding {
         let is_observed =
             self.debouncer().open_since().is_some() || self.history().early_open_debouncer.open_since().is_some();
         if !is_observed && let Some(evidence) = log_evidence {
-            self.apply_evidence(evidence, now);
+            self.history_mut().apply_evidence(evidence, now);
             self.history_mut().open_from_unauthenticated_logs_since.get_or_insert(now.monotonic);
         } else {
             self.history_mut().open_from_unauthenticated_logs_since = None;
         }
     }
 
-    fn apply_evidence(
-        &mut self,
-        Evidence { text, onset_age, time_since_last_severe, causal_link_modifiers, is_deadline_near, .. }: Evidence,
-        now: ClockReading,
-    ) {
-        let is_open = self.is_open_ignoring_flapping();
+    /// Takes over the events that the evidence counts, and returns whether they have stopped.
+    fn have_events_stopped(&mut self, evidence: &Evidence, now: ClockReading) -> bool {
+        if evidence.event_times.is_empty() {
+            return false;
+        }
         let history = self.history_mut();
-        let moment = SignedMonotonicTime::from(now.monotonic);
-        let reported_start = moment.earlier_by(onset_age);
-        let (began, last_severe_at) = history.onset_and_last_severe_at.unwrap_or((reported_start, reported_start));
-        // A sliding window's start time is only trusted until the finding opens.
-        let began = if is_open { began } else { began.min(reported_start) };
-        history.onset_and_last_severe_at = Some((
-            began,
-            time_since_last_severe.map_or(last_severe_at, |ago| last_severe_at.max(moment.earlier_by(ago))),
-        ));
-        // A slow leader loses leadership, so remember that it was the leader.
-        history.causal_link_modifiers = CausalLinkModifiers {
-            is_etcd_leader_fault: causal_link_modifiers.is_etcd_leader_fault
-                || history.causal_link_modifiers.is_etcd_leader_fault,
-            // The onset of earlier evidence is kept, and so is its uncertainty.
-            onset_uncertainty: causal_link_modifiers
-                .onset_uncertainty
-                .max(history.causal_link_modifiers.onset_uncertainty),
-            ..causal_link_modifiers
-        };
-        history.latest_evidence = text;
-        history.is_deadline_near = is_deadline_near;
-        history.last_seen_at = now;
+        history.counts_events = true;
+        history.episodes.set_events(&evidence.event_times);
+        history.episodes.has_recovered(now.monotonic)
     }
 
     /// Opens a pending finding before its debounce time is over. Returns the record.
@@ -379,14 +328,27 @@ impl TrackedFinding {
     }
 
     /// Adds the current causes of an open finding to its `causes_since_opening`.
-    pub(super) fn record_causes(&mut self, key: &FindingKey, graph: &FindingGraph) {
+    pub(super) fn record_causes(
+        &mut self,
+        key: &FindingKey,
+        graph: &FindingGraph,
+        expected_back: &[FindingKey],
+        now: MonotonicTime,
+    ) {
         if self.open_since().is_none() {
             return;
         }
         let component = self.rule.component;
         let history = self.history_mut();
-        history.causes_since_opening.extend(graph.causes(key).iter().cloned());
-        let mut rules = graph.causes(key).iter().filter_map(|cause| diagnosis::find_rule(cause.rule_name));
+        let causes = graph.causes(key);
+        // What kept returning for a known reason recovers with that reason.
+        let is_explained =
+            !causes.is_empty() || expected_back.iter().any(|cause| history.causes_since_opening.contains(cause));
+        if std::mem::replace(&mut history.is_explained, is_explained) && !is_explained {
+            history.episodes.note_remedy(now);
+        }
+        history.causes_since_opening.extend(causes.iter().cloned());
+        let mut rules = causes.iter().filter_map(|cause| diagnosis::find_rule(cause.rule_name));
         history.had_cause_in_other_component =
             history.had_cause_in_other_component || rules.any(|rule| rule.component != component);
     }
@@ -395,38 +357,31 @@ impl TrackedFinding {
         let history = self.history_mut();
         let moment = SignedMonotonicTime::from(now.monotonic);
         let age = history.onset_and_last_severe_at.map_or(Duration::ZERO, |(began, _)| began.abs_diff(moment));
-        history.started_at = now.wall.earlier_by(age);
+        history.present_since = history.present_since.min(now.wall.earlier_by(age));
+        let series_age = history.repeating_since.map_or(Duration::ZERO, |since| now.monotonic.duration_since(since));
+        history.started_at = history.present_since.min(now.wall.earlier_by(series_age));
+        history.recovery = None;
+        history.is_explained = false;
         history.causes_since_opening.clear();
         history.had_cause_in_other_component = false;
         finding_changed_record(key, true, !self.is_open_ignoring_flapping(), self.evidence_text())
     }
 
-    fn on_close(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
-        let is_failure = self.rule.severity.is_outage_or_degraded();
-        let opens_early = self.rule.has_tag(RuleTag::OpensWithEffect);
+    /// `repeats` says how often the condition had returned.
+    fn on_close(&mut self, key: &FindingKey, repeats: Option<String>, now: ClockReading) -> JournalRecord {
         let history = self.history_mut();
-        // The effects of a failure recur with that failure, so they are not counted separately. Neither is a finding
-        // that ended within its opening delay, such as a normal boot.
-        let outlasted_opening_delay = !opens_early || history.closed_at.is_some_and(|at| at.monotonic == now.monotonic);
-        if is_failure && outlasted_opening_delay && !history.causes_since_opening.iter().any(is_outage_or_degraded) {
-            history.recurrences.record_close(now.monotonic);
-        }
+        let note = match repeats {
+            Some(repeats) => {
+                Some(format!("this happened {repeats}; the last error was \"{}\"", history.latest_evidence))
+            }
+            None => history.counts_events.then(|| history.latest_evidence.clone()),
+        };
+        let last_at = history.episodes.ends().next_back().unwrap_or(now.monotonic);
+        let last_seen =
+            ClockReading { monotonic: last_at, wall: now.wall.earlier_by(now.monotonic.duration_since(last_at)) };
+        history.recovery = note.map(|note| (last_seen, note));
         let text = format!("after {}", HumanDuration(now.wall.duration_since(history.started_at)));
         finding_changed_record(key, false, false, text)
-    }
-}
-
-impl DetectionHistory {
-    fn advance_timers(&mut self, signal: DebounceSignal, timing: DebounceTiming, now: ClockReading) {
-        if self.debouncer.update(signal, timing, now.monotonic) == Some(DebounceTransition::Closed) {
-            self.closed_at = Some(now);
-        }
-        if self.early_open_debouncer.open_since().is_some() {
-            self.early_open_debouncer.update(signal, timing, now.monotonic);
-        }
-        if let Some(flaps) = &mut self.flaps {
-            flaps.update(&self.debouncer, now.monotonic);
-        }
     }
 }
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::NodeLogsAndConfigs;
-use crate::diagnosis::etcd::{near_quota, no_space};
-use crate::diagnosis::{self, Component};
+use crate::diagnosis::{self, Component, RuleTag};
 use crate::finding::FindingKey;
 use crate::interface::status::ClusterStatus;
-use crate::observation::ConsumedResource::{self, DiskSpace, EtcdObjects, Inodes, Memory, Threads};
+use crate::observation::ConsumedResource::{self, DiskSpace, EtcdObjects, Inodes, Memory};
 use crate::observation::{Consumers, NodeName, ProbeData, ProbeKind};
 use crate::state::store::ObservationStore;
 
@@ -17,7 +16,7 @@ pub(super) fn find_consumers(
     store: &ObservationStore,
 ) -> Vec<(FindingKey, Consumers)> {
     let consumers_of = |key: &FindingKey| {
-        if [no_space::RULE.name, near_quota::RULE.name].contains(&key.rule_name) {
+        if resources_of(key) == [EtcdObjects] {
             return largest_resources(store);
         }
         let measured = &nodes.get(key.subject.node()?)?.consumers;
@@ -32,8 +31,11 @@ fn resources_of(key: &FindingKey) -> &'static [ConsumedResource] {
     match diagnosis::find_rule(key.rule_name) {
         Some(rule) if rule.component == Component::Memory => &[Memory],
         Some(rule) if rule.component == Component::Disk => &[DiskSpace, Inodes],
-        _ if key.rule_name == diagnosis::machine::resource_shortage::LIMIT_RULE.name => &[Inodes, Threads],
-        _ => &[],
+        rule => {
+            let declared =
+                |tag: &RuleTag| if let RuleTag::RunsOutOf(resources) = tag { Some(*resources) } else { None };
+            rule.and_then(|rule| rule.tags.iter().find_map(declared)).unwrap_or_default()
+        }
     }
 }
 

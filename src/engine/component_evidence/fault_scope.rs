@@ -26,6 +26,9 @@ pub(super) struct FaultScope {
     pub(super) began_at: UnixMs,
     /// The fault was present when defib started, so it may have begun long before `began_at`.
     pub(super) predates_monitoring: bool,
+    /// When the root cause's component last worked, unless defib has never seen it work.
+    pub(super) last_success_at: Option<UnixMs>,
+    pub(super) root: FindingKey,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,13 +50,18 @@ impl FaultScope {
         }
         let failures = || status.findings.iter().filter(|finding| finding.severity.is_outage_or_degraded());
         let affects = |key: &FindingKey, node: &NodeName| key.subject.node().is_none_or(|subject| subject == node);
+        let predates_monitoring = began_at <= monitored_since.later_by(STARTUP_PERIOD);
+        let instances = failures().filter(|finding| finding.key.rule_name == root.rule_name);
+        let last_success_at = instances.map(Finding::present_since).min();
         let mut scope = FaultScope {
+            last_success_at: last_success_at.filter(|at| *at > monitored_since.later_by(STARTUP_PERIOD)),
+            root: root.clone(),
             failing_nodes: BTreeSet::new(),
             healthy_nodes: BTreeSet::new(),
             nodes_without_apiserver: BTreeSet::new(),
             relevant_logs: BTreeMap::new(),
             began_at,
-            predates_monitoring: began_at <= monitored_since.later_by(STARTUP_PERIOD),
+            predates_monitoring,
         };
         for (node, metrics) in &status.node_metrics {
             if metrics.observed_node_conditions.contains(&ObservedNodeCondition::ApiserverPortDown) {

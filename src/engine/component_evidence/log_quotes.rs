@@ -7,17 +7,21 @@ use std::time::Duration;
 use super::fault_scope::{FaultScope, LogRelevance};
 use super::usual_templates::all_messages;
 use super::{NodeLogsAndConfigs, systemd_unit_state};
+use crate::diagnosis;
+use crate::finding::StackLayer;
 use crate::interface::component_evidence::LogQuote;
 use crate::observation::{
     ErrorClass, LogLevel, LogMessage, LogSummary, NodeName, NodeProgram, NodeServices, ProcessEnd, ProcessExit,
     ServiceState,
 };
 use crate::state::store::ObservationStore;
-use crate::time::UnixMs;
+use crate::time::{ClockReading, UnixMs};
 
 const MAX_QUOTES: usize = 3;
 /// An error may precede its visible effect by this much, for example until a lease expires.
 pub(super) const MAX_LEAD_TIME: Duration = Duration::from_secs(120);
+/// A VIP manager that cannot renew its lease gives up the address within this time.
+const MAX_LEAD_TIME_AT_VIP: Duration = Duration::from_secs(30);
 const MAX_LEAD_TIME_IN_OTHER_LOGS: Duration = Duration::from_secs(20);
 /// A program that has kept logging for this long has recovered from an error. Exceeds the longest restart backoff.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(330);
@@ -40,6 +44,7 @@ pub(super) fn select_quotes(
     background: &BTreeSet<u64>,
     nodes: &BTreeMap<NodeName, NodeLogsAndConfigs>,
     store: &ObservationStore,
+    now: ClockReading,
 ) -> Vec<LogQuote> {
     let mut candidates = Vec::new();
     for ((node, program), relevance) in &fault.relevant_logs {
@@ -49,6 +54,7 @@ pub(super) fn select_quotes(
         let is_responding = store.latest_node_data::<NodeServices>(node).is_some();
         let etcd_serves = store.has_etcd_served_last_read(node);
         let is_stopped = unit_state == Some(ServiceState::Stopped);
+        let started_at = apiserver_started_at(store, node, now);
         for message in log.messages.iter().filter(|message| !is_recovered_crash(message, log, is_stopped)) {
             let is_background = background.contains(&message.fingerprint) && !may_explain_exit(message, log);
             let logged_at = read_at.earlier_by(message.last_occurrence_age);
@@ -69,6 +75,7 @@ pub(super) fn select_quotes(
                 text: message.text.clone(),
                 class: message.class,
                 needs_troubleshooting_step: is_ongoing(message, log, is_responding)
+                    && !precedes_last_success(message, log, logged_at, fault, started_at)
                     && needs_troubleshooting_step(message, log, *relevance, fault.failing_nodes.contains(node))
                     && fails_as_described(message, log, *relevance, etcd_serves),
             };
@@ -97,6 +104,35 @@ pub(super) fn select_quotes(
         quotes.truncate(MAX_QUOTES);
     }
     quotes
+}
+
+/// Returns when the node's API server became ready, if defib saw that and it still is.
+fn apiserver_started_at(store: &ObservationStore, node: &NodeName, now: ClockReading) -> Option<UnixMs> {
+    let history = &store.probe_history;
+    let at = history.apiserver_ready_since(node).and(history.apiserver_readiness_changed_at(node))?;
+    Some(now.wall.earlier_by(now.monotonic.duration_since(at)))
+}
+
+/// Whether something has worked since the line was last logged that could not have if the line still held.
+fn precedes_last_success(
+    message: &LogMessage,
+    log: &LogSummary,
+    logged_at: UnixMs,
+    fault: &FaultScope,
+    apiserver_started_at: Option<UnixMs>,
+) -> bool {
+    use NodeProgram::{Apiserver, Containerd, CriO, Kubelet};
+    let is_fatal = message.level == LogLevel::Fatal;
+    // A program that has exited stays down while its component works on other nodes.
+    if is_fatal && is_last_error(message, log) {
+        return false;
+    }
+    let keeps_apiserver_down =
+        matches!(log.program, Kubelet | Containerd | CriO) || log.program == Apiserver && is_fatal;
+    let is_at_vip = diagnosis::find_rule(fault.root.rule_name).is_some_and(|rule| rule.layer() == StackLayer::Vip);
+    let lead_time = if is_at_vip { MAX_LEAD_TIME_AT_VIP } else { MAX_LEAD_TIME };
+    keeps_apiserver_down && apiserver_started_at > Some(logged_at)
+        || fault.last_success_at > Some(logged_at.later_by(lead_time))
 }
 
 /// Whether the message is fatal, or is the closest thing to that before a crash.

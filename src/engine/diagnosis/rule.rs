@@ -1,11 +1,13 @@
 //! The definition of a diagnosis rule: the condition that it names, its probes and thresholds, and its position in the
 //! causal map (the graph of which faults explain which). While its condition holds, a rule has an open *finding*.
 
+use std::time::Duration;
+
 use super::causal_map::{Component, FailureMode};
 
 use crate::finding::threshold::{Threshold, ThresholdOverrides};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
-use crate::observation::{NodeName, ProbeKind, RequiredProbes};
+use crate::observation::{ConsumedResource, NodeName, ProbeKind, RequiredProbes};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -53,6 +55,8 @@ pub enum RuleTag {
     WarnsAllReceiversOnce,
     /// The condition may come and go faster than the finding opens.
     MayFlap,
+    /// The condition is normal for this long, so nothing opens the finding sooner, unless its delay is shorter.
+    NormalFor(Duration),
     /// The finding skips its opening delay if something that it explains has failed, as every warning does.
     OpensWithEffect,
     /// The finding is the reason why defib cannot observe a part of the cluster.
@@ -87,6 +91,36 @@ pub enum RuleTag {
     Implies(&'static [&'static str]),
     /// The title's subject is defib, although the finding belongs to another layer.
     AboutDefib,
+    /// The finding is the loss of etcd's quorum.
+    QuorumLost,
+    /// Only a running daemon can observe the condition.
+    KnownOnlyToDaemon,
+    /// The finding is fixed by the patch that makes Talos send its logs.
+    FixedByLogShipping,
+    /// The finding is fixed by a setting of the VM, which a tool that manages the VM would undo.
+    FixedByVmSetting(VmSetting),
+    /// What happens to the pods on the workers.
+    AffectsWorkers(WorkerImpact),
+    /// The risk is a load, which can cause risks on every node. The causal map links only those on one node.
+    LoadsWholeCluster,
+    /// What runs out, in the order in which to look for the largest consumers. Memory and disks need no tag.
+    RunsOutOf(&'static [ConsumedResource]),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VmSetting {
+    CpuWeight,
+    Ballooning,
+    Host,
+    Memory,
+}
+
+/// The worst comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WorkerImpact {
+    Unreachable,
+    LowOnMemory,
+    Flapping,
 }
 
 /// What users cannot do during an outage, with the most noticeable first.
@@ -144,6 +178,20 @@ impl DiagnosisRule {
 
     pub fn has_tag(&self, tag: RuleTag) -> bool {
         self.tags.contains(&tag)
+    }
+
+    pub fn worker_impact(&self) -> Option<WorkerImpact> {
+        self.tags.iter().find_map(|tag| if let RuleTag::AffectsWorkers(impact) = tag { Some(*impact) } else { None })
+    }
+
+    /// Whether no etcd member works while the finding is open.
+    pub fn means_no_leader(&self) -> bool {
+        self.component == Component::EtcdQuorum && self.severity == Severity::Outage
+    }
+
+    /// See [`RuleTag::NormalFor`].
+    pub(crate) fn normal_duration(&self) -> Option<Duration> {
+        self.tags.iter().find_map(|tag| if let RuleTag::NormalFor(time) = tag { Some(*time) } else { None })
     }
 
     /// Returns the user impact and its reason, or `None` if the finding is not an outage.

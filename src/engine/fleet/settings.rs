@@ -21,9 +21,6 @@ pub struct FleetSettings {
     pub playbooks: Vec<Playbook>,
     /// How often machines may be rebooted, whatever the playbooks say.
     pub disruption_limits: DisruptiveRepairLimits,
-    /// Evaluates a single round of probes immediately, without debouncing, and starts no run. Used by one-shot
-    /// commands.
-    pub is_one_shot_check: bool,
     /// The built-in safety checks that apply. Only tests and replays of old recordings disable one.
     pub enabled_safety_checks: EnabledSafetyChecks,
 }

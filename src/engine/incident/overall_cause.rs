@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::graph::FAILURE_REPORT_LAG;
-use super::is_symptom;
 use super::{FindingGraph, Incident, RECURRENCE_THRESHOLD, RECURRENCE_WINDOW, TrackedIncident, is_oom_kill};
+use super::{is_outage_or_degraded, is_symptom};
 use crate::diagnosis::machine::booting;
 use crate::diagnosis::{self, Component, DiagnosisRule, FailureMode, causal_map};
 use crate::finding::{FindingKey, Severity};
@@ -98,6 +98,7 @@ impl TrackedIncident {
         let candidate = origin(explanation, root, known);
         let is_in_outage = explanation.ongoing_outage().is_some();
         let stays = known.rule_name == candidate.rule_name
+            || !is_in_outage && began_elsewhere_after_outage(explanation, candidate, known)
             || !has_explained(explanation, candidate.rule_name, known.rule_name)
                 && (self.recurring_warning_explains(candidate, graph, now)
                     || is_starting
@@ -197,6 +198,15 @@ fn origin<'a>(explanation: &'a Explanation, key: &'a FindingKey, preferred: &Fin
 fn has_explained(explanation: &Explanation, cause: &str, effect: &str) -> bool {
     let mut effects = explanation.findings.keys().filter(|key| key.rule_name == effect);
     effects.any(|key| explanation.all_causes(key).iter().any(|known| known.rule_name == cause))
+}
+
+/// Whether `key` is a failure on another node than `cause`, and began only after the incident's outages had ended.
+fn began_elsewhere_after_outage(explanation: &Explanation, key: &FindingKey, cause: &FindingKey) -> bool {
+    let outage_end = explanation.outages.last().and_then(|outage| outage.ended_at);
+    let onset = explanation.findings.get(key).map(|finding| finding.onset);
+    is_outage_or_degraded(key)
+        && key.subject.node().zip(cause.subject.node()).is_some_and(|(node, other)| node != other)
+        && outage_end.is_some_and(|end| onset > Some(end))
 }
 
 /// Whether `key` may be a reboot of the node that has `cause`: part of an upgrade, or an attempt to fix the cause.

@@ -11,6 +11,7 @@ use crate::action::ActionOnNode;
 use crate::diagnosis::{self, Component};
 use crate::finding::{FindingKey, Severity};
 use crate::interface::record::{Explanation, IncidentState, JournalRecord, Repair, RunOutcome};
+use crate::observation::NodeName;
 use crate::time::{ClockReading, MonotonicTime, SignedMonotonicTime};
 
 /// The effects of a successful repair end within this time after its verification.
@@ -27,6 +28,22 @@ pub struct StartedRepair {
     /// Findings that began at or after this time may be caused by the action. `None` if it cannot cause any.
     pub blame_findings_since: Option<MonotonicTime>,
     pub releases_vip: bool,
+}
+
+/// A repair that `defib recover` runs outside the daemon.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningGuidedRepair {
+    /// `None` if the repair is of the whole cluster.
+    pub node: Option<NodeName>,
+    pub started_at: MonotonicTime,
+}
+
+impl RunningGuidedRepair {
+    /// Whether the finding is one of the repair's steps: it began later, where the repair works.
+    pub(super) fn causes(&self, key: &FindingKey, graph: &FindingGraph) -> bool {
+        graph.onset_at(key) >= Some(self.started_at.into())
+            && self.node.as_ref().zip(key.subject.node()).is_none_or(|(repaired, node)| repaired == node)
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -75,13 +75,13 @@ impl IncidentHarness {
             let input = GroupingInput {
                 graph: graph_of(&self.open_since),
                 repair: self.repair.clone(),
+                guided_repair: None,
                 last_config_change_at: None,
             };
             let now = ClockReading { monotonic: now, wall: UnixMs(i64::try_from(now.0).unwrap()) };
             self.incidents.group_findings(&input, now);
             written.extend(self.incidents.take_records(
                 now,
-                false,
                 |_, _| IncidentState::Open,
                 |_| InheritedFindingState::Absent,
             ));

@@ -4,8 +4,8 @@ use super::is_symptom;
 use super::messages::{closing_record, describe_outage_change, incident_record};
 use super::root_cause::{RootRank, find_root, root_rank};
 use super::{
-    EFFECT_RECOVERY_TIME, FindingGraph, Incident, RECURRENCE_THRESHOLD, RECURRENCE_WINDOW, TrackedIncident,
-    causal_groups, graph, is_outage_or_degraded, layer_of,
+    EFFECT_RECOVERY_TIME, FindingGraph, Incident, RECURRENCE_THRESHOLD, RECURRENCE_WINDOW, RunningGuidedRepair,
+    TrackedIncident, causal_groups, graph, is_outage_or_degraded, layer_of,
 };
 use crate::diagnosis::{self, FailureMode, causal_map};
 use crate::finding::{FindingKey, StackLayer};
@@ -31,6 +31,7 @@ impl TrackedIncident {
                 open_findings: BTreeSet::new(),
                 state: IncidentState::Open,
                 times_opened: 1,
+                is_effect_of_guided_repair: false,
                 first_opened_at: now.monotonic,
             },
             last_journaled_state: None,
@@ -164,9 +165,17 @@ impl TrackedIncident {
 
     /// Chooses the root of the group that fails now and reaches the highest layer, because users notice that group.
     /// Then updates the overall cause. An expected effect of a repair is neither.
-    pub(super) fn update_root(&mut self, graph: &FindingGraph, now: ClockReading) {
-        let is_fault =
-            |key: &FindingKey| self.current.open_findings.contains(key) && !self.expected_effects.contains_key(key);
+    pub(super) fn update_root(
+        &mut self,
+        graph: &FindingGraph,
+        guided: Option<&RunningGuidedRepair>,
+        now: ClockReading,
+    ) {
+        let is_step = |key: &FindingKey| guided.is_some_and(|repair| repair.causes(key, graph));
+        self.current.is_effect_of_guided_repair = self.current.open_findings.iter().all(is_step);
+        let is_fault = |key: &FindingKey| {
+            self.current.open_findings.contains(key) && !self.expected_effects.contains_key(key) && !is_step(key)
+        };
         let ranked = |group: &BTreeSet<FindingKey>| {
             let is_present = group.iter().any(|key| graph.is_ongoing_outage_or_degradation(key));
             let has_root = group.contains(&self.current.root_cause);

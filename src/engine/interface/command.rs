@@ -49,7 +49,7 @@ pub enum OperatorCommandPayload {
     AckPlaybookFailures { cluster: ClusterId, playbook: String, node: NodeName },
     /// Accepts that etcd serves older or other data than before, after a deliberate restore or rebuild.
     AcceptEtcdData { cluster: ClusterId },
-    /// Records the start or the end of a guided repair. Changes nothing else.
+    /// Records the start or the end of a guided repair, whose steps are not faults.
     RecordGuidedRepair { cluster: ClusterId, repair: GuidedRepair },
     /// Shows what a recovery would do, or why it is blocked. Changes nothing and is not written to the journal.
     Preview(RecoveryRequest),

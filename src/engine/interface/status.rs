@@ -1,5 +1,7 @@
 //! The published status of one cluster: findings, incidents and decisions.
 
+mod queries;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,15 +9,14 @@ use std::time::Duration;
 
 use crate::action::Action;
 use crate::action::ActionRiskLevel;
-use crate::diagnosis::ObservedNodeCondition;
-use crate::diagnosis::root_cause_context::Situation;
-use crate::finding::{FindingKey, NodeImpact, Severity, StackLayer};
+use crate::finding::{FindingKey, Severity, StackLayer, Standing};
 use crate::incident::Incident;
 use crate::incident::etcd_restore_plan::EtcdRestorePlan;
 use crate::interface::component_evidence::ComponentEvidence;
 use crate::interface::maintenance_gate::MaintenanceGate;
 use crate::interface::record::OutagePeriod;
-use crate::interface::settings::{ControlPlaneTopology, OperatingMode};
+use crate::interface::settings::ControlPlaneTopology;
+use crate::interface::verdict::Verdict;
 use crate::observation::{ClusterChange, DefibLocation, NodeName, SnapshotStatus, WorkerPool};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
@@ -33,6 +34,8 @@ use crate::time::{ClockReading, HumanDuration, UnixMs};
 pub struct ClusterStatus {
     /// When the cluster was evaluated.
     pub evaluated_at: ClockReading,
+    /// Follows from the other fields.
+    pub verdict: Verdict,
     /// The configured topology, with the datastore that defib has detected.
     pub topology: ControlPlaneTopology,
     /// The platform that the API server's version shows, if the configuration leaves it open.
@@ -41,8 +44,10 @@ pub struct ClusterStatus {
     pub findings: Vec<Finding>,
     /// Related facts and the situation, for the findings that nothing explains.
     pub finding_facts_and_steps: Vec<crate::diagnosis::root_cause_context::FindingContext>,
-    /// The entries of `findings` that are listed only because they keep returning, and are absent at the moment.
-    pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
+    /// The findings that kept returning, and have recovered lately. They do not affect the state.
+    pub recovered_findings: Vec<Finding>,
+    /// A finding is about to be confirmed, or needs another sample, so a few more seconds may change the verdict.
+    pub is_undecided: bool,
     /// Set if the root cause is a fault that most nodes share.
     pub fault_on_node_majority: Option<FaultOnSeveralNodes>,
     /// Neither a cluster nor a connectivity test address responds, so defib's own network is down, not the clusters.
@@ -173,9 +178,7 @@ pub struct Finding {
     pub severity: Severity,
     /// When the fault began according to the evidence, or else when defib first observed it.
     pub started_at: UnixMs,
-    /// When the fault was last observed, if the finding is open only for lack of newer data; `None` if it is observed
-    /// now.
-    pub last_observed_at_if_stale: Option<UnixMs>,
+    pub standing: Standing,
     /// The newest evidence: see [`Finding::evidence_with_staleness_note`].
     pub evidence_text: String,
     /// The nearest open findings that explain this one.
@@ -183,14 +186,33 @@ pub struct Finding {
 }
 
 impl Finding {
+    pub fn is_stale(&self) -> bool {
+        matches!(self.standing, Standing::Stale(_))
+    }
+
+    /// Whether the finding is open only because it keeps returning.
+    pub fn is_between_episodes(&self) -> bool {
+        self.standing == Standing::Intermittent
+    }
+
+    /// Whether the finding has stayed open over several episodes.
+    pub fn keeps_returning(&self) -> bool {
+        self.is_between_episodes() || self.present_since() > self.started_at
+    }
+
+    /// When the current episode began.
+    pub fn present_since(&self) -> UnixMs {
+        if let Standing::Present(since) = self.standing { since } else { self.started_at }
+    }
+
     /// Returns the latest evidence, followed by `(as of 4m20s ago)` if the finding is stale.
     pub fn evidence_with_staleness_note(&self, now: ClockReading) -> Cow<'_, str> {
-        match self.last_observed_at_if_stale {
-            Some(last_seen) => {
+        match self.standing {
+            Standing::Stale(last_seen) => {
                 let age = HumanDuration(now.wall.duration_since(last_seen));
                 format!("{} (last observed {age} ago)", self.evidence_text).into()
             }
-            None => self.evidence_text.as_str().into(),
+            _ => self.evidence_text.as_str().into(),
         }
     }
 }
@@ -212,6 +234,11 @@ impl UnevaluatedFinding {
             && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.layer_health_probe())
     }
 
+    /// Whether the condition is observed, but has not lasted long enough to count.
+    pub fn is_pending(&self) -> bool {
+        matches!(self.reason.innermost(), UnknownVerdictReason::PendingDebounce(_))
+    }
+
     /// Whether the finding is unknown only because the configuration has no source for it.
     pub fn is_not_configured(&self) -> bool {
         self.reason.unconfigured_probe().is_some()
@@ -223,6 +250,8 @@ impl UnevaluatedFinding {
 pub struct PlaybookDecision {
     pub playbook: String,
     pub node: NodeName,
+    /// What the playbook would change; `None` if it only reads.
+    pub action: Option<Action>,
     /// The finding that triggers the playbook.
     pub trigger_finding: FindingKey,
     /// The checks that passed, and those that block.
@@ -310,162 +339,4 @@ pub fn describe_follow_ups(runs: &[FollowUpRun]) -> String {
         groups.push(format!("{} on {}{conjunction}{}", last.playbook, other_nodes.join(", "), last.node));
     }
     groups.join(", then ")
-}
-
-impl ClusterStatus {
-    /// Returns this cluster's mode when the process runs in `mode`.
-    pub fn effective_mode(&self, mode: OperatingMode) -> OperatingMode {
-        if self.unreadable_credentials.is_some() { OperatingMode::Observe } else { mode }
-    }
-
-    pub fn has_outage_or_degradation(&self) -> bool {
-        self.findings.iter().any(|finding| finding.severity.is_outage_or_degraded())
-    }
-
-    /// Returns the current outages and degradations that no other one explains. Each needs its own repair.
-    pub fn independent_failures(&self) -> impl Iterator<Item = &Finding> {
-        let is_outage_or_degraded = |finding: &&Finding| {
-            finding.severity.is_outage_or_degraded() && !self.currently_clear_flapping_findings.contains(&finding.key)
-        };
-        let failures: BTreeSet<&FindingKey> =
-            self.findings.iter().filter(is_outage_or_degraded).map(|finding| &finding.key).collect();
-        let is_explained = move |finding: &&Finding| finding.explained_by.iter().any(|cause| failures.contains(cause));
-        self.findings.iter().filter(is_outage_or_degraded).filter(move |finding| !is_explained(finding))
-    }
-
-    /// Returns the open findings, except flapping ones that are currently absent.
-    pub fn currently_occurring_findings(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(|finding| !self.currently_clear_flapping_findings.contains(&finding.key))
-    }
-
-    /// Returns since when the present findings show an outage, if they do. Losing the API server on every node also
-    /// counts as an outage. While defib's own network is down, its failed probes say nothing about the cluster.
-    pub fn outage_observed_since(&self) -> Option<UnixMs> {
-        if self.is_own_network_down {
-            return None;
-        }
-        let outages = self.currently_occurring_findings().filter(|finding| finding.severity == Severity::Outage);
-        outages.map(|finding| finding.started_at).chain(self.all_apiservers_lost_since()).min()
-    }
-
-    /// The nodes that run an API server.
-    pub fn apiserver_nodes(&self) -> impl Iterator<Item = &NodeName> {
-        self.node_metrics.keys().filter(|node| self.topology.runs_apiserver(node))
-    }
-
-    /// Returns when the last node lost its API server, or `None` if some node still has one.
-    fn all_apiservers_lost_since(&self) -> Option<UnixMs> {
-        let mut latest: Option<UnixMs> = None;
-        for node in self.apiserver_nodes() {
-            let lost_since = self
-                .currently_occurring_findings()
-                .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer))
-                .filter(|finding| finding.key.subject.node() == Some(node))
-                .map(|finding| finding.started_at)
-                .min()?;
-            latest = latest.max(Some(lost_since));
-        }
-        latest
-    }
-
-    /// Whether the configuration has a credential for probing this layer.
-    pub fn is_layer_monitored(&self, layer: StackLayer) -> bool {
-        if layer == StackLayer::Etcd && !self.topology.has_etcd() {
-            return false;
-        }
-        self.unevaluated_findings
-            .iter()
-            .all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.layer_health_probe()))
-    }
-
-    /// Returns the most severe incident. Prefers one with an outage, then one with a currently observed finding, then
-    /// the one whose findings reach the highest layer, then the oldest.
-    pub fn worst_incident(&self) -> Option<&Incident> {
-        if let [only] = self.open_incidents.as_slice() {
-            return Some(only);
-        }
-        let severity = |incident: &Incident| {
-            let findings =
-                || self.currently_occurring_findings().filter(|finding| incident.open_findings.contains(&finding.key));
-            let has_outage = findings().any(|finding| finding.severity == Severity::Outage);
-            let is_observed = findings().any(|finding| finding.last_observed_at_if_stale.is_none());
-            (has_outage, is_observed)
-        };
-        let highest_layer = |incident: &Incident| {
-            let layer = |key: &FindingKey| crate::diagnosis::find_rule(key.rule_name).map(|rule| rule.layer());
-            incident.open_findings.iter().filter_map(layer).max()
-        };
-        self.open_incidents.iter().rev().max_by_key(|incident| (severity(incident), highest_layer(incident)))
-    }
-
-    /// Returns the current root cause of the worst incident.
-    pub fn root_cause(&self) -> Option<&FindingKey> {
-        Some(&self.worst_incident()?.root_cause)
-    }
-
-    /// Returns the situation of a finding on a node, or of one about the cluster.
-    pub fn situation(&self, rule_name: &str, node: Option<&str>) -> Option<Situation> {
-        let is_match = |key: &FindingKey| key.rule_name == rule_name && key.subject.node().map(String::as_str) == node;
-        self.finding_facts_and_steps.iter().find(|context| is_match(&context.key))?.situation
-    }
-
-    /// Returns the actions that have not helped during the open incidents, on this node or on any.
-    pub fn failed_actions<'a>(&'a self, node: Option<&'a str>) -> impl Iterator<Item = &'a Action> {
-        let repairs = self.open_incidents.iter().flat_map(|incident| &incident.explanation.repairs);
-        let failed =
-            repairs.filter(move |repair| repair.has_failed() && node.is_none_or(|node| repair.action.node == node));
-        failed.map(|repair| &repair.action.action)
-    }
-
-    /// Whether the playbook has not helped on this node during the open incidents.
-    pub fn has_repair_failed(&self, playbook: &str, node: &str) -> bool {
-        let mut repairs = self.open_incidents.iter().flat_map(|incident| &incident.explanation.repairs);
-        repairs.any(|repair| repair.has_failed() && repair.playbook == playbook && repair.action.node == node)
-    }
-
-    /// Whether the finding is an expected effect of one of defib's repairs.
-    pub fn is_effect_of_repair(&self, key: &FindingKey) -> bool {
-        let mut incidents = self.open_incidents.iter().filter(|incident| incident.open_findings.contains(key));
-        incidents.any(|incident| incident.explanation.repair_that_caused(key).is_some())
-    }
-
-    pub fn has_condition(&self, node: &str, condition: ObservedNodeCondition) -> bool {
-        self.node_metrics.get(node).is_some_and(|metrics| metrics.observed_node_conditions.contains(&condition))
-    }
-
-    /// Returns the nodes whose API server has failed.
-    pub fn failed_apiserver_nodes(&self) -> BTreeSet<&NodeName> {
-        let failed = self
-            .currently_occurring_findings()
-            .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
-        failed
-            .filter_map(|finding| finding.key.subject.node())
-            .filter(|node| self.topology.runs_apiserver(node))
-            .collect()
-    }
-
-    /// Whether the node's API server must keep running: it is the only ready one of several, or it works while
-    /// another one has failed. The headline warns of these nodes, and no step restarts them.
-    pub fn is_apiserver_needed(&self, node: &NodeName) -> bool {
-        let failed = self.failed_apiserver_nodes();
-        let is_only_ready =
-            self.api_route.ready_apiserver_nodes == std::slice::from_ref(node) && self.apiserver_nodes().count() > 1;
-        is_only_ready || self.topology.runs_apiserver(node) && !failed.is_empty() && !failed.contains(node)
-    }
-
-    /// Whether etcd would lose quorum without this node.
-    pub fn is_needed_for_quorum(&self, node: &NodeName) -> bool {
-        // A status that was rebuilt from the journal has only findings.
-        let has_no_tolerance =
-            self.findings.iter().any(|finding| finding.key.rule_name == crate::diagnosis::ETCD_QUORUM_THIN_FINDING);
-        let has_failed = || {
-            self.currently_occurring_findings().any(|finding| {
-                finding.key.subject.node() == Some(node)
-                    && finding.severity.is_outage_or_degraded()
-                    && finding.layer <= StackLayer::Etcd
-            })
-        };
-        self.has_condition(node, ObservedNodeCondition::NeededForQuorum)
-            || has_no_tolerance && self.topology.runs_etcd(node) && !has_failed()
-    }
 }

@@ -70,8 +70,8 @@ pub enum ProbeConfigPrerequisite {
     EtcdOrTalosCredential,
     /// The credential for the API servers, or the one for etcd.
     KubernetesOrEtcdCredential,
-    /// The credential for the API servers. A daemon that has those for Talos and etcd gets the same facts from them.
-    KubernetesCredentialAsOnlySource,
+    /// The credential for the API servers, whose role may or may not allow reading leases and pods.
+    KubernetesObjectAccess,
     /// A port with etcd's metrics.
     EtcdMetricsPort,
     /// A schedule for snapshots.
@@ -329,7 +329,7 @@ probes! {
     ControlPlaneObjects {
         subject_text: "the control plane leases and pods",
         name: "apiserver.objects", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
-        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesObjectAccess,
         interval: ms(10_000), timeout: ms(4_000),
         empty_probe_data: || ProbeData::ControlPlaneObjects(Default::default()),
     }
@@ -412,7 +412,7 @@ impl ProbeKind {
             !matches!(
                 spec.config_prerequisite,
                 ProbeConfigPrerequisite::SnapshotSchedule
-                    | ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource
+                    | ProbeConfigPrerequisite::KubernetesObjectAccess
                     | ProbeConfigPrerequisite::SshAccess
                     | ProbeConfigPrerequisite::Hypervisor
                     | ProbeConfigPrerequisite::DefibDaemonRunning
@@ -428,12 +428,6 @@ impl ProbeKind {
     /// Whether the engine requests each run of the probe, because the timing depends on the findings.
     pub fn runs_only_on_request(self) -> bool {
         self == ProbeKind::ComponentReport
-    }
-
-    /// Whether a one-shot check repeats the probe for a rule that needs another sample. The rates and losses of the
-    /// other kinds mean little over a few seconds.
-    pub fn is_resampled_by_check(self) -> bool {
-        !matches!(self, ProbeKind::EtcdMetrics | ProbeKind::MachineMetrics | ProbeKind::Apiserver)
     }
 
     /// The public name; see [`ProbeSpec::name`].
@@ -464,8 +458,9 @@ impl ProbeKind {
             ProbeConfigPrerequisite::KubernetesCredential if spec.scope == ProbeScope::Vip => {
                 Some("`kubernetes` and `vip`")
             }
-            ProbeConfigPrerequisite::KubernetesCredential
-            | ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource => Some("`kubernetes`"),
+            ProbeConfigPrerequisite::KubernetesCredential | ProbeConfigPrerequisite::KubernetesObjectAccess => {
+                Some("`kubernetes`")
+            }
             ProbeConfigPrerequisite::NodeAccess => Some("`talos` or `ssh`"),
             ProbeConfigPrerequisite::SshAccess => Some("`ssh`"),
             ProbeConfigPrerequisite::EtcdCredential => Some("`etcd`"),

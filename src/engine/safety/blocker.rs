@@ -39,6 +39,9 @@ pub const OPERATOR_PERMISSION_CHECK_NAME: &str = "authority";
 /// The check that blocks while a rate limit is reached, or while the journal does not respond.
 pub const RATE_LIMIT_CHECK_NAME: &str = "budget";
 
+/// The check that tells a frozen VM from a slow one.
+pub const FROZEN_VM_CHECK_NAME: &str = "vm-hangs";
+
 /// The check that blocks a disruptive repair until two sources confirm that the node has failed.
 pub const FAULT_CONFIRMATION_CHECK_NAME: &str = "two-views";
 /// The name of the check that ties a transfer of etcd leadership to the repair that needs it.
@@ -60,6 +63,15 @@ impl Blocker {
     /// Whether the playbook has nothing to do on this node.
     pub fn is_not_applicable(&self) -> bool {
         self.unblock_condition == UnblockCondition::NotApplicableToNode
+    }
+
+    /// Whether the evidence suggests that the node does not have the fault that the playbook repairs.
+    pub fn doubts_diagnosis(&self) -> bool {
+        self.check_name == FROZEN_VM_CHECK_NAME
+            && matches!(
+                self.unblock_condition,
+                UnblockCondition::ClusterStateChange | UnblockCondition::WhenFindingResolves(_)
+            )
     }
 
     /// Creates the blocker of a playbook that is not due: for example, its finding is not open or not old enough.

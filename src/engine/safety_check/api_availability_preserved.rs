@@ -12,7 +12,7 @@ use crate::observation::{
     ApiserverStatus, CertificateFile, NodeName, ProbeData, ProbeFailure, ProbeKind, RequiredProbes, TlsServer,
     VipStatus,
 };
-use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
+use crate::reason::{ReasonMessage, UnknownVerdictReason, reason, recover_command};
 use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
 use crate::state::view::ProbeLookup;
 
@@ -68,7 +68,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.operator_request.is_some() {
         return Ok(reason);
     }
-    let reason = reason!("{why}. To restart it anyway, run `defib recover`", why = reason);
+    let reason = reason!("{why}. To restart it anyway, run `{command}`", why = reason, command = recover_command(""));
     CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange)
 }
 
@@ -104,8 +104,10 @@ fn evaluate_renewal(ctx: &SafetyCheckContext<'_>) -> Option<Result<ReasonMessage
     if ctx.operator_request.is_some() {
         return Some(Ok(reason!("{node} has the only API server, so the API is down while it restarts", node)));
     }
-    let reason =
-        reason!("the renewal restarts the cluster's only API server. To accept that interruption, run `defib recover`");
+    let reason = reason!(
+        "the renewal restarts the cluster's only API server. To accept that interruption, run `{command}`",
+        command = recover_command("")
+    );
     Some(CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention))
 }
 

@@ -3,6 +3,8 @@
 //!
 //! The value names in `reason!` are stable JSON keys: `asked` is the duration that the playbook requires.
 
+use std::time::Duration;
+
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
@@ -15,6 +17,9 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     required_probes,
     evaluate,
 };
+
+/// The pod follows its manifest within this time.
+const MANIFEST_APPLY_TIME: Duration = Duration::from_secs(60);
 
 fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     // Over SSH, the maintenance check sees a changed manifest.
@@ -30,7 +35,12 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::NodeContainers));
     };
     let pod_age = ctx.view.now.duration_since(pod.first_seen_at);
-    let age = ctx.view.apiserver_manifest_age(ctx.target_node).map_or(pod_age, |age| age.min(pod_age));
+    let age = match ctx.view.apiserver_manifest_age(ctx.target_node) {
+        Some(age) if ctx.view.may_predate_watching(pod.first_seen_at) => {
+            pod_age.max(age.saturating_sub(MANIFEST_APPLY_TIME)).min(age)
+        }
+        age => age.map_or(pod_age, |age| age.min(pod_age)),
+    };
     if age >= ctx.check_duration_argument {
         return Ok(reason!("the API server manifest has not changed for {age}", age));
     }

@@ -8,7 +8,7 @@
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
 use crate::observation::{NodeName, ProbeKind};
-use crate::reason::{ReasonMessage, reason};
+use crate::reason::{ReasonMessage, join_with_and, reason};
 use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -28,13 +28,14 @@ fn is_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
-    let unreachable = view.etcd_nodes().filter(|node| is_unreachable(view, node)).count();
-    if view.is_any_etcd_member_serving() && unreachable > view.voter_count().saturating_sub(view.quorum_size()) {
+    let unreachable = Vec::from_iter(view.etcd_nodes().filter(|node| is_unreachable(view, node)));
+    if view.is_any_etcd_member_serving() && unreachable.len() > view.voter_count().saturating_sub(view.quorum_size()) {
         let reason = reason!(
-            "etcd has quorum although {mute} of the nodes cannot be reached, so defib has probably lost network \
-             connectivity",
-            mute = unreachable
-        );
+            "etcd has quorum although the port probes of {nodes} fail, so defib cannot tell whether the fault is in \
+             its own network",
+            nodes = join_with_and(&unreachable)
+        )
+        .with_hidden_value("mute", unreachable.len());
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     }
     if view.fleet.has_response_outside_cluster {

@@ -3,7 +3,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{ExitCause, ProbeKind, RequiredProbes};
-use crate::reason::{ReasonMessage, reason};
+use crate::reason::{ReasonMessage, reason, recover_command};
 use crate::state::apiserver_failures::ApiserverFailure;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -46,8 +46,9 @@ fn check_unmonitored_datastore(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMes
     if ctx.operator_request.is_none() && (could_not_connect || failure.is_some_and(ApiserverFailure::failed_etcd_check))
     {
         let reason = reason!(
-            "the API server on {node} last reported that its datastore fails. Once that is fixed, run `defib recover`",
-            node
+            "the API server on {node} last reported that its datastore fails. Once that is fixed, run `{command}`",
+            node,
+            command = recover_command("")
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     }

@@ -6,7 +6,6 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::RestartableContainer;
-use crate::interface::settings::VipProvider;
 use crate::observation::{PodContainer, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
@@ -46,7 +45,7 @@ fn node_containers<'a>(ctx: &SafetyCheckContext<'a>, check_name: &'static str) -
 
 fn evaluate_running(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
-    if matches!(ctx.view.settings.vip_provider, Some(VipProvider::Talos | VipProvider::Keepalived)) {
+    if !KUBE_VIP_RUNNING_CHECK.fits_vip_provider(ctx.view.settings.vip_provider) {
         let reason = reason!("`vip-provider` is not kube-vip, so this playbook does not apply");
         return KUBE_VIP_RUNNING_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
@@ -71,7 +70,9 @@ fn evaluate_absent(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocke
         return KUBE_VIP_ABSENT_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
     match ctx.view.settings.vip_provider {
-        Some(VipProvider::Talos) => return Ok(reason!("Talos manages the VIP, according to `vip-provider`")),
+        provider @ Some(_) if KUBE_VIP_ABSENT_CHECK.fits_vip_provider(provider) => {
+            return Ok(reason!("Talos manages the VIP, according to `vip-provider`"));
+        }
         Some(_) => {
             let reason = reason!("`vip-provider` is not talos, so this playbook does not apply");
             return KUBE_VIP_ABSENT_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);

@@ -2,7 +2,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::ProbeKind;
-use crate::reason::{ReasonMessage, reason};
+use crate::reason::{ReasonMessage, reason, recover_command};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "operator-confirmed",
@@ -17,6 +17,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.operator_request.is_some() {
         return Ok(reason!("an operator requested this repair"));
     }
-    let reason = reason!("this repair requires confirmation. To review and start it, run `defib recover`");
+    let reason = reason!(
+        "this repair requires confirmation. To review and start it, run `{command}`",
+        command = recover_command("")
+    );
     CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
 }

@@ -6,7 +6,7 @@ use crate::action::{Action, ActionRiskLevel};
 use crate::interface::settings::OperatingMode;
 use crate::observation::{CertificateFile, CredentialInfo, EtcdStatus, NodeServices, ProbeKind};
 use crate::platform::talos;
-use crate::reason::{ReasonMessage, reason};
+use crate::reason::{ReasonMessage, reason, recover_command};
 use crate::reviewed_versions::ReviewedProgram;
 use crate::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use crate::safety::pause::PauseKind;
@@ -165,17 +165,11 @@ fn describe_manual_start(ctx: &SafetyCheckContext<'_>) -> ReasonMessage {
     let playbook = &ctx.playbook.name;
     let node = ctx.target_node;
     if ctx.playbook.removes_voter() {
-        return reason!(
-            "if {node} will not return, run `defib recover --playbook {playbook} --node {node} --declare-failed \
-             {node}`",
-            node,
-            playbook
-        );
+        let command = recover_command(&format!("--playbook {playbook} --node {node} --declare-failed {node}"));
+        return reason!("if {node} will not return, run `{command}`", node, command)
+            .with_hidden_value("playbook", playbook);
     }
-    reason!(
-        "this playbook erases the data on {node}, so an operator must start it with `defib recover --playbook \
-         {playbook} --node {node}`",
-        node,
-        playbook
-    )
+    let command = recover_command(&format!("--playbook {playbook} --node {node}"));
+    reason!("this playbook erases the data on {node}, so an operator must start it with `{command}`", node, command)
+        .with_hidden_value("playbook", playbook)
 }

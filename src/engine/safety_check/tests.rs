@@ -338,7 +338,11 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
     assert_eq!(evaluate(&[], true), connected);
     assert_eq!(evaluate(&["cp1"], true), connected, "three voting members tolerate one failure");
     let blocker = evaluate(&["cp1", "cp2"], true).unwrap_err();
-    assert!(blocker.text.starts_with("etcd has quorum although 2 of the nodes cannot be reached"), "{}", blocker.text);
+    assert!(
+        blocker.text.starts_with("etcd has quorum although the port probes of cp1 and cp2 fail"),
+        "{}",
+        blocker.text
+    );
     assert_eq!(blocker.unblock_condition, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     assert_eq!(evaluate(&["cp1", "cp2"], false), connected, "without quorum, the nodes may really be down");
 }

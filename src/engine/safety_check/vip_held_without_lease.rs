@@ -4,7 +4,6 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::apiserver::mirror_pods::node_state_from_api;
-use crate::interface::settings::VipProvider;
 use crate::observation::{NodeName, ProbeKind, RequiredProbes, TargetInCluster};
 use crate::reason::{ReasonMessage, reason};
 
@@ -27,7 +26,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let node = ctx.target_node;
     let not_applicable = |reason| CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     let block = |reason| CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
-    if view.settings.vip_provider.is_some_and(|provider| provider != VipProvider::KubeVip) {
+    if !CHECK.fits_vip_provider(view.settings.vip_provider) {
         return not_applicable(reason!("`vip-provider` is not kube-vip, so this playbook does not apply"));
     }
     if view.reports_holding_vip(node) != Some(true) {

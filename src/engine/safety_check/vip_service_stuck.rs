@@ -3,7 +3,6 @@
 //! Neither has a health endpoint by default, so the evidence is the way in which the control plane endpoint fails.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::interface::settings::VipProvider;
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, RequiredProbes, ServiceRole, TimeoutStage};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ProbeLookup;
@@ -57,7 +56,7 @@ fn evaluate_keepalived(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Bl
     let view = &ctx.view;
     let node = ctx.target_node;
     let not_applicable = |reason| KEEPALIVED_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
-    if view.settings.vip_provider.is_some_and(|provider| provider != VipProvider::Keepalived) {
+    if !KEEPALIVED_CHECK.fits_vip_provider(view.settings.vip_provider) {
         return not_applicable(reason!("`vip-provider` is not keepalived, so this playbook does not apply"));
     }
     if !view.is_service_running(node, ServiceRole::Keepalived) {

@@ -12,9 +12,10 @@ use crate::diagnosis::host::high_resource_usage;
 use crate::diagnosis::machine::cpu_starved_by_host::{self, CPU_PRESSURE_CLEAR_THRESHOLD};
 use crate::observation::{HypervisorHost, ProbeKind, RequiredProbes, VirtualMachine, VmState};
 use crate::reason::{ReasonMessage, reason};
+use crate::safety::blocker::FROZEN_VM_CHECK_NAME;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
-    name: "vm-hangs",
+    name: FROZEN_VM_CHECK_NAME,
     description: "the node's VM is frozen. Its QEMU process responds, its CPU usage is below 1% or at least 98%, it \
                   is not waiting for CPU, its host is not overloaded, and etcd on the node responds to neither defib \
                   nor the other members",

@@ -19,6 +19,8 @@ pub(crate) struct EtcdDataHistory {
     /// The highest version, and when defib received it.
     highest: Option<(EtcdDataVersion, MonotonicTime)>,
     provisional_until: Option<MonotonicTime>,
+    /// `highest` was saved or confirmed, or the members have agreed on it.
+    has_reference: bool,
     members: NodeMap<MemberData>,
 }
 
@@ -35,13 +37,15 @@ struct MemberData {
 impl EtcdDataHistory {
     /// Starts with a version that defib saw earlier.
     pub(crate) fn starting_at(version: Option<EtcdDataVersion>, now: MonotonicTime) -> EtcdDataHistory {
-        EtcdDataHistory { highest: version.map(|version| (version, now)), ..EtcdDataHistory::default() }
+        let highest = version.map(|version| (version, now));
+        EtcdDataHistory { highest, has_reference: highest.is_some(), ..EtcdDataHistory::default() }
     }
 
     /// Continues from this version, because an operator has confirmed it.
     pub(crate) fn accept(&mut self, version: EtcdDataVersion, now: MonotonicTime) {
         self.highest = Some((version, now));
         self.provisional_until = None;
+        self.has_reference = true;
         self.members.values_mut().for_each(|member| member.reads_behind = 0);
     }
 
@@ -53,6 +57,7 @@ impl EtcdDataHistory {
             }
             ProbeOutcome::Succeeded(ProbeData::EtcdRead { version: Some(version), .. }) => {
                 self.record_read(node, *version, observation);
+                self.has_reference = self.has_reference || self.provisional_until.is_none() && self.do_members_agree();
             }
             _ => {}
         }
@@ -94,6 +99,17 @@ impl EtcdDataHistory {
                 self.highest = Some((EtcdDataVersion { cluster_uid, ..version }, read.finished_at));
             }
         }
+    }
+
+    /// A single member without objects may have started a new cluster.
+    fn do_members_agree(&self) -> bool {
+        let uids = Vec::from_iter(self.members.values().filter_map(|member| Some(member.version?.cluster_uid)));
+        uids.windows(2).all(|pair| pair[0] == pair[1]) && uids != [ClusterUid::Missing]
+    }
+
+    /// Whether defib knows which data the cluster should have.
+    pub(crate) fn has_reference(&self) -> bool {
+        self.has_reference
     }
 
     /// The identity and the highest revision that the cluster has had.

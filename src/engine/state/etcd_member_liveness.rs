@@ -2,6 +2,8 @@
 //!
 //! Bounded to one entry per node. `diagnosis` interprets the state.
 
+use std::sync::LazyLock;
+
 use crate::observation::{
     LifecycleStage, NodeName, Observation, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
     TimeoutStage,
@@ -16,7 +18,7 @@ use crate::time::MonotonicTime;
 pub(crate) struct MemberLivenessTracker(NodeMap<MemberLiveness>);
 
 /// The liveness of one etcd member.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct MemberLiveness {
     /// The member has responded, and nothing since suggests a new process.
     pub(crate) has_current_process_responded: bool,
@@ -39,8 +41,9 @@ pub(crate) struct MemberLiveness {
 }
 
 impl MemberLivenessTracker {
-    pub(crate) fn get(&self, node: &NodeName) -> MemberLiveness {
-        self.0.get(node).copied().unwrap_or_default()
+    pub(crate) fn get(&self, node: &NodeName) -> &MemberLiveness {
+        static UNOBSERVED: LazyLock<MemberLiveness> = LazyLock::new(MemberLiveness::default);
+        self.0.get(node).unwrap_or_else(|| &UNOBSERVED)
     }
 
     /// Updates the liveness from one observation.
@@ -72,7 +75,7 @@ impl MemberLivenessTracker {
                     unresponsive_since: None,
                     machine_unreachable_since: None,
                     has_ever_accepted_connection: state.has_ever_accepted_connection || outcome.proves_machine_up(),
-                    ..*state
+                    ..std::mem::take(state)
                 };
             }
             (ProbeKind::EtcdReadLinearizable, outcome) => {

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use crate::observation::{Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage};
 use crate::time::MonotonicTime;
+use crate::time::episodes::Episodes;
 
 /// A leader election can make reads time out for a shorter time.
 const MIN_STALL: Duration = Duration::from_secs(5);
 /// A stall counts as a recurrence until this long after the previous one ended. One that lasts longer may be permanent.
-const RECURRENCE_WINDOW: Duration = Duration::from_secs(120);
+const MAX_GAP: Duration = Duration::from_secs(120);
 
 /// The stalls of one member since it last failed in any other way.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ReadStalls {
     has_leader: bool,
-    stalled_since: Option<MonotonicTime>,
-    previous_ended_at: Option<MonotonicTime>,
+    episodes: Episodes,
 }
 
 impl ReadStalls {
@@ -31,15 +31,16 @@ impl ReadStalls {
             (ProbeKind::EtcdReadLinearizable, ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Response)))
                 if self.has_leader =>
             {
-                self.stalled_since.get_or_insert(sent_at);
+                self.episodes.begin(sent_at);
             }
             (ProbeKind::EtcdReadLinearizable, ProbeOutcome::Succeeded(_)) => {
-                if let Some(stalled_since) = self.stalled_since.take()
+                if let Some(stalled_since) = self.episodes.ongoing_since()
                     && sent_at.duration_since(stalled_since) >= MIN_STALL
                     && cluster_serving_since.is_some_and(|since| since <= stalled_since)
                 {
-                    self.previous_ended_at = Some(sent_at);
+                    self.episodes.end(sent_at);
                 }
+                self.episodes.discard_ongoing();
             }
             _ => {}
         }
@@ -47,7 +48,6 @@ impl ReadStalls {
 
     /// Whether reads time out now, and recently recovered from another stall.
     pub(crate) fn is_recurring(&self, now: MonotonicTime) -> bool {
-        self.stalled_since.is_some()
-            && self.previous_ended_at.is_some_and(|at| now.duration_since(at) <= RECURRENCE_WINDOW)
+        self.episodes.ongoing_since().is_some() && self.episodes.count_since(now - MAX_GAP) > 1
     }
 }

@@ -14,6 +14,8 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Connection timeouts that last longer are an outage of the node or of its link, not lost packets.
 const MAX_DROPOUT: Duration = Duration::from_secs(4);
 const MAX_DROPOUTS: usize = 16;
+/// A node lets defib log in within this time after its network is up.
+const MAX_BOOT_TIME: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeBaseline {
@@ -25,6 +27,8 @@ pub(crate) struct NodeBaseline {
     /// When defib could briefly not connect to the API server's port, oldest first.
     pub(crate) dropouts: VecDeque<MonotonicTime>,
     unreachable_since: Option<MonotonicTime>,
+    /// When the node was last silent. A reboot can be so quick that its ports are only ever closed.
+    pub(crate) last_silent_at: Option<MonotonicTime>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -61,8 +65,16 @@ impl NodeBaselines {
 }
 
 impl NodeBaseline {
+    /// Whether the node was unreachable shortly before this time, or since.
+    pub(crate) fn was_silent_around(&self, at: MonotonicTime) -> bool {
+        self.last_silent_at.is_some_and(|silent_at| at.duration_since(silent_at) < MAX_BOOT_TIME)
+    }
+
     /// The kernel answers a connection attempt, so a busy or hung process causes no dropout.
     fn record_contact(&mut self, outcome: &ProbeOutcome, at: MonotonicTime) {
+        if matches!(outcome, ProbeOutcome::Failed(failure) if !failure.proves_machine_up()) {
+            self.last_silent_at = Some(at);
+        }
         if *outcome == ProbeOutcome::Failed(ProbeFailure::Timeout(TimeoutStage::Connect)) {
             self.unreachable_since.get_or_insert(at);
         } else if outcome.proves_machine_up()

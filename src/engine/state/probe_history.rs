@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use crate::observation::{
     APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CertificateFile, CpuTimes, EtcdMetrics, EtcdStatus,
-    HistogramSample, MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeKind,
-    ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VirtualMachine, VmState,
+    HistogramSample, MachineMetrics, NodeName, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome,
+    ProbeTarget, SCHEDULER_POD_NAME, VirtualMachine, VmState,
 };
 use crate::state::endpoint_history::EndpointHistory;
 use crate::state::node_map::NodeMap;
+use crate::state::pod_restarts::PodRestarts;
 use crate::state::quantile::histogram_quantile;
+use crate::time::episodes::Episodes;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// How far a window reaches back: long enough for a few hundred syncs of an idle etcd, short enough to show a recovery
@@ -51,7 +53,7 @@ pub struct ProbeHistory {
     boots: NodeMap<VecDeque<MonotonicTime>>,
     /// When each machine's clock last jumped against defib's.
     clock_jumps: NodeMap<MonotonicTime>,
-    pod_starts: NodeMap<[PodStarts; TRACKED_PODS.len()]>,
+    pod_starts: NodeMap<[PodRestarts; TRACKED_PODS.len()]>,
     vip_certificates: VecDeque<(MonotonicTime, String)>,
     /// The last holder that an earlier process knew. The VIP may have moved since, so this can only block a repair.
     pub(super) restored_vip_holder: Option<NodeName>,
@@ -124,31 +126,6 @@ impl ElectionTracker {
             push_bounded(&mut self.term_increases, (at, status.raft_term - self.term));
             self.term = status.raft_term;
         }
-    }
-}
-
-/// The starts of one static pod of a node. Each start creates a container with a new ID.
-#[derive(Clone, Debug, Default)]
-struct PodStarts {
-    /// The containers in the last list that had a new one.
-    container_ids: Vec<String>,
-    times: VecDeque<MonotonicTime>,
-}
-
-impl PodStarts {
-    fn observe(&mut self, at: MonotonicTime, name: &str, containers: &[PodContainer]) {
-        // A container that exits at once is never listed as running. For the API server, the kubelet log shows that.
-        let is_counted =
-            |container: &&PodContainer| container.name == name && (container.is_running || name != APISERVER_POD_NAME);
-        let ids = || containers.iter().filter(is_counted).map(|container| &container.id);
-        if ids().all(|id| self.container_ids.contains(id)) {
-            return;
-        }
-        // The start time of the first container that defib sees is unknown.
-        if !self.container_ids.is_empty() {
-            push_bounded(&mut self.times, at);
-        }
-        self.container_ids = ids().cloned().collect();
     }
 }
 
@@ -412,6 +389,10 @@ impl ProbeHistory {
         self.elections.term_increases.iter().filter(|(at, _)| *at >= from).map(|(_, increase)| increase).sum()
     }
 
+    pub(crate) fn election_times_since(&self, from: MonotonicTime) -> impl Iterator<Item = MonotonicTime> {
+        self.elections.term_increases.iter().map(|(at, _)| *at).filter(move |at| *at >= from)
+    }
+
     /// The number of observed boots of a node's machine since `from`.
     pub fn boot_count_since(&self, node: &NodeName, from: MonotonicTime) -> usize {
         self.boots.get(node).map_or(0, |boots| boots.iter().filter(|at| **at >= from).count())
@@ -425,9 +406,17 @@ impl ProbeHistory {
         name: &str,
         from: MonotonicTime,
     ) -> impl DoubleEndedIterator<Item = MonotonicTime> {
-        let index = TRACKED_PODS.iter().position(|tracked| *tracked == name);
-        let starts = index.and_then(|index| self.pod_starts.get(node)?.get(index));
-        starts.into_iter().flat_map(|starts| &starts.times).copied().filter(move |at| *at >= from)
+        self.static_pod_episodes(node, name).into_iter().flat_map(Episodes::ends).filter(move |at| *at >= from)
+    }
+
+    /// Returns how long such a pod must run to have recovered from its crashes.
+    pub(crate) fn static_pod_recovery_time(&self, node: &NodeName, name: &str) -> Duration {
+        self.static_pod_episodes(node, name).map_or(Duration::ZERO, Episodes::recovery_time)
+    }
+
+    fn static_pod_episodes(&self, node: &NodeName, name: &str) -> Option<&Episodes> {
+        let index = TRACKED_PODS.iter().position(|tracked| *tracked == name)?;
+        Some(&self.pod_starts.get(node)?.get(index)?.episodes)
     }
 
     /// Returns the node whose certificate the VIP last presented on a new connection. `None` if several API servers
@@ -543,7 +532,7 @@ fn push_bounded<T>(events: &mut VecDeque<T>, event: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::CpuTimes;
+    use crate::observation::{CpuTimes, PodContainer};
     use crate::testing::node_observation;
 
     fn feed(history: &mut ProbeHistory, at_s: u64, kind: ProbeKind, probe_data: ProbeData) {

@@ -34,6 +34,9 @@ use crate::state::pod_start_failures::PodStartFailures;
 use crate::state::probe_history::{CLOCK_JUMP_THRESHOLD, ProbeHistory};
 use crate::time::{ClockReading, MonotonicTime, SignedMonotonicTime};
 
+/// For this long after defib has begun to watch a cluster, it takes extra samples, and needs fewer.
+pub const FIRST_LOOK: Duration = Duration::from_secs(20);
+
 /// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is
 /// down.
 pub(crate) const CLUSTER_API_STATE_TTL: Duration = Duration::from_secs(3_600);
@@ -41,6 +44,8 @@ pub(crate) const CLUSTER_API_STATE_TTL: Duration = Duration::from_secs(3_600);
 /// The newest observations of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ObservationStore {
+    /// When defib began to watch these machines.
+    pub(crate) watched_since: MonotonicTime,
     /// By node, so that frequent look-ups need no [`ProbeTarget`].
     pub(crate) latest_by_node: NodeMap<LatestResults>,
     pub(crate) latest_for_vip: LatestResults,
@@ -126,6 +131,10 @@ pub struct ApiserverPodState {
 }
 
 impl ObservationStore {
+    pub(crate) fn is_first_look(&self, now: MonotonicTime) -> bool {
+        now < self.watched_since + FIRST_LOOK
+    }
+
     /// Records one observation, unless it was sent before the latest one of its kind.
     pub fn observe(&mut self, observation: Observation) {
         let known = self.latest_observation(&observation.target, observation.kind);

@@ -84,8 +84,6 @@ pub struct ClusterView<'a> {
     pub now: MonotonicTime,
     /// The same time by the wall clock, for everything that expires on a date.
     pub wall_clock_now: UnixMs,
-    /// A one-shot check: all probes are sent at once and evaluated after the last response, so nothing is stale.
-    pub is_one_shot_check: bool,
     /// Whether observations become stale. `false` only in tests that disable the safety check `fresh`.
     pub rejects_stale_observations: bool,
     /// Whether a timeout stays fresh for longer, by the time that its probe took. Timeouts exclude defib's own stalls,
@@ -162,7 +160,7 @@ impl<'a> ClusterView<'a> {
             Some(observation) => {
                 let age_ms = self.now.0.saturating_sub(observation.finished_at.0);
                 let is_too_old = age_ms > kind.max_age_ms() && !self.is_within_extended_age(observation);
-                if is_too_old && !self.is_one_shot_check && self.rejects_stale_observations {
+                if is_too_old && self.rejects_stale_observations {
                     ProbeLookup::Stale(Duration::from_millis(age_ms))
                 } else {
                     ProbeLookup::Fresh(observation)
@@ -335,6 +333,12 @@ impl<'a> ClusterView<'a> {
         let booted_ms =
             i64::try_from(self.node_probe_data::<MachineMetrics>(node).ok()?.boot_time_s).ok()?.checked_mul(1_000)?;
         Some(self.time_on_node_clock(node)?.duration_since(UnixMs(booted_ms)))
+    }
+
+    /// Like [`Self::uptime`], but unknown instead of very long if the node reports no boot time.
+    pub(crate) fn reported_uptime(&self, node: &NodeName) -> Option<Duration> {
+        self.uptime(node)
+            .filter(|_| self.node_probe_data::<MachineMetrics>(node).is_ok_and(|node| node.boot_time_s > 0))
     }
 
     /// The filesystems on a node's own disks; at least one.

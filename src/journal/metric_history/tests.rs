@@ -31,6 +31,7 @@ fn status_during_incident() -> ClusterStatus {
         open_findings: Default::default(),
         state: IncidentState::Open,
         times_opened: 1,
+        is_effect_of_guided_repair: false,
         first_opened_at: MonotonicTime(0),
     };
     ClusterStatus { open_incidents: vec![incident], ..status_with_cpu(Some(99.0)) }

@@ -89,6 +89,12 @@ pub struct ClusterStateBody {
     /// The suggested steps for an operator.
     #[serde(rename = "next")]
     pub next_steps: Vec<String>,
+    /// The steps for each open finding that no other one explains. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub finding_steps: Vec<FindingSteps>,
+    /// The repairs that an operator could request by name. Absent if there were none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guided_repairs: Vec<GuidedRepairOffer>,
     /// The flapping findings that were absent.
     #[serde(rename = "passing")]
     pub absent_flapping_findings: Vec<FindingRef>,
@@ -115,6 +121,24 @@ pub struct ClusterStateBody {
     pub playbook_decision_lines: Vec<String>,
     /// The pauses set by a file or a maintenance window. A pause command has its own row.
     pub pauses: Vec<PauseEntry>,
+}
+
+/// The suggested steps for one finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FindingSteps {
+    /// The finding.
+    pub finding: FindingRef,
+    /// One line per step.
+    pub next: Vec<String>,
+}
+
+/// A repair that an operator can request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GuidedRepairOffer {
+    /// When the repair is the right one.
+    pub condition: String,
+    /// The arguments of `defib recover`.
+    pub arguments: String,
 }
 
 /// An active pause.

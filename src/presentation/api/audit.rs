@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use super::DisplayText;
 use defib_config::NodeConfig;
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, RuleTag, VmSetting};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use serde::Serialize;
@@ -77,27 +77,22 @@ const MIGRATE_VM: &[IacSnippet] = &[
     IacSnippet { tool: PULUMI, text: "nodeName: \"HOST\", migrate: true" },
 ];
 
-/// The changes that such tools would undo, by finding.
-const IAC_SNIPPETS: &[(&str, &[IacSnippet])] = &[
-    (
-        diagnosis::VM_UNPRIORITISED_FINDING,
-        &[
+/// Returns the change that such tools would undo.
+fn iac_snippets_for(tag: &RuleTag) -> &'static [IacSnippet] {
+    match tag {
+        RuleTag::FixedByVmSetting(VmSetting::CpuWeight) => &[
             IacSnippet { tool: TERRAFORM, text: "cpu { units = 1024 }" },
             IacSnippet { tool: PULUMI, text: "cpu: { units: 1024 }" },
         ],
-    ),
-    (diagnosis::VM_MEMORY_RECLAIMED_FINDING, DISABLE_BALLOONING),
-    (diagnosis::VM_BALLOONING_FINDING, DISABLE_BALLOONING),
-    (diagnosis::HOST_HEADROOM_LOW_FINDING, MIGRATE_VM),
-    (diagnosis::VOTERS_SHARE_HOST_FINDING, MIGRATE_VM),
-    (
-        diagnosis::VM_MEMORY_SMALL_FINDING,
-        &[
+        RuleTag::FixedByVmSetting(VmSetting::Ballooning) => DISABLE_BALLOONING,
+        RuleTag::FixedByVmSetting(VmSetting::Host) => MIGRATE_VM,
+        RuleTag::FixedByVmSetting(VmSetting::Memory) => &[
             IacSnippet { tool: TERRAFORM, text: "memory { dedicated = 5120 }" },
             IacSnippet { tool: PULUMI, text: "memory: { dedicated: 5120 }" },
         ],
-    ),
-];
+        _ => &[],
+    }
+}
 
 /// Returns the recommendations, most serious first. Excludes current cluster faults.
 pub(crate) fn build_advice(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
@@ -130,10 +125,8 @@ fn advice_for_rule(
             next_steps.push(step);
         }
     }
-    let iac_snippets = match IAC_SNIPPETS.iter().find(|(name, _)| *name == rule_name) {
-        Some((_, snippets)) => snippets.to_vec(),
-        None => Vec::new(),
-    };
+    let tags = diagnosis::find_rule(rule_name).map_or(&[][..], |rule| rule.tags);
+    let iac_snippets = tags.iter().flat_map(iac_snippets_for).cloned().collect();
     AdviceJson {
         rule_name,
         nodes: keys.iter().filter_map(|key| key.subject.node().cloned()).collect(),
@@ -154,7 +147,8 @@ pub fn add_log_shipping_advice(
     has_received_logs: impl Fn(&NodeConfig) -> bool,
     receiver: SocketAddr,
 ) {
-    let existing_advice = advice.extract_if(.., |item| item.rule_name == diagnosis::LOGS_NOT_SHIPPED_FINDING).next();
+    let Some(rule) = diagnosis::ALL_RULES.iter().find(|rule| rule.has_tag(RuleTag::FixedByLogShipping)) else { return };
+    let existing_advice = advice.extract_if(.., |item| item.rule_name == rule.name).next();
     let stopped_sending = |node: &NodeConfig| {
         existing_advice.as_ref().is_some_and(|existing_advice| existing_advice.nodes.contains(&node.name))
     };
@@ -163,7 +157,6 @@ pub fn add_log_shipping_advice(
     if nodes.is_empty() {
         return;
     }
-    let Some(rule) = defib_engine::diagnosis::find_rule(diagnosis::LOGS_NOT_SHIPPED_FINDING) else { return };
     let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
     let services_patch = format!(
         "'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{receiver}/\", format: json_lines}}]}}}}}}'"
@@ -189,7 +182,7 @@ pub fn add_log_shipping_advice(
         "Apply this patch once with your admin talosconfig (no reboot required):".to_owned(),
     ]);
     advice.push(AdviceJson {
-        rule_name: diagnosis::LOGS_NOT_SHIPPED_FINDING,
+        rule_name: rule.name,
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
         title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
         evidence: match existing_advice {
@@ -219,17 +212,4 @@ fn old_destination_steps(addresses: &str) -> Vec<FollowUpStep> {
             command: talosctl(&format!("patch mc --mode no-reboot -p {patch}")),
         },
     ]
-}
-
-#[cfg(test)]
-mod tests {
-    use defib_engine::diagnosis;
-
-    use super::*;
-
-    #[test]
-    fn every_iac_snippet_belongs_to_a_finding() {
-        let unknown = IAC_SNIPPETS.iter().filter(|(finding, _)| diagnosis::find_rule(finding).is_none());
-        assert_eq!(unknown.count(), 0);
-    }
 }

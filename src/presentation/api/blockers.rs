@@ -6,21 +6,25 @@
 
 use std::cmp::Reverse;
 
-use defib_engine::diagnosis::ETCD_QUORUM_LOST_FINDING;
+use defib_engine::diagnosis::{RuleTag, finding_has_tag};
 use defib_engine::interface::status::{ClusterStatus, PlaybookDecision};
 use defib_engine::observation::ProbeKind;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_engine::time::MonotonicTime;
 
-use super::{BlockerJson, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, decision_to_json};
+use super::{
+    BlockerJson, ClusterWithOperatingMode, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson,
+    decision_to_json,
+};
 
 /// Returns every playbook that an open finding triggers, closest to running first.
 pub(super) fn playbooks_closest_to_running_first(
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     now: MonotonicTime,
 ) -> Vec<PlaybookDecisionJson> {
     let to_json = |decision| {
-        let converted = decision_to_json(decision, now);
+        let converted = decision_to_json(context, decision, now);
         PlaybookDecisionJson {
             is_inapplicable_or_read_only: converted.is_read_only || is_disallowed_or_inapplicable(&converted.blockers),
             ..converted
@@ -87,11 +91,12 @@ fn remaining_ms(blocker: &BlockerJson) -> u64 {
 
 /// Returns one blocker per distinct cause, hardest to clear first. Excludes a missing permission.
 pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
-    let waits_for_quorum = |blocker: &BlockerJson| match &blocker.unblock_condition {
-        UnblockConditionJson::FindingClears { finding } => finding == ETCD_QUORUM_LOST_FINDING,
-        _ => false,
-    };
-    let no_quorum = blockers.iter().any(waits_for_quorum);
+    let no_quorum = blockers.iter().find_map(|blocker| match &blocker.unblock_condition {
+        UnblockConditionJson::FindingClears { finding } if finding_has_tag(finding, RuleTag::QuorumLost) => {
+            Some(finding.as_str())
+        }
+        _ => None,
+    });
     let mut distinct: Vec<(&str, &BlockerJson)> = Vec::new();
     for blocker in blockers.iter().filter(|blocker| blocker.safety_check_name != OPERATOR_PERMISSION_CHECK_NAME) {
         let cause = blocker_cause(blocker, no_quorum);
@@ -118,16 +123,16 @@ pub fn main_blocker_per_playbook<'a>(per_playbook: &[&'a [BlockerJson]]) -> Vec<
 }
 
 /// Returns what the blocker waits for: a finding to clear, a probe source to respond, or else its own check.
-fn blocker_cause(blocker: &BlockerJson, no_quorum: bool) -> &str {
-    match &blocker.unblock_condition {
-        UnblockConditionJson::FindingClears { finding } => finding,
+fn blocker_cause<'a>(blocker: &'a BlockerJson, quorum_finding: Option<&'a str>) -> &'a str {
+    match (&blocker.unblock_condition, quorum_finding) {
+        (UnblockConditionJson::FindingClears { finding }, _) => finding,
         // Without quorum no member serves a linearizable read.
-        UnblockConditionJson::ProbeSucceeds { probe }
-            if no_quorum && probe == ProbeKind::EtcdReadLinearizable.name() =>
+        (UnblockConditionJson::ProbeSucceeds { probe }, Some(finding))
+            if probe == ProbeKind::EtcdReadLinearizable.name() =>
         {
-            ETCD_QUORUM_LOST_FINDING
+            finding
         }
-        UnblockConditionJson::ProbeSucceeds { probe } | UnblockConditionJson::ProbeConfigured { probe } => {
+        (UnblockConditionJson::ProbeSucceeds { probe } | UnblockConditionJson::ProbeConfigured { probe }, _) => {
             // Probe names start with their source, as in `etcd.status`.
             probe.split('.').next().unwrap_or(probe)
         }
@@ -156,7 +161,7 @@ mod tests {
         let read = UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdReadLinearizable);
         let kubelet_blockers = make_blockers(&[
             ("when", UnblockCondition::AtTime(MonotonicTime(8_000))),
-            ("quorum", UnblockCondition::WhenFindingResolves(ETCD_QUORUM_LOST_FINDING)),
+            ("quorum", UnblockCondition::WhenFindingResolves("etcd-quorum-lost")),
             ("etcd-member-serving", read.clone()),
         ]);
         assert_eq!(
@@ -167,7 +172,7 @@ mod tests {
             ["quorum", "when"]
         );
         let vip_blockers = make_blockers(&[
-            ("quorum", UnblockCondition::WhenFindingResolves(ETCD_QUORUM_LOST_FINDING)),
+            ("quorum", UnblockCondition::WhenFindingResolves("etcd-quorum-lost")),
             ("apiserver-ready", UnblockCondition::ProbeReturnsResult(ProbeKind::Apiserver)),
         ]);
         assert!(

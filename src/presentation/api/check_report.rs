@@ -1,12 +1,13 @@
 //! The result of a one-off check of a cluster: its state, plus the probe results and advice.
 
+use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{Observation, ProbeOutcome};
 use serde::Serialize;
 
 use super::{
-    AdviceJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterWithOperatingMode, MissingCredential,
-    PreflightJson, audit, build_cluster_state, headline,
+    AdviceJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterWithOperatingMode, HealthLevel,
+    MissingCredential, PreflightJson, audit, build_cluster_state, headline,
 };
 
 /// The result of a one-off check of one cluster, for `check` and `audit`.
@@ -33,6 +34,9 @@ pub struct CheckReport {
     /// The configuration has other clusters: commands must name this one.
     #[serde(skip)]
     pub has_other_clusters: bool,
+    /// A failure is observed, but has not lasted long enough to set the state.
+    #[serde(skip)]
+    pub has_pending_failure: bool,
     /// The command to suggest and what it does, if the usual ones do not apply.
     #[serde(skip)]
     pub next_command_override: Option<(&'static str, &'static str)>,
@@ -77,6 +81,7 @@ pub fn build_check_report(
     state.headline.current_activity_text = headline::describe_one_off_check_activity(cluster_and_mode, status);
     state.headline.activity_sentences.clear();
     missing_credentials.retain(|credential| credential.config_key != "etcd" || status.topology.has_etcd());
+    let is_failure = |key: &FindingKey| HealthLevel::implied_by_rule(key.rule_name) >= Some(HealthLevel::Degraded);
     CheckReport {
         state,
         at_ms: status.evaluated_at.wall.0,
@@ -86,6 +91,7 @@ pub fn build_check_report(
         preflight: PreflightJson::for_all_nodes(&cluster_and_mode.cluster.name, status),
         missing_credentials,
         has_other_clusters: cluster_and_mode.cluster.has_other_clusters,
+        has_pending_failure: status.pending_findings.iter().any(is_failure),
         next_command_override: None,
     }
 }

@@ -1,6 +1,7 @@
 //! The configured facts about a cluster that output text depends on.
 
-use defib_advice::{CustomAdvice, TemplateVars};
+use defib_advice::{CommandScope, CustomAdvice, TemplateVars};
+use defib_config::KubeconfigSelection;
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::{ControlPlaneTopology, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
@@ -30,6 +31,8 @@ pub struct MonitoredClusterInfo {
     pub playbooks: PlaybookCatalog,
     /// Whether other clusters are monitored too, so that some commands must name this one.
     pub has_other_clusters: bool,
+    /// The kubeconfig in which defib found the cluster, if there is no `defib.yaml`.
+    pub discovered_from: Option<KubeconfigSelection>,
     /// The contact to call during an outage.
     pub owner_contact: Option<String>,
     /// The location of the cluster's runbook.
@@ -53,7 +56,19 @@ impl MonitoredClusterInfo {
             apiserver_port: self.apiserver_addresses.first().map(String::as_str).and_then(port_of),
             vip: self.vip.as_deref().map(host_of),
             vip_port: self.vip.as_deref().and_then(port_of),
+            command_scope: self.command_scope(),
             ..TemplateVars::default()
+        }
+    }
+
+    fn command_scope(&self) -> CommandScope<'_> {
+        match &self.discovered_from {
+            Some(selection) => CommandScope::Kubeconfig {
+                kubectl_flags: &selection.kubectl_flags,
+                has_talosconfig: selection.has_talosconfig,
+            },
+            None if self.has_other_clusters => CommandScope::NamedCluster(&self.name),
+            None => CommandScope::OnlyCluster,
         }
     }
 
@@ -97,45 +112,9 @@ pub struct ClusterWithOperatingMode<'a> {
     pub mode: OperatingMode,
 }
 
-/// The commands that apply to one cluster. With several clusters they need its name.
-const SINGLE_CLUSTER_COMMANDS: [&str; 5] = ["ack", "approve", "credentials renew", "recover", "snapshot"];
-
 impl ClusterWithOperatingMode<'_> {
     /// Completes a command so that it works as typed: adds the cluster's name if the command needs it.
     pub(crate) fn add_cluster_flag_if_needed(&self, command: &str) -> String {
-        let is_single_cluster =
-            SINGLE_CLUSTER_COMMANDS.iter().any(|name| format!("{command} ").starts_with(&format!("defib {name} ")));
-        let names_cluster = command.split(' ').any(|arg| arg == "--cluster");
-        let needs_cluster_flag = self.cluster.has_other_clusters && is_single_cluster && !names_cluster;
-        if needs_cluster_flag { format!("{command} --cluster {}", self.cluster.name) } else { command.to_owned() }
-    }
-
-    /// Completes the commands in backticks in a text.
-    pub(crate) fn add_cluster_flag_to_commands(&self, text: &str) -> String {
-        let parts = text.split('`').enumerate();
-        let parts = parts
-            .map(|(index, part)| if index % 2 == 1 { self.add_cluster_flag_if_needed(part) } else { part.to_owned() });
-        parts.collect::<Vec<_>>().join("`")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn adds_cluster_flag_if_several_clusters_are_monitored() {
-        let single = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
-        let several = MonitoredClusterInfo { has_other_clusters: true, ..single.clone() };
-        let qualify = |cluster: &MonitoredClusterInfo, text: &str| {
-            cluster.with_operating_mode(OperatingMode::Ask).add_cluster_flag_to_commands(text)
-        };
-        assert_eq!(
-            qualify(&several, "Run `defib snapshot`, or `defib check`."),
-            "Run `defib snapshot --cluster prod`, or `defib check`."
-        );
-        assert_eq!(qualify(&several, "`defib ack --cluster prod --node a`"), "`defib ack --cluster prod --node a`");
-        assert_eq!(qualify(&several, "`defib credentials renew`"), "`defib credentials renew --cluster prod`");
-        assert_eq!(qualify(&single, "`defib snapshot`"), "`defib snapshot`");
+        self.cluster.command_scope().complete(command).unwrap_or_else(|| command.to_owned())
     }
 }

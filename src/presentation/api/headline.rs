@@ -4,7 +4,7 @@
 mod activity;
 mod cause;
 mod component_evidence;
-
+mod guided_repairs;
 mod impact;
 mod log_quote_step;
 mod next_steps;
@@ -14,30 +14,27 @@ mod suggested_repair;
 pub(crate) use activity::describe_approved_follow_ups;
 use activity::describe_defib_activity;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
-pub use cause::CauseConfidence;
 pub(super) use cause::root_cause_keys;
-pub(crate) use cause::{cause_heading_and_detail, is_within_debounce_delay, rule_only_restates_outage};
-use cause::{cause_text, describe_cause, describe_risk, omit_title_named_in_headline};
+pub(crate) use cause::{cause_heading_and_detail, rule_only_restates_outage};
+use cause::{cause_text, describe_cause, omit_title_named_in_headline};
 use component_evidence::{describe_differences, describe_exit, describe_log_quotes, describe_new_log_lines};
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedNodeCondition, WorkingApiEvidence};
-use defib_engine::finding::{FindingKey, Severity, StackLayer};
-use defib_engine::incident::Incident;
-use defib_engine::interface::status::{ClusterStatus, Finding};
-use defib_engine::observation::ProbeKind;
-use defib_journal::{CauseTextParts, HeadlineTextParts, ProcessExitText};
+use defib_engine::diagnosis::{self, Component};
+use defib_engine::finding::FindingKey;
+use defib_engine::interface::status::ClusterStatus;
+use defib_journal::{CauseTextParts, GuidedRepairOffer, HeadlineTextParts, ProcessExitText};
 pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
+use next_steps::build_next_steps;
 pub use next_steps::next_steps_for_finding;
 pub(super) use next_steps::next_steps_unless_risk_has_cleared;
-use next_steps::{Problems, build_next_steps};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use state_sentence::describe_state;
 pub use suggested_repair::SuggestedRepair;
 
-use super::health_level::{self, HealthLevel};
-use super::{ClusterWithOperatingMode, DisplayText, group_by_key};
-use crate::changes_before_fault::SuspectChanges;
+use super::health_level::HealthLevel;
+use super::{ClusterWithOperatingMode, DisplayText};
+use crate::changes_before_fault::summarize_suspects;
 
 /// The summary at the top of a cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -49,7 +46,7 @@ pub struct ClusterHeadline {
     /// What the state means for users of the cluster. The first sentence is the headline.
     #[serde(rename = "sentence")]
     pub state_description: String,
-    /// The parts of `sentence`. Absent in a state from an older version.
+    /// The parts of `sentence`. Absent before the first probe results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "sentence_parts")]
     pub headline_text_parts: Option<HeadlineTextParts>,
@@ -74,7 +71,7 @@ pub struct ClusterHeadline {
     #[serde(default)]
     #[serde(rename = "cause")]
     pub cause_description: Option<DisplayText>,
-    /// The parts of `cause`. Absent if there is no cause, and in a state from an older version.
+    /// The parts of `cause`. Absent if there is no cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "cause_parts")]
     pub cause_text_parts: Option<CauseTextParts>,
@@ -110,7 +107,7 @@ pub struct ClusterHeadline {
     /// What defib is doing, or why it is not acting.
     #[serde(rename = "doing")]
     pub current_activity_text: String,
-    /// `doing` as complete sentences, most important first. Absent in a one-time check and from an older version.
+    /// `doing` as complete sentences, most important first. Absent in a one-time check.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "doing_sentences")]
     pub activity_sentences: Vec<String>,
@@ -126,6 +123,10 @@ pub struct ClusterHeadline {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "repair")]
     pub suggested_repair: Option<SuggestedRepair>,
+    /// The repairs that `defib recover` runs only if an operator names them, the least destructive first. Absent if
+    /// none applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guided_repairs: Vec<GuidedRepairOffer>,
     /// The cluster's owner, from the configuration.
     #[serde(default)]
     #[serde(rename = "owner")]
@@ -197,75 +198,52 @@ impl ClusterHeadline {
     }
 }
 
-/// Maximum number of other problems shown in addition to the root cause.
-const MAX_OTHER_PROBLEMS: usize = 2;
-
 /// Builds a cluster's headline. `status` is `None` if the cluster has not been evaluated yet.
 pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
     let Some(status) = status else { return unevaluated_headline(context) };
+    let verdict = &status.verdict;
     let health_level = HealthLevel::from_status(status);
-    let risks = risk_findings_by_priority(status);
-    let top_risk = risks.first().copied();
-    // Without an incident, the top risk takes the place of the root cause.
-    let (root, cause) = match status.root_cause() {
-        Some(root) => (Some(root), describe_cause(status)),
-        None => (top_risk.map(|risk| &risk.key), top_risk.and_then(|risk| describe_risk(status, risk))),
-    };
-    let other_problems = match root {
-        Some(root) => independent_problems(status, root),
-        None => Vec::new(),
-    };
-    let (cause_text_parts, confidence) = cause.unzip();
+    let cause_text_parts = describe_cause(status);
     let cause_description = cause_text_parts.as_ref().map(cause_text);
-    let problem_started_ms = problem_start_ms(health_level, status);
-    // A milder state that follows an outage begins when the outage ends. Recent changes still count back from the start
-    // of the problem, so that the repair is not listed as a possible trigger.
-    let outage_ended_at = if health_level == HealthLevel::Outage {
-        None
-    } else {
-        status.latest_outage.and_then(|outage| outage.ended_at)
-    };
-    let changes = SuspectChanges::find(status, root, problem_started_ms);
-    let follows_config_change =
-        changes.include_config_change() || component_evidence::failing_node_version_differs(status);
-    let description = describe_state(context, health_level, status, &risks);
+    // A milder state that follows an outage begins when the outage ends.
+    let outage_end =
+        status.latest_outage.and_then(|outage| outage.ended_at).filter(|_| health_level != HealthLevel::Outage);
+    let description = describe_state(context, health_level, status);
     let cause_text_parts = cause_text_parts.map(|cause| omit_title_named_in_headline(cause, &description));
     let (current_activity_text, activity_sentences) = describe_defib_activity(context, status);
-    let problems = Problems { health_level, root_cause: root, others: &other_problems, follows_config_change };
-    let (next_steps, suggested_repair) = build_next_steps(context, status, &problems);
+    let (next_steps, suggested_repair) = build_next_steps(context, status);
     let (impact, has_no_impact) = describe_impact(health_level, status).unzip();
     let quotes = &status.component_evidence.log_quotes;
-    let own_runbook = root.and_then(|root| context.cluster.custom_advice.runbook(root.rule_name, quotes));
+    let own_runbook =
+        verdict.leading.as_ref().and_then(|root| context.cluster.custom_advice.runbook(root.rule_name, quotes));
     ClusterHeadline {
         health_level,
         state_description: description.sentences().join(" "),
         headline_text_parts: Some(description),
         impact: impact.map(DisplayText::from),
         has_no_impact: has_no_impact.unwrap_or_default(),
-        has_certificate_error: component_evidence::has_certificate_error(status),
-        since_ms: problem_started_ms
-            .map(|started_ms| outage_ended_at.map_or(started_ms, |ended_at| started_ms.max(ended_at.0))),
+        has_certificate_error: verdict.has_certificate_error,
+        since_ms: verdict.began_at.map(|began_at| began_at.max(outage_end.unwrap_or(began_at)).0),
         recent_outage: latest_outage_period(status),
         unconfirmed_fault: if health_level == HealthLevel::Healthy { describe_unconfirmed_fault(status) } else { None },
         log_quotes: describe_log_quotes(status, cause_description.as_deref().unwrap_or_default()),
         cause_description: cause_description.map(DisplayText::from),
         cause_text_parts,
-        cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
-        recent_changes: changes.summary(),
-        differences: describe_differences(status, root, &changes),
+        cause_confidence: verdict.cause.as_ref().map(|cause| cause.confidence.name().to_owned()),
+        recent_changes: summarize_suspects(verdict),
+        differences: describe_differences(status),
         process_exit: describe_exit(status),
         new_log_lines: describe_new_log_lines(status),
-        reconfigured_nodes: changes.reconfigured_nodes(),
+        reconfigured_nodes: verdict.reconfigured_nodes.clone(),
         current_activity_text,
         activity_sentences,
         next_steps,
         suggested_repair,
-        other_problems: other_problems
-            .iter()
-            .map(|keys| finding_title_on_platform(keys, status))
-            .chain(describe_scheduler_outage(status))
-            .chain(describe_worker_fault(status, top_risk))
+        other_problems: (verdict.independent_causes.iter())
+            .map(|keys| finding_title_on_platform(&Vec::from_iter(keys), status))
+            .chain(status.further_impacts().map(|key| finding_title(&[key])))
             .collect(),
+        guided_repairs: verdict.guided_repairs.iter().map(guided_repairs::describe).collect(),
         owner_contact: context.cluster.owner_contact.clone(),
         runbook: own_runbook.or(context.cluster.runbook.as_deref()).map(str::to_owned),
     }
@@ -299,6 +277,7 @@ fn unevaluated_headline(context: ClusterWithOperatingMode<'_>) -> ClusterHeadlin
         other_problems: Vec::new(),
         next_steps: Vec::new(),
         suggested_repair: None,
+        guided_repairs: Vec::new(),
         has_no_impact: false,
         has_certificate_error: false,
         owner_contact: context.cluster.owner_contact.clone(),
@@ -339,150 +318,6 @@ fn describe_unconfirmed_fault(status: &ClusterStatus) -> Option<String> {
 
 fn component_of(key: &FindingKey) -> Option<Component> {
     diagnosis::find_rule(key.rule_name).map(|rule| rule.component)
-}
-
-/// Returns what contradicts the apparent failure of all API servers, if that failure is the root cause and there is
-/// no other outage except at the VIP.
-pub(crate) fn evidence_against_api_outage(status: &ClusterStatus) -> Option<WorkingApiEvidence> {
-    let is_other_outage = |finding: &Finding| finding.severity == Severity::Outage && finding.layer != StackLayer::Vip;
-    if component_of(status.root_cause()?) != Some(Component::Apiserver)
-        || !health_level::all_apiservers_down(status)
-        || status.currently_occurring_findings().any(is_other_outage)
-    {
-        return None;
-    }
-    status.node_metrics.values().flat_map(|metrics| &metrics.observed_node_conditions).find_map(|condition| {
-        match condition {
-            ObservedNodeCondition::ApiWorksDespiteFailedProbes(evidence) => Some(*evidence),
-            _ => None,
-        }
-    })
-}
-
-/// Returns whether the finding is `apiserver-oom-killed`, the only rule about an API server's memory.
-fn is_apiserver_oom_kill(key: &FindingKey) -> bool {
-    component_of(key) == Some(Component::ApiserverMemory)
-}
-
-/// Returns the nodes whose API server was OOM-killed.
-fn oom_killed_nodes(status: &ClusterStatus) -> Vec<&str> {
-    let kills = status.findings.iter().filter(|finding| is_apiserver_oom_kill(&finding.key));
-    kills.filter_map(|finding| finding.key.subject.node()).map(String::as_str).collect()
-}
-
-/// Ranks the open risks; the title, cause and steps describe the first. Worker faults affect pods now, so they rank
-/// above control plane risks. Then present findings rank first, and causes above their symptoms.
-fn risk_findings_by_priority(status: &ClusterStatus) -> Vec<&Finding> {
-    let mut risks: Vec<&Finding> =
-        status.findings.iter().filter(|finding| finding.severity == Severity::Risk).collect();
-    risks.sort_by_key(|finding| {
-        let worker_rule = diagnosis::find_rule(finding.key.rule_name).filter(|rule| is_worker_rule(rule));
-        // Worker findings never explain each other, so use their order in `ALL_RULES`, which has causes first.
-        let rule_index = worker_rule
-            .and_then(|worker_rule| diagnosis::ALL_RULES.iter().position(|rule| rule.name == worker_rule.name));
-        // `nodes-flapping` gets no priority, because an unstable control plane also makes healthy workers flap.
-        let affects_pods = worker_rule.is_some_and(|rule| rule.name != diagnosis::NODES_FLAPPING_FINDING);
-        (
-            !affects_pods,
-            status.currently_clear_flapping_findings.contains(&finding.key),
-            !finding.explained_by.is_empty(),
-            // The load may also cause risks on other nodes, which the causal map does not link.
-            finding.key.rule_name != diagnosis::APISERVER_OVERLOADED_FINDING,
-            rule_index,
-        )
-    });
-    risks
-}
-
-/// If both controllers are down, the first sentence names only the controller manager, whose steps apply to both.
-fn describe_scheduler_outage(status: &ClusterStatus) -> Option<String> {
-    let outage_of = |component| {
-        let mut outages = status.independent_failures().filter(|finding| finding.severity == Severity::Outage);
-        outages.find(|finding| component_of(&finding.key) == Some(component))
-    };
-    outage_of(Component::ControllerManager)
-        .and(outage_of(Component::Scheduler))
-        .map(|found| finding_title(&[&found.key]))
-}
-
-/// Describes a worker fault during an incident. It explains why pods are affected, but adds no next steps.
-fn describe_worker_fault(status: &ClusterStatus, top_risk: Option<&Finding>) -> Option<String> {
-    status.root_cause()?;
-    let rule = diagnosis::find_rule(top_risk?.key.rule_name)?;
-    let is_independent_worker_fault =
-        is_worker_rule(rule) && rule.failure_mode == FailureMode::UnrelatedToOtherFindings;
-    if is_independent_worker_fault { Some(rule.render_title(&[])) } else { None }
-}
-
-fn is_worker_rule(rule: &DiagnosisRule) -> bool {
-    rule.probe_kinds.contains(&ProbeKind::Workers)
-}
-
-/// Returns what must be repaired besides the root cause, grouped by finding. Omits outages, which the first sentence
-/// names.
-fn independent_problems<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
-    let causes = status.independent_failures().filter(|finding| {
-        finding.severity != Severity::Outage
-            && !is_explained_by(status, &finding.key, root.rule_name)
-            && !status.is_effect_of_repair(&finding.key)
-    });
-    // An OOM kill frees memory, so the memory finding may have closed and no longer explains the dead API server.
-    // That API server is still an effect of the root cause.
-    let killed_nodes = oom_killed_nodes(status);
-    let follows_kill = |key: &FindingKey| {
-        component_of(root) == Some(Component::Memory)
-            && (is_apiserver_oom_kill(key) || component_of(key) == Some(Component::Apiserver))
-            && key.subject.node().is_some_and(|node| killed_nodes.contains(&node.as_str()))
-    };
-    let causes = causes.filter(|finding| !follows_kill(&finding.key));
-    let by_finding = group_by_key(causes.map(|finding| (finding.key.rule_name, &finding.key)));
-    by_finding.into_iter().map(|(_, keys)| keys).take(MAX_OTHER_PROBLEMS).collect()
-}
-
-/// Returns whether the finding is the root cause's rule on any node, or is explained by it.
-fn is_explained_by(status: &ClusterStatus, key: &FindingKey, root_rule_name: &str) -> bool {
-    let mut queue = vec![key];
-    let mut index = 0;
-    while let Some(key) = queue.get(index).copied() {
-        if key.rule_name == root_rule_name {
-            return true;
-        }
-        let causes =
-            status.findings.iter().filter(|finding| finding.key == *key).flat_map(|finding| &finding.explained_by);
-        let causes: Vec<&FindingKey> = causes.filter(|cause| !queue.contains(cause)).collect();
-        queue.extend(causes);
-        index += 1;
-    }
-    false
-}
-
-/// Returns when the problem began, in Unix milliseconds: the start of the outage, else the first failure in any
-/// incident, else the first risk. `None` if the cluster is healthy.
-fn problem_start_ms(health_level: HealthLevel, status: &ClusterStatus) -> Option<i64> {
-    let find_finding = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
-    let earliest = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.started_at.0).min();
-    if health_level == HealthLevel::Outage {
-        // A status that was rebuilt from an older journal has no `latest_outage`, so fall back to its findings.
-        return status
-            .latest_outage
-            .map(|outage| outage.started_at)
-            .or(status.outage_observed_since())
-            .map(|began| began.0);
-    }
-
-    let incident_start = |incident: &Incident| {
-        let opened_at_ms = status
-            .evaluated_at
-            .wall
-            .earlier_by(status.evaluated_at.monotonic.duration_since(incident.last_opened_at))
-            .0;
-        let is_outage_or_degraded = |finding: &&Finding| finding.severity.is_outage_or_degraded();
-        earliest(&mut incident.open_findings.iter().filter_map(find_finding).filter(is_outage_or_degraded))
-            .map(|since| since.min(opened_at_ms))
-    };
-    let first_risk_start =
-        || earliest(&mut status.findings.iter().filter(|finding| finding.severity == Severity::Risk));
-    status.open_incidents.iter().filter_map(incident_start).min().or_else(first_risk_start)
 }
 
 #[cfg(test)]

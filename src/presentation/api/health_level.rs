@@ -7,8 +7,9 @@
 use std::fmt;
 
 use defib_engine::diagnosis;
-use defib_engine::finding::{NodeImpact, Severity, StackLayer};
+use defib_engine::finding::{NodeImpact, Severity};
 use defib_engine::interface::status::ClusterStatus;
+use defib_engine::interface::verdict::Level;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -94,45 +95,16 @@ impl HealthLevel {
         }
     }
 
-    /// Returns the level of a whole cluster. Availability decides: the loss of all API servers is an outage, and the
-    /// loss of some is degraded. An outage that cannot be ruled out takes precedence over degraded. A flapping finding
-    /// counts fully only while it is present. Unconfigured probes do not make the level unknown, provided that etcd or
-    /// the API servers are monitored.
+    /// Returns the level of the engine's verdict.
     pub fn from_status(status: &ClusterStatus) -> HealthLevel {
-        let is_unknown = status
-            .unevaluated_findings
-            .iter()
-            .any(|unknown| unknown.severity == Severity::Outage && !unknown.is_not_configured())
-            || !status.is_layer_monitored(StackLayer::Etcd) && !status.is_layer_monitored(StackLayer::Apiserver);
-        if status.is_own_network_down {
-            // defib's own network is broken, so its failed probes show nothing about the cluster.
-            HealthLevel::Unknown
-        } else if status.outage_observed_since().is_some() {
-            HealthLevel::Outage
-        } else if is_unknown {
-            HealthLevel::Unknown
-        } else if status.has_outage_or_degradation() {
-            HealthLevel::Degraded
-        } else if status.findings.iter().any(|finding| finding.severity == Severity::Risk) {
-            HealthLevel::Risk
-        } else {
-            HealthLevel::Healthy
+        match status.verdict.level {
+            Level::Healthy => HealthLevel::Healthy,
+            Level::Unknown => HealthLevel::Unknown,
+            Level::Risk => HealthLevel::Risk,
+            Level::Degraded => HealthLevel::Degraded,
+            Level::Outage => HealthLevel::Outage,
         }
     }
-}
-
-/// Returns whether no node has a working API server.
-pub(super) fn all_apiservers_down(status: &ClusterStatus) -> bool {
-    surviving_apiserver_count(status) == Some(0)
-}
-
-/// Returns the number of working API servers, or `None` if none has failed.
-fn surviving_apiserver_count(status: &ClusterStatus) -> Option<usize> {
-    let nodes = status.failed_apiserver_nodes();
-    if nodes.is_empty() {
-        return None;
-    }
-    Some(status.apiserver_nodes().count().saturating_sub(nodes.len()))
 }
 
 /// Whether an API server is in an unknown state, and so may be down.
@@ -157,7 +129,7 @@ impl fmt::Display for HealthLevel {
 mod tests {
     use std::collections::BTreeMap;
 
-    use defib_engine::finding::{FindingKey, FindingSubject};
+    use defib_engine::finding::{FindingKey, FindingSubject, StackLayer};
     use defib_engine::interface::status::{Finding, NodeMetrics, UnevaluatedFinding};
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownVerdictReason;
@@ -176,7 +148,7 @@ mod tests {
             layer: StackLayer::Etcd,
             severity: severity_of(rule),
             started_at: Default::default(),
-            last_observed_at_if_stale: None,
+            standing: defib_engine::finding::Standing::Present(Default::default()),
             evidence_text: String::new(),
             explained_by: Vec::new(),
         };
@@ -195,6 +167,10 @@ mod tests {
         }
     }
 
+    fn level_of(status: &ClusterStatus) -> HealthLevel {
+        HealthLevel::from_status(&crate::testing::judged(status))
+    }
+
     #[test]
     fn availability_decides_and_one_lost_replica_is_not_an_outage() {
         let down = |node| ("apiserver-down", node);
@@ -211,18 +187,18 @@ mod tests {
             (vec![("vip-lost", "")], vec!["etcd-quorum-lost"], HealthLevel::Outage),
             (vec![("etcd-no-space", "")], vec![], HealthLevel::Outage),
         ] {
-            assert_eq!(HealthLevel::from_status(&status_with(&open, &unknown)), level, "{open:?} {unknown:?}");
+            assert_eq!(level_of(&status_with(&open, &unknown)), level, "{open:?} {unknown:?}");
         }
     }
 
     #[test]
     fn flapping_outage_counts_only_while_present() {
         let mut status = status_with(&[("etcd-quorum-lost", ""), ("apiserver-down", "cp1")], &[]);
-        assert_eq!(HealthLevel::from_status(&status), HealthLevel::Outage);
+        assert_eq!(level_of(&status), HealthLevel::Outage);
         let own_network_down = ClusterStatus { is_own_network_down: true, ..status.clone() };
-        assert_eq!(HealthLevel::from_status(&own_network_down), HealthLevel::Unknown, "defib's own network is down");
-        status.currently_clear_flapping_findings.insert(status.findings[0].key.clone());
-        assert_eq!(HealthLevel::from_status(&status), HealthLevel::Degraded);
+        assert_eq!(level_of(&own_network_down), HealthLevel::Unknown, "defib's own network is down");
+        status.findings[0].standing = defib_engine::finding::Standing::Intermittent;
+        assert_eq!(level_of(&status), HealthLevel::Degraded);
     }
 
     #[test]

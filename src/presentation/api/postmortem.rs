@@ -112,6 +112,9 @@ pub struct ReportStatement {
     /// The statement marks the start or end of an outage, a root cause or a repair, for the web page.
     #[serde(skip)]
     pub is_milestone: bool,
+    /// The code in `text` that the operator should run, for the web page.
+    #[serde(skip)]
+    pub commands: Vec<String>,
     /// The finding that a timeline entry names as the root cause.
     #[serde(skip)]
     pub root_cause: Option<String>,

@@ -241,7 +241,7 @@ impl UnblockConditionJson {
 /// Returns a message's values as a JSON object.
 pub(super) fn message_values_to_json(reason: &ReasonMessage) -> Value {
     let to_entry = |(name, value): (&str, &MessageValue)| match value {
-        MessageValue::Text(text) => (name.to_owned(), json!(text)),
+        MessageValue::Text(text) | MessageValue::Command(text) => (name.to_owned(), json!(text)),
         MessageValue::Count(count) => (name.to_owned(), json!(count)),
         MessageValue::Duration(time) => (format!("{name}_ms"), json!(to_ms(*time))),
         MessageValue::Unknown(cause) => (name.to_owned(), json!(UnknownReasonJson::from(cause))),

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use defib_engine::diagnosis::{self, RuleTag};
 use defib_engine::incident::Incident;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::safety::action_ledger::PlaybookRateLimitUsage;
 use defib_engine::safety::pause::ClusterPause;
+use defib_engine::safety::post_repair_regression::PostRepairRegression;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::record_body::PauseEntry;
 use defib_journal::{HeadlineTextParts, NewRecord, NotificationAck, RECORD_VERSION, RecordBody, record_body};
@@ -15,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use super::runs::{ActiveRunJson, FollowUpRunJson, ProposedRunJson, proposal_to_json, run_to_json};
 use super::{
-    API_VERSION, ClusterHeadline, ClusterTopologyJson, ClusterWithOperatingMode, DisplayText, FindingKeyJson,
-    HealthLevel, MonitoredClusterInfo, NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson, UnevaluatedFindingJson,
-    build_headline, build_restore_plan,
+    API_VERSION, ApiRouteJson, ClusterHeadline, ClusterTopologyJson, ClusterWithOperatingMode, DisplayText,
+    FindingKeyJson, HealthLevel, MonitoredClusterInfo, NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson,
+    UnevaluatedFindingJson, build_headline, build_restore_plan,
 };
 
 /// The state of one cluster.
@@ -183,6 +185,12 @@ impl ClusterStateJson {
         if let ClusterStateSource::Journal(recorded) = &self.source { recorded.as_deref() } else { None }
     }
 
+    /// Whether etcd has no quorum at the moment.
+    pub fn is_quorum_lost(&self) -> bool {
+        let mut present = self.open_findings.iter().filter(|finding| !finding.is_flapping_and_currently_clear);
+        present.any(|finding| diagnosis::finding_has_tag(&finding.key.finding, RuleTag::QuorumLost))
+    }
+
     /// Returns whether the engine has evaluated the cluster.
     pub fn is_evaluated(&self) -> bool {
         self.headline.health_level != HealthLevel::Unknown
@@ -267,11 +275,9 @@ pub struct IncidentJson {
     pub recurrence_text: Option<String>,
     /// All its open findings.
     pub findings: Vec<FindingKeyJson>,
-    /// The nodes that have the root cause, or that have had it if it keeps returning. Absent from an older version.
-    #[serde(default)]
+    /// The nodes that have the root cause, or that have had it if it keeps returning.
     pub root_nodes: Vec<String>,
-    /// The overall cause, and all findings, outages and repairs so far. Absent from an older version.
-    #[serde(default)]
+    /// The overall cause, and all findings, outages and repairs so far.
     pub explanation: record_body::ExplanationBody,
 }
 
@@ -307,63 +313,14 @@ pub struct OpenFindingJson {
 }
 
 impl OpenFindingJson {
+    /// Whether only a running daemon can observe the condition.
+    pub fn is_known_only_to_daemon(&self) -> bool {
+        diagnosis::finding_has_tag(&self.key.finding, RuleTag::KnownOnlyToDaemon)
+    }
+
     /// Returns whether the finding is degraded or an outage, not only a risk.
     pub(crate) fn is_outage_or_degraded(&self) -> bool {
         super::is_outage_or_degraded(&self.severity)
-    }
-}
-
-/// The route to a working API server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename = "Route")]
-pub struct ApiRouteJson {
-    /// The route goes directly to a node, bypassing the VIP.
-    #[serde(rename = "direct")]
-    pub bypasses_vip: bool,
-    /// When the route became direct, in Unix milliseconds, or null if it is not direct or the time is unknown.
-    #[serde(default)]
-    #[serde(rename = "direct_since_ms")]
-    pub vip_bypassed_since_ms: Option<i64>,
-    /// The nodes whose API servers are ready, best first.
-    #[serde(rename = "ready")]
-    pub ready_apiservers: Vec<String>,
-    /// The address of the first of them, such as `https://192.0.2.1:6443`.
-    #[serde(default)]
-    pub server: Option<String>,
-    /// The flags that select the cluster in `kubectl`, each after a space.
-    #[serde(skip)]
-    pub kubectl_flags: String,
-}
-
-impl ApiRouteJson {
-    /// Converts the engine's route.
-    pub(super) fn from_route(
-        context: ClusterWithOperatingMode<'_>,
-        route: &defib_engine::state::apiserver_route::ApiRoute,
-    ) -> ApiRouteJson {
-        let server = |node: &String| {
-            let index = context.cluster.nodes.iter().position(|name| name == node)?;
-            context.cluster.apiserver_addresses.get(index).map(|server| format!("https://{server}"))
-        };
-        ApiRouteJson {
-            bypasses_vip: route.bypasses_vip,
-            vip_bypassed_since_ms: route.bypasses_vip_since.map(|since| since.0),
-            ready_apiservers: route.ready_apiserver_nodes.clone(),
-            server: route.ready_apiserver_nodes.first().and_then(server),
-            kubectl_flags: String::new(),
-        }
-    }
-
-    /// Describes the first ready API server and how to use it.
-    pub fn describe_apiserver_access(&self) -> Option<String> {
-        let node = self.ready_apiservers.first()?;
-        let flags = &self.kubectl_flags;
-        let server = match &self.server {
-            Some(server) if server.contains('[') => format!(" (`kubectl{flags} -s '{server}'`)"),
-            Some(server) => format!(" (`kubectl{flags} -s {server}`)"),
-            None => String::new(),
-        };
-        Some(format!("{node}{server}"))
     }
 }
 
@@ -424,95 +381,127 @@ impl ClusterStateContext {
 /// Older data is shown as unknown instead of healthy: the loop runs at least once a second.
 const STALE_AFTER_MS: u64 = 5_000;
 
+impl ClusterStateJson {
+    /// Returns the state of a cluster about which only the configuration is known.
+    pub(crate) fn unevaluated(state_context: ClusterStateContext) -> ClusterStateJson {
+        let ClusterStateContext { cluster, mode, .. } = state_context;
+        ClusterStateJson {
+            version: API_VERSION,
+            daemon_instance_id: state_context.process_instance_id,
+            headline: build_headline(cluster.with_operating_mode(mode), None),
+            simulated: state_context.simulated,
+            topology: ClusterTopologyJson::new(cluster.environment.platform, &cluster.topology, &cluster.nodes),
+            cluster: cluster.name,
+            nodes: cluster.nodes,
+            legacy_health_level: String::new(),
+            evaluated_at_ms: state_context.evaluated_at_ms,
+            evaluation_age_ms: state_context.evaluation_age_ms,
+            mode: mode.to_string(),
+            allowed_playbooks: cluster.allowed_playbooks,
+            run_limits: Vec::new(),
+            missing_journal_reason: state_context.missing_journal_reason,
+            observe_only_reason: None,
+            is_own_network_down: false,
+            root_cause: None,
+            incidents: Vec::new(),
+            open_findings: Vec::new(),
+            node_metrics: BTreeMap::new(),
+            workers: None,
+            backups: None,
+            unevaluated_findings: Vec::new(),
+            playbook_evaluations: Vec::new(),
+            active_run: None,
+            proposed_run: None,
+            approved_follow_ups: Vec::new(),
+            etcd_restore_plan: None,
+            repair_regression: None,
+            outage_ack: None,
+            pauses: Vec::new(),
+            vip: cluster.vip,
+            vip_holder: None,
+            api_route: ApiRouteJson::default(),
+            journal_writable: false,
+            source: ClusterStateSource::Daemon,
+        }
+        .with_legacy_health_level()
+    }
+}
+
 /// Builds a cluster's state. A cluster that has not been evaluated is unknown.
 pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&ClusterStatus>) -> ClusterStateJson {
-    let evaluated = status.is_some();
-    let context = state_context.cluster.with_operating_mode(state_context.mode);
-    let mut headline = build_headline(context, status);
-    let empty_status = ClusterStatus { topology: state_context.cluster.topology.clone(), ..ClusterStatus::default() };
-    let status = status.unwrap_or(&empty_status);
-    let stale = state_context.evaluation_age_ms > STALE_AFTER_MS;
-    if stale && evaluated && headline.health_level != HealthLevel::Outage {
+    let Some(status) = status else { return ClusterStateJson::unevaluated(state_context) };
+    let cluster = &state_context.cluster;
+    let context = cluster.with_operating_mode(state_context.mode);
+    let mut headline = build_headline(context, Some(status));
+    if state_context.evaluation_age_ms > STALE_AFTER_MS && headline.health_level != HealthLevel::Outage {
         headline.health_level = HealthLevel::Unknown;
         headline
             .set_description(HeadlineTextParts::from_statement("defib's main loop is stalled, so this data is stale"));
         headline.impact = Some(super::UNKNOWN_IMPACT_TEXT.into());
     }
-    let open_findings = findings_to_json(context, status);
-    let names = state_context.cluster.nodes.iter().map(String::as_str);
-    let addresses = names.zip(state_context.cluster.node_addresses.iter().map(String::as_str)).collect();
-    let environment = state_context.cluster.detected_environment(status);
-    let etcd_restore_plan =
-        status.etcd_restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, environment));
-    let proposed_run = proposal_to_json(context, status);
-    let repair_regression = repair_regression_to_json(&state_context.cluster.name, status);
-    let api_route = ApiRouteJson::from_route(context, &status.api_route);
-    let vip = state_context.cluster.control_plane_endpoint(status);
+    let names = cluster.nodes.iter().map(String::as_str);
+    let addresses = names.zip(cluster.node_addresses.iter().map(String::as_str)).collect();
+    let environment = cluster.detected_environment(status);
     let has_journal = state_context.missing_journal_reason.is_none();
-    let run_limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
     ClusterStateJson {
-        version: API_VERSION,
-        daemon_instance_id: state_context.process_instance_id,
         headline,
-        cluster: state_context.cluster.name,
-        simulated: state_context.simulated,
-        topology: ClusterTopologyJson::new(environment.platform, &status.topology, &state_context.cluster.nodes),
-        nodes: state_context.cluster.nodes,
-        legacy_health_level: String::new(),
-        evaluated_at_ms: state_context.evaluated_at_ms,
-        evaluation_age_ms: state_context.evaluation_age_ms,
-        mode: state_context.mode.to_string(),
-        allowed_playbooks: state_context.cluster.allowed_playbooks,
-        run_limits,
-        missing_journal_reason: state_context.missing_journal_reason,
+        topology: ClusterTopologyJson::new(environment.platform, &status.topology, &cluster.nodes),
+        run_limits: if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() },
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
         is_own_network_down: status.is_own_network_down,
         root_cause: status.root_cause().map(FindingKeyJson::from),
-        incidents: status.open_incidents.iter().map(|incident| incident_to_json(status, incident)).collect(),
-        open_findings,
+        incidents: status.open_incidents.iter().map(|incident| incident_to_json(&status.findings, incident)).collect(),
+        open_findings: findings_to_json(&status.findings, status.evaluated_at, |finding| {
+            super::headline::next_steps_unless_risk_has_cleared(context, status, finding)
+        }),
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
-        backups: status
-            .backups
-            .as_ref()
-            .map(|backups| BackupsJson { last_good_at_ms: backups.last_good_at.map(|at| at.0) }),
+        backups: (status.backups.as_ref())
+            .map(|known| BackupsJson { last_good_at_ms: known.last_good_at.map(|at| at.0) }),
         unevaluated_findings: status.unevaluated_findings.iter().map(super::unknown_finding_to_json).collect(),
-        playbook_evaluations: super::blockers::playbooks_closest_to_running_first(status, state_context.now),
+        playbook_evaluations: super::blockers::playbooks_closest_to_running_first(context, status, state_context.now),
         active_run: run_to_json(status),
-        proposed_run,
+        proposed_run: proposal_to_json(context, status),
         approved_follow_ups: status.approved_follow_ups.iter().map(FollowUpRunJson::from).collect(),
-        etcd_restore_plan,
-        repair_regression,
-        outage_ack: None,
+        etcd_restore_plan: status
+            .etcd_restore_plan
+            .as_ref()
+            .map(|plan| build_restore_plan(plan, &addresses, environment)),
+        repair_regression: (status.unacknowledged_repair_regression.as_ref())
+            .map(|regression| repair_regression_to_json(&cluster.name, regression)),
         pauses: status.active_pauses.iter().map(pause_to_json).collect(),
-        vip,
+        vip: cluster.control_plane_endpoint(status),
         vip_holder: status.vip_holder.clone(),
-        api_route,
-        journal_writable: evaluated && status.is_journal_available,
-        source: ClusterStateSource::Daemon,
+        api_route: ApiRouteJson::from_route(context, &status.api_route),
+        journal_writable: status.is_journal_available,
+        ..ClusterStateJson::unevaluated(state_context)
     }
     .with_legacy_health_level()
 }
 
 /// Converts the open findings, lowest layer first.
-fn findings_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Vec<OpenFindingJson> {
-    let mut findings: Vec<_> = status.findings.iter().collect();
+pub(crate) fn findings_to_json(
+    findings: &[Finding],
+    now: ClockReading,
+    steps_for: impl Fn(&Finding) -> Vec<DisplayText>,
+) -> Vec<OpenFindingJson> {
+    let mut findings = Vec::from_iter(findings);
     findings.sort_by_key(|finding| (finding.layer, finding.key.clone()));
     let to_json = |finding: &Finding| OpenFindingJson {
         key: FindingKeyJson::from(&finding.key),
         layer: finding.layer.name().to_owned(),
         severity: finding.severity.name().to_owned(),
         opened_at_ms: finding.started_at.0,
-        evidence: finding.evidence_with_staleness_note(status.evaluated_at).into_owned(),
-        next_steps: super::headline::next_steps_unless_risk_has_cleared(context, status, finding),
+        evidence: finding.evidence_with_staleness_note(now).into_owned(),
+        next_steps: steps_for(finding),
         explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
-        is_flapping_and_currently_clear: status.currently_clear_flapping_findings.contains(&finding.key),
+        is_flapping_and_currently_clear: finding.is_between_episodes(),
     };
     findings.into_iter().map(to_json).collect()
 }
 
-fn incident_to_json(status: &ClusterStatus, incident: &Incident) -> IncidentJson {
-    let roots = super::headline::root_cause_keys(status, &incident.root_cause);
+pub(crate) fn incident_to_json(findings: &[Finding], incident: &Incident) -> IncidentJson {
+    let roots = super::headline::root_cause_keys(findings, Some(incident), &incident.root_cause);
     IncidentJson {
         root_nodes: roots.iter().filter_map(|key| key.subject.node().cloned()).collect(),
         explanation: (&*incident.explanation).into(),
@@ -534,15 +523,14 @@ pub(crate) fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
     }
 }
 
-fn repair_regression_to_json(cluster: &str, status: &ClusterStatus) -> Option<RepairRegressionJson> {
-    let regression = status.unacknowledged_repair_regression.as_ref()?;
-    Some(RepairRegressionJson {
+pub(crate) fn repair_regression_to_json(cluster: &str, regression: &PostRepairRegression) -> RepairRegressionJson {
+    RepairRegressionJson {
         run: regression.run_id.clone(),
         playbook: regression.playbook.clone(),
         node: regression.node.clone(),
         text: regression.kind.to_string(),
         ack_command: regression.ack_command(cluster),
-    })
+    }
 }
 
 fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJson> {

@@ -14,8 +14,6 @@ use super::{
     UnknownReasonJson,
 };
 
-/// While one of these is open, no etcd member works: a working member would prove that there is quorum.
-const NO_LEADER_FINDINGS: [&str; 2] = [diagnosis::ETCD_QUORUM_LOST_FINDING, diagnosis::ETCD_NO_LEADER_FINDING];
 const NOT_MONITORED: &str = "not monitored";
 /// The label of a server that the node does not run.
 const NOT_APPLICABLE: &str = "n/a";
@@ -195,7 +193,8 @@ impl ClusterStateJson {
     /// Returns the cell for a layer that responds and has no finding of its own.
     fn responding_cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
         let leaderless = self.open_findings.iter().find(|finding| {
-            NO_LEADER_FINDINGS.contains(&&*finding.key.finding) && !finding.is_flapping_and_currently_clear
+            diagnosis::find_rule(&finding.key.finding).is_some_and(diagnosis::DiagnosisRule::means_no_leader)
+                && !finding.is_flapping_and_currently_clear
         });
         if layer == StackLayer::Etcd
             && let Some(finding) = leaderless

@@ -24,7 +24,7 @@ pub struct ClusterTopologyJson {
 }
 
 impl ClusterTopologyJson {
-    pub(super) fn new(platform: Platform, topology: &ControlPlaneTopology, nodes: &[String]) -> ClusterTopologyJson {
+    pub(crate) fn new(platform: Platform, topology: &ControlPlaneTopology, nodes: &[String]) -> ClusterTopologyJson {
         let roles_of = |node: &String| {
             let roles =
                 [(StackLayer::Apiserver, topology.runs_apiserver(node)), (StackLayer::Etcd, topology.runs_etcd(node))];
@@ -39,7 +39,7 @@ impl ClusterTopologyJson {
         }
     }
 
-    /// Whether defib monitors etcd. Older daemons publish no topology, and always monitor etcd.
+    /// Whether defib monitors etcd.
     pub fn has_etcd(&self) -> bool {
         Datastore::from_keyword(&self.datastore).unwrap_or_default() == Datastore::Etcd
     }

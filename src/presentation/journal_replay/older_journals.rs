@@ -1,5 +1,8 @@
 //! Reads what older versions recorded only as text, or not at all. No other module reads a journal's prose.
 
+mod derived_state;
+
+pub(crate) use self::derived_state::{derive_state, derive_status, status_without_findings};
 use defib_engine::interface::record::{ExplainedFinding, Explanation};
 use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, UnblockCondition};
 use defib_engine::time::{MonotonicTime, UnixMs};

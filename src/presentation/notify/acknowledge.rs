@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use defib_config::NotificationReceiverConfig;
 use defib_formats::sanitize::escape_invisible_chars;
 use defib_journal::NotificationBody;
@@ -43,7 +44,7 @@ pub(super) fn new_ack_token(at_ms: i64, status: &str) -> String {
     let secret = SECRET.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).ok());
     let Some(key) = secret else { return String::new() };
     let signature = sign(key, format!("{at_ms} {status}").as_bytes());
-    super::to_hex(&signature.as_ref()[..ACK_TOKEN_BYTES])
+    HEXLOWER.encode(&signature.as_ref()[..ACK_TOKEN_BYTES])
 }
 
 /// Joins the tokens of these notifications into one string, which [`StatusHub::acknowledge_outages`] splits again.

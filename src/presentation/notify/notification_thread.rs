@@ -62,6 +62,8 @@ pub struct ClusterNotificationState {
     last_notification: Option<(MonotonicMs, NotificationBody)>,
     /// When the first message of the current thread was written.
     started_at: MonotonicMs,
+    /// When the unresolved problem began, if this process reported it. A thread also covers earlier ones.
+    problem_since_ms: Option<i64>,
     /// Number of deteriorations reported in this thread.
     deteriorations: u32,
     /// Number of root cause changes reported.
@@ -206,8 +208,15 @@ impl ClusterNotificationState {
             }
         };
         let notification = self.build_notification(event, state, at, now.wall);
+        let is_first_of_problem = self.unresolved_notification().is_none();
         self.record_sent(at, &notification);
         self.reported_cause.clone_from(&self.overall_cause);
+        self.overall_cause.iter().for_each(|(incident, _)| self.recovery_summary.mark_reported(incident));
+        if notification.is_recovery_or_test() {
+            self.problem_since_ms = None;
+        } else if is_first_of_problem {
+            self.problem_since_ms = Some(state.headline.since_ms.unwrap_or(now.wall.0));
+        }
         Some(notification)
     }
 
@@ -336,7 +345,6 @@ impl ClusterNotificationState {
         let api_failed_at_ms =
             unresolved.and_then(|open| open.api_failed_at_ms).or(ongoing.map(|outage| outage.began_at_ms));
         let proposed_run = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
-        let level_since_ms = wall.0 - self.health_level_and_since.map_or(0, |(_, since)| at - since);
         let level = state.headline.health_level;
         let is_critical = is_severe(level, event) || unresolved.is_some_and(|open| open.is_critical);
         // Acknowledging a degraded cluster does not acknowledge its outage.
@@ -350,9 +358,7 @@ impl ClusterNotificationState {
                 format!(" for {}", duration_between(state.headline.since_ms.unwrap_or(outage_started_at_ms), wall.0))
             }
             NotificationEvent::Recovered if is_unconfirmed_recovery => ", alert closed".to_owned(),
-            NotificationEvent::Recovered => {
-                recovery_suffix(self.recovery_summary.downtime(wall), outage_started_at_ms, level_since_ms)
-            }
+            NotificationEvent::Recovered => self.describe_recovery_time(outage_started_at_ms, at, wall),
             _ => event_suffix(event, ack.as_ref(), proposed_run.as_deref()),
         };
         let updates = self.unreported_action_updates.as_ref().map_or(&[][..], |(_, lines)| lines);
@@ -389,6 +395,12 @@ impl ClusterNotificationState {
             ..NotificationBody::default()
         }
         .with_lines(lines)
+    }
+
+    fn describe_recovery_time(&self, thread_started_at_ms: i64, at: MonotonicMs, wall: UnixMs) -> String {
+        let level_since_ms = wall.0 - self.health_level_and_since.map_or(0, |(_, since)| at - since);
+        let since_ms = self.problem_since_ms.unwrap_or(thread_started_at_ms);
+        recovery_suffix(self.recovery_summary.downtime(wall), since_ms, level_since_ms)
     }
 
     fn record_sent(&mut self, at: MonotonicMs, notification: &NotificationBody) {

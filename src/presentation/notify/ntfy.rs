@@ -1,5 +1,6 @@
 //! ntfy push notifications: <https://docs.ntfy.sh/publish/>.
 
+use data_encoding::HEXLOWER;
 use defib_journal::{NotificationBody, NotificationEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
@@ -57,7 +58,7 @@ pub(super) fn build_request(
         ("priority", priority.to_owned()),
         ("tags", tag.to_owned()),
         // Since ntfy 2.16, a message with the same id replaces the earlier one. An id has up to 64 letters and digits.
-        ("x-sequence-id", super::to_hex(digest(&SHA256, notification.idempotency_key.as_bytes()).as_ref())),
+        ("x-sequence-id", HEXLOWER.encode(digest(&SHA256, notification.idempotency_key.as_bytes()).as_ref())),
     ];
     if !buttons.is_empty() {
         headers.push(("actions", json!(buttons).to_string()));

@@ -3,6 +3,7 @@
 //! An outage is an open alert until the cluster recovers. Further triggers of an open alert only add to its log and
 //! page nobody. So when a degraded cluster fails, it gets a second, critical alert, and the first is resolved.
 
+use data_encoding::HEXLOWER;
 use defib_journal::{NotificationBody, NotificationEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
@@ -27,7 +28,7 @@ pub(super) fn build_requests(
         .map_or(notification.idempotency_key.as_str(), |(outage_key, _)| outage_key);
     let event = |action: &str, critical: bool| {
         let key = digest(&SHA256, format!("{outage_key}/{}/{critical}", notification.outage_started_at_ms).as_bytes());
-        json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::to_hex(key.as_ref()) })
+        json!({ "routing_key": routing_key, "event_action": action, "dedup_key": HEXLOWER.encode(key.as_ref()) })
     };
     let trigger =
         || add_trigger_payload(event("trigger", notification.is_critical), notification, unshortened, ack_link);

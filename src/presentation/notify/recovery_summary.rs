@@ -36,6 +36,8 @@ struct IncidentSummary {
     id: String,
     explanation: Explanation,
     is_open: bool,
+    /// A notification has named its cause.
+    was_reported: bool,
     /// The incident was closed without a confirmed recovery.
     is_recovery_unconfirmed: bool,
 }
@@ -53,14 +55,24 @@ struct PlaybookRunSummary {
 }
 
 impl RecoverySummary {
-    /// Returns the incident that `defib report` describes by default: the latest with an outage, or else the latest.
+    /// Returns the incidents that the receivers know of, or all if that is unknown. The others were too brief.
+    fn reported_incidents(&self) -> impl DoubleEndedIterator<Item = &IncidentSummary> {
+        let is_known = self.incidents.iter().any(|incident| incident.was_reported);
+        self.incidents.iter().filter(move |incident| incident.was_reported || !is_known)
+    }
+
+    /// Returns the latest of those with an outage, or else the latest.
     fn main_incident(&self) -> Option<&IncidentSummary> {
-        self.incidents.iter().rfind(|incident| incident.explanation.outage_count() > 0).or(self.incidents.last())
+        self.reported_incidents().max_by_key(|incident| incident.explanation.outage_count() > 0)
+    }
+
+    pub(super) fn mark_reported(&mut self, incident_id: &str) {
+        self.incidents.iter_mut().filter(|known| known.id == incident_id).for_each(|known| known.was_reported = true);
     }
 
     /// Returns the number of outages and their total duration, if there was one.
     pub(super) fn downtime(&self, now: UnixMs) -> Option<(u32, Duration)> {
-        let explanations = || self.incidents.iter().map(|incident| &incident.explanation);
+        let explanations = || self.reported_incidents().map(|incident| &incident.explanation);
         let count = explanations().map(Explanation::outage_count).sum();
         (count > 0).then(|| (count, explanations().map(|explanation| explanation.downtime(now)).sum()))
     }
@@ -80,6 +92,7 @@ impl RecoverySummary {
             .iter()
             .position(|incident| incident.id == record.incident)
             .map(|index| self.incidents.remove(index));
+        let was_reported = earlier.as_ref().is_some_and(|earlier| earlier.was_reported);
         let flat = || older_journals::flat_explanation(&[(RecordSeqAndTime::default(), record.clone())]);
         if let Some(explanation) = record.explanation().or_else(flat).or(earlier.map(|earlier| earlier.explanation))
             && record.merged_into.is_none()
@@ -88,6 +101,7 @@ impl RecoverySummary {
             self.incidents.push(IncidentSummary {
                 id: record.incident.clone(),
                 explanation,
+                was_reported,
                 is_open: record.close_reason().is_none(),
                 is_recovery_unconfirmed: record.recovery_unconfirmed,
             });

@@ -141,7 +141,7 @@ mod tests {
             layer: StackLayer::Machine,
             severity: Severity::Risk,
             started_at: UnixMs(0),
-            last_observed_at_if_stale: None,
+            standing: defib_engine::finding::Standing::Present(UnixMs(0)),
             evidence_text: format!("little is free on {node}"),
             explained_by: Vec::new(),
         };

@@ -8,6 +8,7 @@
 //! cause into separate facts. A finding's `scope` is its node's name, or `cluster`.
 
 use defib_engine::diagnosis::adapt_title_to_platform;
+use defib_engine::interface::verdict::CauseConfidence;
 use defib_engine::platform::Platform;
 use defib_engine::reason::join_with_and;
 use defib_formats::sanitize::escape_invisible_chars;
@@ -20,9 +21,7 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
-use crate::api::{
-    CauseConfidence, ClusterStateJson, HealthLevel, ProposedRunJson, SuggestedRepair, rule_only_restates_outage,
-};
+use crate::api::{ClusterStateJson, HealthLevel, ProposedRunJson, SuggestedRepair, rule_only_restates_outage};
 use crate::report::journal_record_line::describe_action;
 use crate::report::{finding_title_for_scopes, journal_record_line};
 

@@ -3,6 +3,7 @@
 //! A retry repeats the `idempotency-key` header, so that the receiver can drop duplicates. If a signing secret is
 //! configured, `x-defib-signature` has the HMAC-SHA256 of the body. The `command` receiver uses the same JSON.
 
+use data_encoding::HEXLOWER;
 use defib_journal::NotificationBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use serde::Serialize;
@@ -46,7 +47,7 @@ pub(super) fn build_request(
     ];
     if let Some(secret) = secret {
         let signature = sign(&Key::new(HMAC_SHA256, secret.as_bytes()), body.as_bytes());
-        headers.push(("x-defib-signature", format!("sha256={}", super::to_hex(signature.as_ref()))));
+        headers.push(("x-defib-signature", format!("sha256={}", HEXLOWER.encode(signature.as_ref()))));
     }
     NotificationHttpRequest { headers, body, ..NotificationHttpRequest::default() }
 }

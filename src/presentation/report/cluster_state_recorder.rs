@@ -126,10 +126,10 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         );
         (
             worst,
-            &status.currently_clear_flapping_findings,
+            status.recovered_findings.len(),
             &status.findings_from_unauthenticated_logs,
             status.is_own_network_down,
-            api::evidence_against_api_outage(status),
+            (status.verdict.evidence_against_outage, &status.verdict.leading, &status.verdict.guided_repairs),
             status.recent_outage_count,
             status.latest_outage,
             &status.vip_holder,
@@ -138,13 +138,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
     }
     fn findings(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
         status.findings.iter().map(|finding| {
-            (
-                &finding.key,
-                finding.severity,
-                finding.started_at,
-                &finding.explained_by,
-                finding.last_observed_at_if_stale.is_some(),
-            )
+            (&finding.key, finding.severity, finding.started_at, &finding.explained_by, discriminant(&finding.standing))
         })
     }
     fn unknown(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
@@ -152,7 +146,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         let relevant = status
             .unevaluated_findings
             .iter()
-            .filter(|entry| entry.severity.is_outage_or_degraded() || api::is_within_debounce_delay(&entry.reason));
+            .filter(|entry| entry.severity.is_outage_or_degraded() || entry.is_pending());
         relevant.map(|entry| (&entry.key, discriminant(&entry.reason)))
     }
     fn machines(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
@@ -233,15 +227,20 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
     let node_cells = |layer: StackLayer| (layer, state.nodes.iter().map(|node| cell(layer, node)).collect());
     let vip = (StackLayer::Vip, BTreeMap::from([cell(StackLayer::Vip, CLUSTER_SCOPE)]));
     let cells = state.per_node_stack_layers().into_iter().map(node_cells).chain([vip]);
+    let unexplained = state.open_findings.iter().filter(|finding| finding.explained_by.is_empty());
+    let finding_steps = unexplained.map(|finding| record_body::FindingSteps {
+        finding: to_finding_ref(&finding.key),
+        next: finding.next_steps.iter().map(ToString::to_string).collect(),
+    });
     record_body::ClusterStateBody {
+        finding_steps: finding_steps.collect(),
         health_level: state.headline.health_level.name().to_owned(),
         worst_incident: status.worst_incident().map(|incident| incident.id.clone()),
         root_cause: state.root_cause.as_ref().map(to_finding_ref),
         findings_between_root_and_outage: state.findings_between_root_and_outage().iter().map(to_finding_ref).collect(),
         absent_flapping_findings: status
-            .currently_clear_flapping_findings
-            .iter()
-            .map(|key| to_finding_ref(&key.into()))
+            .findings_between_episodes()
+            .map(|finding| to_finding_ref(&(&finding.key).into()))
             .collect(),
         health_by_layer_and_scope: cells
             .map(|(layer, cells)| (layer.name().to_owned(), cells))
@@ -267,6 +266,7 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
         has_no_impact: state.headline.has_no_impact,
         other_problems: state.headline.other_problems,
         next_steps: state.headline.next_steps.iter().map(ToString::to_string).collect(),
+        guided_repairs: state.headline.guided_repairs,
         vip_holder: state.vip_holder,
         ready_apiservers: state.api_route.ready_apiservers,
         playbook_decision_lines,
@@ -375,7 +375,8 @@ mod tests {
                     evaluated_at: now,
                     is_own_network_down: second % 2 == 0 || second >= 3_600,
                     ..ClusterStatus::default()
-                },
+                }
+                .with_verdict(Default::default()),
             );
             rows.extend(recorder.take_due_records(&config, now));
         }

@@ -11,13 +11,9 @@ use defib_journal::RecordBody;
 use crate::api::HealthLevel;
 
 /// Returns a finding's level. An intermittent finding that is currently absent is at most a risk.
-fn finding_level(status: &ClusterStatus, finding: &Finding) -> Option<HealthLevel> {
+fn finding_level(finding: &Finding) -> Option<HealthLevel> {
     let level = HealthLevel::implied_by_rule(finding.key.rule_name)?;
-    Some(if status.currently_clear_flapping_findings.contains(&finding.key) {
-        level.min(HealthLevel::Risk)
-    } else {
-        level
-    })
+    Some(if finding.is_between_episodes() { level.min(HealthLevel::Risk) } else { level })
 }
 
 /// The state of a layer over the whole cluster.
@@ -26,7 +22,7 @@ pub fn layer_health_level(status: &ClusterStatus, layer: StackLayer) -> HealthLe
         return HealthLevel::Unknown;
     }
     let worst = status.findings.iter().filter(|finding| finding.layer == layer);
-    let worst = worst.filter_map(|finding| finding_level(status, finding)).max();
+    let worst = worst.filter_map(finding_level).max();
     let unknown =
         status.unevaluated_findings.iter().any(|unknown| unknown.layer == layer && unknown.makes_layer_unknown());
     let floor = if unknown { HealthLevel::Unknown } else { HealthLevel::Healthy };
@@ -53,7 +49,8 @@ mod tests {
     use crate::testing::{node_finding_key, open_finding, open_incident};
 
     fn cell(status: &ClusterStatus, layer: StackLayer, subject: &FindingSubject) -> StatusCell {
-        api::build_cluster_state(ClusterStateContext::default(), Some(status)).status_cell(layer, &subject.to_string())
+        api::build_cluster_state(ClusterStateContext::default(), Some(&crate::testing::judged(status)))
+            .status_cell(layer, &subject.to_string())
     }
 
     fn status() -> ClusterStatus {
@@ -93,12 +90,11 @@ mod tests {
         let mut status = status();
         assert_eq!(cell(&status, StackLayer::Etcd, &node_finding_key("", "cp3").subject).label, "ok");
         let mut lost = status.findings[0].clone();
-        lost.key =
-            FindingKey { rule_name: defib_engine::diagnosis::ETCD_NO_LEADER_FINDING, subject: FindingSubject::Cluster };
+        lost.key = FindingKey { rule_name: "etcd-no-leader", subject: FindingSubject::Cluster };
         status.findings.push(lost.clone());
         assert_eq!(cell(&status, StackLayer::Etcd, &node_finding_key("", "cp3").subject).label, "no leader");
         assert_eq!(cell(&status, StackLayer::Machine, &node_finding_key("", "cp3").subject).label, "ok");
-        status.currently_clear_flapping_findings.insert(lost.key);
+        let status = crate::testing::between_episodes(status, &lost.key);
         assert_eq!(cell(&status, StackLayer::Etcd, &node_finding_key("", "cp3").subject).label, "ok");
     }
 
@@ -130,7 +126,7 @@ mod tests {
     #[test]
     fn absent_intermittent_finding_is_risk_and_isolation_is_unknown() {
         let down = node_finding_key("etcd-member-down", "cp1");
-        let intermittent = ClusterStatus { currently_clear_flapping_findings: [down.clone()].into(), ..status() };
+        let intermittent = crate::testing::between_episodes(status(), &down);
         let actual = cell(&intermittent, StackLayer::Etcd, &down.subject);
         assert_eq!((actual.level, actual.label.as_str()), (HealthLevel::Risk, "flapping"));
         let isolated = ClusterStatus { is_own_network_down: true, ..status() };

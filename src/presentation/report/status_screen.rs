@@ -533,14 +533,7 @@ fn probe_independent_reason(unknown: &UnevaluatedFindingJson) -> &str {
         UnknownReasonJson::ProbeNotConfigured { text: Some(text), .. } => text,
         // A fault on defib's side is the same for every probe.
         UnknownReasonJson::LocalError { text, .. } => text,
-        // An older daemon sends no text.
-        UnknownReasonJson::ProbeFailed { text, failure, .. } => {
-            if text.is_empty() {
-                failure
-            } else {
-                text
-            }
-        }
+        UnknownReasonJson::ProbeFailed { text, .. } => text,
         _ => &unknown.message,
     }
 }

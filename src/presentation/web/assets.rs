@@ -2,9 +2,9 @@
 //!
 //! Each file name contains a hash of the content, so that browsers can cache it forever.
 
-use std::fmt::Write;
 use std::sync::LazyLock;
 
+use data_encoding::HEXLOWER;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use ring::digest::{SHA256, digest};
@@ -33,11 +33,8 @@ const FILES: [(&str, &str, &str); 8] = [
 static URLS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let hashed_url = |(name, _, content): &(&str, _, &str)| {
         let (name, extension) = name.split_once('.').unwrap_or((name, ""));
-        let mut url = format!("/assets/{name}.");
-        for byte in digest(&SHA256, content.as_bytes()).as_ref().iter().take(8) {
-            let _ = write!(url, "{byte:02x}");
-        }
-        url + "." + extension
+        let hash = HEXLOWER.encode(&digest(&SHA256, content.as_bytes()).as_ref()[..8]);
+        format!("/assets/{name}.{hash}.{extension}")
     };
     FILES.iter().map(hashed_url).collect()
 });

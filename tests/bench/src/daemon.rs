@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_engine::time::MIN_CLOSES_FOR_RECURRING;
+use defib_engine::time::MIN_REPEATS;
 use defib_journal::JournalReader;
 use defib_journal::record_body::{ConditionChange, FindingBody, RecordBody};
 use defib_lab::Lab;
@@ -189,7 +189,7 @@ impl FindingReader {
                 }) => {
                     let count = self.raise_counts.entry((name.clone(), scope.clone())).or_default();
                     *count += usize::from(change == ConditionChange::Raised);
-                    self.is_flapping |= is_flapping || *count >= MIN_CLOSES_FOR_RECURRING;
+                    self.is_flapping |= is_flapping || *count >= MIN_REPEATS;
                     FindingEvent { at_ms: row.at_ms, name, scope, is_raised: change == ConditionChange::Raised }
                 }
                 _ => continue,

@@ -1,5 +1,7 @@
 //! `defib recover --restore-etcd` and `--replace-etcd-member`, on a terminal and under write load.
 
+use std::time::{Duration, Instant};
+
 use defib_harness::exit_codes::EXIT_REJECTED;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::Value;
@@ -83,6 +85,36 @@ pub(super) fn restores_from_survivor(cluster: &KubeadmCluster) {
         cluster.run_on_all_nodes("test -s /var/lib/etcd/defib-old-*/member/snap/db");
         run_successfully(shell_on_defib_host(cluster, "etcdutl snapshot status .local/state/defib/*/*/*.db"));
         screen
+    });
+}
+
+/// The restore's learners and restarts are no new faults.
+pub(super) fn restore_ends_the_incident(cluster: &KubeadmCluster) {
+    /// Longer than a learner may take before it counts as stuck.
+    const QUIET_TIME: Duration = Duration::from_secs(150);
+    let (url, notifications) = crate::two_commands::start_receiver(&cluster.lab);
+    std::fs::write(cluster.home.join("webhook-url"), url).unwrap();
+    edit_config(cluster, |text| text + "notify: [{ name: test, to: webhook, url-file: webhook-url }]\n");
+    let await_healthy = || {
+        cluster.await_report(cluster.defib_command(&["status"]), "HEALTHY", |report| report["state"] == "well");
+    };
+    cluster.with_new_daemon(|_| {
+        await_healthy();
+        damage_member(cluster, Cp1, OVERWRITE_DATABASE);
+        damage_member(cluster, Cp3, OVERWRITE_DATABASE);
+        await_recover_suggestion(cluster, "--restore-etcd");
+        assert_recovers(cluster, RESTORE, "Source: the database on cp2");
+        let restored_at = Instant::now();
+        let summarize = |message: Value| {
+            cluster.log(&format!("{}: {}", message["event"], message["title"]));
+            message["event"].as_str().unwrap().to_owned()
+        };
+        let earlier = Vec::from_iter(notifications.try_iter().map(summarize));
+        await_healthy();
+        cluster.log(&format!("HEALTHY {:.0?} after the restore", restored_at.elapsed()));
+        assert!(restored_at.elapsed() < Duration::from_secs(60));
+        let later = std::iter::from_fn(|| notifications.recv_timeout(QUIET_TIME).ok()).take(2);
+        assert_eq!(Vec::from_iter(later.map(summarize)), ["recovered"], "after {earlier:?}");
     });
 }
 

@@ -34,9 +34,7 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
         ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort => has("etcd"),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => has("etcd") || has("talos"),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),
-        ProbeConfigPrerequisite::KubernetesCredentialAsOnlySource => {
-            has("kubernetes") && !(has("talos") && has("etcd"))
-        }
+        ProbeConfigPrerequisite::KubernetesObjectAccess => has("kubernetes") && !(has("talos") && has("etcd")),
         ProbeConfigPrerequisite::Hypervisor => has("hypervisor"),
         ProbeConfigPrerequisite::NoCredentialNeeded
         | ProbeConfigPrerequisite::DefibDaemonRunning

@@ -173,7 +173,7 @@ impl ExplanationChecker {
         let is_boot = |boot: &Finding| {
             boot.key.subject == finding.key.subject
                 && BOOT_FINDINGS.contains(&boot.key.rule_name)
-                && boot.last_observed_at_if_stale.is_none()
+                && !boot.is_stale()
                 && self.onset_ms(&boot.key) <= self.onset_ms(&finding.key).map(|onset| onset + MAX_BOOT_LAG_MS)
         };
         finding.explained_by.is_empty()
@@ -196,7 +196,7 @@ fn has_unobservable_onset(key: &FindingKey) -> bool {
 
 /// Whether the start time belongs to what defib sees now, and not to an earlier occurrence.
 fn is_continuously_observed(finding: &Finding) -> bool {
-    finding.last_observed_at_if_stale.is_none()
+    !finding.is_stale()
         && !["this happened", "the last error was \"", "just cleared (was \""]
             .iter()
             .any(|note| finding.evidence_text.contains(note))

@@ -15,6 +15,7 @@ use defib_transport::server_route::ServerUrl;
 use defib_transport::tls::{PemSource, custom_verifier, load_ca_verifier, system_ca_verifier};
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
 use serde_json::{Value, json};
@@ -230,11 +231,8 @@ fn read_impersonation(reader: &YamlReader<'_>, user: &YamlNode) -> HeaderMap {
     values.extend(read_items(reader, user, "as-groups").iter().map(|node| ("group".to_owned(), node)));
     let extra = user.get("as-user-extra").and_then(|node| reader.read_map_entries(node, "as-user-extra"));
     for entry in extra.unwrap_or_default() {
-        let escape = |byte: u8| match byte {
-            b'-' | b'.' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        };
-        let suffix = format!("extra-{}", String::from_iter(entry.key.bytes().map(escape)));
+        const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+        let suffix = format!("extra-{}", percent_encoding::utf8_percent_encode(&entry.key, ESCAPED));
         let items = reader.read_list(&entry.value, "as-user-extra").unwrap_or_default();
         values.extend(items.iter().map(|node| (suffix.clone(), node)));
     }

@@ -26,6 +26,7 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use endpoint::ProxmoxApiEndpoint;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use response::ProxmoxResponse;
 use serde::de::DeserializeOwned;
 
@@ -377,8 +378,7 @@ fn tasks_api_path(host: &str, guest: Option<u64>) -> String {
 
 /// Percent-encodes a name for a path or a form.
 fn percent_encode(name: &str) -> String {
-    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:@!".contains(&byte);
-    let encode_byte =
-        |byte: u8| if is_unreserved(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    name.bytes().map(encode_byte).collect()
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':').remove(b'@').remove(b'!');
+    percent_encoding::utf8_percent_encode(name, ESCAPED).to_string()
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{APISERVER_POD_NAME, NodeConsistency, ResourceUsage, is_same_hostname};
+use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
@@ -16,7 +17,7 @@ use crate::node_driver::compared_flags::{is_token_flag, split_flag, token_flags}
 
 /// The kubelet reads the manifests every 20 s, and an API server may take 30 s to shut down.
 const MANIFEST_APPLY_TIME_S: i64 = 60;
-/// For the daemon. The request starts systemctl and crictl.
+/// The request starts systemctl and crictl.
 const BOOT_REQUEST_INTERVAL: Duration = Duration::from_secs(100);
 const MAX_ENTRIES: usize = 32;
 pub(super) const MANIFEST_DIR: &str = "/etc/kubernetes/manifests/";
@@ -46,7 +47,7 @@ impl SshDriver {
     /// A failure is kept as long as a response, so that a slow node gets no more requests than a healthy one.
     async fn fetch_boot_response(&self, deadline: StallExcludingInstant) -> Option<String> {
         let mut last = self.last_boot_response.lock().await;
-        last.take_if(|(fetched_at, _)| self.is_checked_once || fetched_at.elapsed() >= BOOT_REQUEST_INTERVAL);
+        last.take_if(|(fetched_at, _)| fetched_at.elapsed() >= BOOT_REQUEST_INTERVAL);
         match &mut *last {
             Some(known) => known.1.clone(),
             empty => empty.insert((Instant::now(), self.query_if_supported("boot", deadline).await.ok())).1.clone(),
@@ -76,6 +77,8 @@ pub fn parse_consistency(output: &str, certificates: &str, now_s: i64, other_nod
         invalid_certificates: bounded_clauses(unsigned.chain(wrong_keys).chain(foreign)),
         unapplied_config: bounded_clauses(second_manifests(output).chain(unapplied_flags(output, now_s))),
         resources: parse_resources(output),
+        apiserver_manifest_changed_at: manifest_changed_s(output, APISERVER_POD_NAME)
+            .map(|time| UnixMs(time.saturating_mul(1_000))),
         ..NodeConsistency::default()
     }
 }
@@ -96,13 +99,14 @@ fn second_manifests(output: &str) -> impl Iterator<Item = String> {
     })
 }
 
+fn manifest_changed_s(output: &str, pod: &str) -> Option<i64> {
+    let manifest = format!("{MANIFEST_DIR}{pod}.yaml");
+    pairs_for_key(output, "changed").find(|(path, _)| *path == manifest)?.1.parse().ok()
+}
+
 fn unapplied_flags(output: &str, now_s: i64) -> impl Iterator<Item = String> {
     let is_overdue = move |pod: &str| {
-        let manifest = format!("{MANIFEST_DIR}{pod}.yaml");
-        let changed_s = pairs_for_key(output, "changed").find(|(path, _)| *path == manifest);
-        changed_s
-            .and_then(|(_, time)| time.parse().ok())
-            .is_some_and(|time| now_s.saturating_sub(time) > MANIFEST_APPLY_TIME_S)
+        manifest_changed_s(output, pod).is_some_and(|time| now_s.saturating_sub(time) > MANIFEST_APPLY_TIME_S)
     };
     group_by_first(pairs_for_key(output, "differs")).into_iter().filter(move |(pod, _)| is_overdue(pod)).map(
         |(pod, flags)| format!("the running {pod} differs from its manifest in {}", Vec::from_iter(flags).join(", ")),

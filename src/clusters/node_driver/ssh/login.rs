@@ -64,7 +64,8 @@ impl SshRole {
     }
 }
 
-pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole, user: &str) -> io::Result<Command> {
+pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole) -> io::Result<Command> {
+    let user = role.user();
     let key_file = match (role, &config.operator_key_file) {
         (SshRole::Reader, _) => &config.reader_key_file,
         (SshRole::Operator, Some(file)) => file,

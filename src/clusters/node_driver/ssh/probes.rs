@@ -14,7 +14,7 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::persistent_session::PersistentSshSession;
-use super::session::{INVALID_REQUEST_STATUS, sanitized_last_line, ssh_setup_error};
+use super::session::ssh_setup_error;
 use super::{SshDriver, SshRole, responses, units};
 
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -42,7 +42,7 @@ impl SshDriver {
         session.request(request, deadline, || self.start_session(SshRole::Reader)).await
     }
 
-    /// Sends a request that the script of an older version refuses.
+    /// Sends a request that needs a program which a node may lack. A refusal counts as not configured.
     pub(super) async fn query_if_supported(
         &self,
         request: &str,
@@ -50,14 +50,12 @@ impl SshDriver {
     ) -> Result<String, ProbeError> {
         let connect = || self.start_session(SshRole::Reader);
         let response = self.slow_query_session.response_to(request, deadline, connect, |_| {}).await?;
-        if !response.is_refused() {
-            return response.into_output();
-        }
-        let reason = match response.status {
-            INVALID_REQUEST_STATUS => "the node script is outdated; `defib node install` updates it".to_owned(),
-            _ => format!("on the node, {}", sanitized_last_line(&response.output)),
-        };
-        Err(ProbeError::ServerStateUnknown(UnknownStateCause::OutdatedAccess(reason)))
+        response.into_output().map_err(|error| match error {
+            ProbeError::ServerStateUnknown(UnknownStateCause::SshSetup(reason)) => {
+                ProbeError::ServerStateUnknown(UnknownStateCause::OutdatedAccess(reason))
+            }
+            error => error,
+        })
     }
 
     pub(super) async fn fetch_probe_data(

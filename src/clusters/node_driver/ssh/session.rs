@@ -25,7 +25,8 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_STDERR_BYTES: u64 = 16 << 10;
 /// The statuses with which the script refuses a request before it changes anything: invalid, unavailable, forbidden.
 const REFUSAL_STATUSES: [u16; 3] = [INVALID_REQUEST_STATUS, 69, 77];
-pub(super) const INVALID_REQUEST_STATUS: u16 = 64;
+const INVALID_REQUEST_STATUS: u16 = 64;
+const OUTDATED_SCRIPT: &str = "the node script is outdated; `defib node install` updates it";
 
 #[derive(Debug)]
 pub(super) struct NodeScriptSession {
@@ -66,6 +67,9 @@ impl ScriptResponse {
     pub(super) fn into_output(self) -> Result<String, ProbeError> {
         match self.status {
             0 => Ok(self.output),
+            INVALID_REQUEST_STATUS => {
+                Err(ProbeError::ServerStateUnknown(UnknownStateCause::OutdatedAccess(OUTDATED_SCRIPT.to_owned())))
+            }
             _ if self.is_refused() => {
                 Err(ssh_setup_error(&format!("on the node, {}", sanitized_last_line(&self.output))))
             }
@@ -130,7 +134,9 @@ impl NodeScriptSession {
         }
         let version = self.resume_or_send("version", |_| {}).await?.into_output()?;
         if value_for_key(&version, "protocol") != Some(PROTOCOL_VERSION) {
-            return Err(ssh_setup_error("the node script belongs to another version of defib"));
+            return Err(ssh_setup_error(
+                "the node script belongs to another version of defib; run `defib node install`",
+            ));
         }
         if value_for_key(&version, "role") != Some(self.role.name()) {
             return Err(ssh_setup_error(&format!("the {} key has another role on the node", self.role.name())));

@@ -115,7 +115,7 @@ fn client_configuration_cannot_enable_sharing_forwarding_or_an_agent() {
         port: 22,
     };
     for (role, user) in [(SshRole::Reader, "defib-node"), (SshRole::Operator, "defib-node-operator")] {
-        let login = login::login_command(&config, ADDRESS, role, role.user()).unwrap();
+        let login = login::login_command(&config, ADDRESS, role).unwrap();
         let output = std::process::Command::new("ssh").arg("-G").args(login.get_args()).output().unwrap();
         let stdout = String::from_utf8(output.stdout).unwrap();
         let values = |key: &str| Vec::from_iter(stdout.lines().filter_map(|line| line.strip_prefix(key)));
@@ -154,7 +154,7 @@ fn jump_host_configuration_cannot_enable_sharing_or_an_agent() {
         (&"#\n".repeat(40_000), Some("larger than 64 KiB")),
     ] {
         std::fs::write(&file, text).unwrap();
-        match (login::login_command(&config, ADDRESS, SshRole::Reader, "user"), expected_error) {
+        match (login::login_command(&config, ADDRESS, SshRole::Reader), expected_error) {
             (Ok(_), None) => {}
             (Err(error), Some(expected)) => assert!(error.to_string().contains(expected), "{error}"),
             (result, _) => panic!("{text}: {result:?}"),
@@ -242,29 +242,8 @@ async fn action_needs_the_right_machine_and_is_unknown_without_a_response() {
     ] {
         let operation = NodeOperation::RestartService(RestartableService::Kubelet);
         let request = NodeOperationRequest { operation, send_before: Instant::now() + time_to_send, timeout: TIMEOUT };
-        let outcome = driver.send_operation(|_| fake_node(script, SshRole::Operator), request).await;
+        let outcome = driver.send_operation(|| fake_node(script, SshRole::Operator), request).await;
         assert!(format!("{outcome:?}").starts_with(expected), "{script}: {outcome:?}");
-    }
-}
-
-#[tokio::test]
-async fn operator_key_falls_back_to_the_single_user_of_an_older_installation() {
-    let accepts = "log_in operator; receive; respond 0";
-    let rejects = r#"echo "$user: Permission denied (publickey)." >&2"#;
-    for (own_user, shared_user, expected) in [
-        (accepts, "exit", "Done"),
-        (rejects, accepts, "Done"),
-        (rejects, rejects, "defib-node-operator: Permission denied"),
-        ("log_in operator cp2", accepts, "reports the hostname cp2"),
-    ] {
-        let connect = |user: &str| {
-            let script = if user == "defib-node" { shared_user } else { own_user };
-            fake_node(&format!("user={user}; {script}"), SshRole::Operator)
-        };
-        let operation = NodeOperation::RestartService(RestartableService::Kubelet);
-        let request = NodeOperationRequest { operation, send_before: Instant::now() + TIMEOUT, timeout: TIMEOUT };
-        let outcome = driver_with_settings("distribution: kubeadm").send_operation(connect, request).await;
-        assert!(format!("{outcome:?}").contains(expected), "{own_user}, {shared_user}: {outcome:?}");
     }
 }
 
@@ -272,7 +251,7 @@ async fn operator_key_falls_back_to_the_single_user_of_an_older_installation() {
 async fn failed_renewal_has_an_unknown_outcome() {
     let operation = NodeOperation::RenewCertificates;
     let request = NodeOperationRequest { operation, send_before: Instant::now() + TIMEOUT, timeout: TIMEOUT };
-    let connect = |_: &str| fake_node("log_in operator; receive; respond 1 broken", SshRole::Operator);
+    let connect = || fake_node("log_in operator; receive; respond 1 broken", SshRole::Operator);
     let outcome = driver_with_settings("distribution: kubeadm").send_operation(connect, request).await;
     assert_eq!(outcome, StepOutcome::Unknown("broken".to_owned()));
 }
@@ -290,7 +269,7 @@ async fn each_operation_sends_its_request() {
     ] {
         let script = format!("log_in operator; receive; [ \"$request\" = '{expected}' ]; respond $? \"$request\"");
         let request = NodeOperationRequest { operation, send_before: Instant::now() + TIMEOUT, timeout: TIMEOUT };
-        let outcome = driver.send_operation(|_| fake_node(&script, SshRole::Operator), request).await;
+        let outcome = driver.send_operation(|| fake_node(&script, SshRole::Operator), request).await;
         assert!(matches!(outcome, StepOutcome::Done(_)), "{expected}: {outcome:?}");
     }
 }

@@ -60,7 +60,7 @@ struct MatchedNode<'a> {
 #[derive(Debug, Default)]
 pub(super) struct ObjectPoller {
     /// The etcd probes report the leader leases and the leases of all nodes.
-    reads_leases_from_etcd: bool,
+    pub(super) reads_leases_from_etcd: bool,
     reads_vip_lease: bool,
     /// When each denied collection may be requested again.
     denied_until: BTreeMap<&'static str, Instant>,
@@ -70,8 +70,8 @@ pub(super) struct ObjectPoller {
 }
 
 impl ObjectPoller {
-    pub(super) fn new(reads_leases_from_etcd: bool, reads_vip_lease: bool) -> ObjectPoller {
-        ObjectPoller { reads_leases_from_etcd, reads_vip_lease, ..ObjectPoller::default() }
+    pub(super) fn new(reads_vip_lease: bool) -> ObjectPoller {
+        ObjectPoller { reads_vip_lease, ..ObjectPoller::default() }
     }
 
     /// Whether the first request was denied recently. No other request is sent then.

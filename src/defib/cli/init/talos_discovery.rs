@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_clusters::client::talos::{self, ConfigFileCredential, TalosEndpoint};
+use defib_config::MAX_CONTROL_PLANE_NODES;
 use defib_config::TalosCredential;
 use defib_engine::observation::EtcdMembers;
 use defib_transport::credential_cache::CredentialCache;
@@ -19,7 +20,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::super::print_error;
 
-const MAX_NODES: usize = 9;
 /// The total time for resolving and querying all endpoints.
 pub(super) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -40,9 +40,9 @@ pub(super) struct DiscoveredControlPlane {
 }
 
 impl DiscoveredControlPlane {
-    /// Omits the nodes beyond [`MAX_NODES`].
+    /// Omits the nodes beyond [`MAX_CONTROL_PLANE_NODES`].
     pub(super) fn truncate_to_limit(mut self) -> DiscoveredControlPlane {
-        let excess = self.nodes.split_off(self.nodes.len().min(MAX_NODES));
+        let excess = self.nodes.split_off(self.nodes.len().min(MAX_CONTROL_PLANE_NODES));
         self.talosconfig_hosts_that_may_be_nodes.extend(excess.iter().map(|node| node.address.to_string()));
         self
     }

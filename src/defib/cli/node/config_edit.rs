@@ -124,7 +124,10 @@ fn edit_text(config: &Config, updated: &ClusterConfig, changes: &[KeyChange]) ->
     let is_intended = |(old, new): (&ClusterConfig, &ClusterConfig)| {
         // An etcd credential enables `etcd_metrics`, and some of the recommended playbooks.
         if old.name == updated.name {
-            let allowed_playbooks = new.allowed_playbooks.clone();
+            let recommended = new.recommended_playbooks();
+            let is_expected =
+                |name: &String| updated.allowed_playbooks.contains(name) || recommended.contains(&&**name);
+            let allowed_playbooks = new.allowed_playbooks.iter().filter(|name| is_expected(name)).cloned().collect();
             *new == ClusterConfig { etcd_metrics: new.etcd_metrics, allowed_playbooks, ..updated.clone() }
         } else {
             old == new

@@ -3,12 +3,12 @@
 //! Consent covers the printed playbooks on the printed nodes, each once, for half an hour. It exists only in this
 //! process: the daemon receives one command per action and evaluates each like any other.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use defib_engine::action::{Action, ActionOnNode, ActionRiskLevel, PowerOperation};
 use defib_engine::safety::blocker::LEADER_TRANSFER_CHECK_NAME;
+use defib_engine::verdict::{CausedFinding, KnownCauses};
 use defib_journal::record_body::PauseEntry;
 use defib_presentation::api::{ClusterStateJson, FindingKeyJson, RecoverPlanJson, UnblockConditionJson};
 use defib_presentation::report::finding_title;
@@ -45,9 +45,7 @@ pub(super) struct OperatorConsent {
     printed_at: LocalAndDaemonInstant,
     daemon_instance_id: String,
     pauses: Vec<PauseEntry>,
-    findings: BTreeSet<FindingKeyJson>,
-    /// The names of the root cause findings, regardless of node.
-    root_causes: BTreeSet<String>,
+    known_causes: KnownCauses,
 }
 
 /// Why a consent is no longer valid.
@@ -87,8 +85,7 @@ impl OperatorConsent {
             printed_at: LocalAndDaemonInstant::from_cluster_state(state),
             daemon_instance_id: state.daemon_instance_id.clone(),
             pauses: state.pauses.clone(),
-            findings: state.open_findings.iter().map(|finding| finding.key.clone()).collect(),
-            root_causes: root_causes(state).map(|root| root.finding.clone()).collect(),
+            known_causes: KnownCauses::new(&caused_findings(state)),
         }
     }
 
@@ -122,11 +119,9 @@ impl OperatorConsent {
         if state.daemon_instance_id != self.daemon_instance_id {
             return Some(ConsentRevocation::DaemonRestarted);
         }
-        let is_new = |root: &&FindingKeyJson| {
-            is_unexplained(state, root) && !self.findings.contains(root) && !self.root_causes.contains(&root.finding)
-        };
-        if let Some(cause) = root_causes(state).find(is_new) {
-            return Some(ConsentRevocation::NewCause(cause.clone()));
+        let new_cause = self.known_causes.find_new_root_cause(&caused_findings(state));
+        if let Some(cause) = new_cause.and_then(|index| state.open_findings.get(index)) {
+            return Some(ConsentRevocation::NewCause(cause.key.clone()));
         }
         if self.printed_at.elapsed(state) > CONSENT_TTL {
             return Some(ConsentRevocation::Expired);
@@ -135,17 +130,12 @@ impl OperatorConsent {
     }
 }
 
-/// Returns the root causes of all incidents. Independent faults with a common effect, such as lost quorum, form one
-/// incident, which names only one of them as its root cause.
-fn root_causes(state: &ClusterStateJson) -> impl Iterator<Item = &FindingKeyJson> {
-    state.incidents.iter().flat_map(move |incident| {
-        let others = incident.findings.iter().filter(move |key| is_unexplained(state, key));
-        std::iter::once(&incident.root_cause).chain(others)
-    })
-}
-
-fn is_unexplained(state: &ClusterStateJson, key: &FindingKeyJson) -> bool {
-    state.open_findings.iter().any(|finding| finding.key == *key && finding.explained_by.is_empty())
+fn caused_findings(state: &ClusterStateJson) -> Vec<CausedFinding> {
+    let named = |key: &FindingKeyJson| (key.finding.clone(), key.scope.clone());
+    let findings = state.open_findings.iter();
+    findings
+        .map(|open| CausedFinding { key: named(&open.key), causes: open.explained_by.iter().map(named).collect() })
+        .collect()
 }
 
 /// Returns whether both plans run the same playbook on the same node.

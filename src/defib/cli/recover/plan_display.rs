@@ -19,7 +19,6 @@ use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
 use super::RecoverOutcome;
-use super::applicable_guided_repairs;
 use crate::cli::CliExit;
 
 /// Returns the lines that say why the daemon does not act, which run awaits approval, and whether the VIP is bypassed.
@@ -32,10 +31,7 @@ pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
     }
     // Always show this finding. The screen omits it during an outage, when notifications and the API fallback matter
     // most.
-    let broken = state
-        .open_findings
-        .iter()
-        .filter(|finding| finding.key.finding == defib_engine::diagnosis::ALERTING_OR_FALLBACK_BROKEN_FINDING);
+    let broken = state.open_findings.iter().filter(|finding| finding.is_known_only_to_daemon());
     lines.extend(broken.map(|finding| format!("  ! {}", finding.evidence)));
     if let Some(regression) = &state.repair_regression {
         let run = &regression.run;
@@ -261,7 +257,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[Recove
             );
             RecoverOutcome::unknown(text)
         }
-        ([], _) if !applicable_guided_repairs(state).is_empty() => RecoverOutcome::blocked(
+        ([], _) if !state.headline.guided_repairs.is_empty() => RecoverOutcome::blocked(
             "a repair that changes data, certificates or configuration runs only if you request it explicitly; no \
              changes were made",
         ),

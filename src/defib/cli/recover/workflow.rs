@@ -183,7 +183,6 @@ impl RecoverSession<'_> {
         }
         let mut request = self.build_recover_request(None);
         request.declared_failed_nodes = blocked_plans.iter().map(|plan| plan.node.clone()).collect();
-        // An older daemon rejects the declaration, so the flag would not help.
         let Ok(preview) = self.daemon_client.preview_recovery_plans(&request).await else { return };
         let unblocked_plans = preview.plans.iter().filter(|plan| {
             plan.blockers.iter().all(|blocker| blocker.unblock_category == UnblockCategory::TimePasses)

@@ -213,7 +213,10 @@ impl RehearsalVerdict {
         }
         // If defib's actions end the outage within the VIP's lease, the VIP is never lost.
         if !verdict.actions.is_empty() && downtime < defib_simulator::vip::KUBE_VIP_LEASE_DURATION {
-            verdict.missed_findings.retain(|expected| *expected != diagnosis::VIP_LOST_FINDING);
+            let impact = |name: &str| Some(diagnosis::find_rule(name)?.outage_impact()?.0);
+            verdict
+                .missed_findings
+                .retain(|expected| impact(expected) != Some(diagnosis::OutageImpact::VipUnreachable));
         }
         verdict.has_passed = result.end_reason == RehearsalEndReason::Recovered && verdict.missed_findings.is_empty();
         verdict

@@ -1,6 +1,5 @@
 //! The node table, with a status per stack layer (machine, etcd, API server), and the graphs of node metrics.
 
-use defib_engine::diagnosis;
 use defib_engine::finding::StackLayer;
 use defib_presentation::api::{ClusterStateJson, NodeMetricsJson};
 
@@ -142,11 +141,8 @@ fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
         Some(_) => state.status_cell(StackLayer::Vip, CLUSTER_SCOPE).to_string(),
         None => "- not configured".to_owned(),
     };
-    let is_quorum_lost = state.open_findings.iter().any(|finding| {
-        finding.key.finding == diagnosis::ETCD_QUORUM_LOST_FINDING && !finding.is_flapping_and_currently_clear
-    });
     let mut parts = vec![styled_line("VIP ", BOLD), color_by_status_symbol(&vip)];
-    if is_quorum_lost {
+    if state.is_quorum_lost() {
         parts.extend([styled_line(" ── ", DIM), styled_line("quorum ", BOLD), color_by_status_symbol("✗ lost")]);
     }
     concat_lines(parts)

@@ -186,10 +186,7 @@ impl ClusterRenderer<'_> {
     /// Renders defib's next action, what blocks it, and the most used limit.
     fn render_defib_activity(&self) -> Vec<StyledLine> {
         let mut lines = self.labeled_text("defib", &self.cluster_state.activity_text_below_next_steps());
-        // Omit the notice about a run that awaits approval if the activity text already has its command.
-        let proposal = self.cluster_state.proposed_run.clone().filter(|proposal| {
-            !self.cluster_state.headline.current_activity_text.contains(&format!("approve {}", proposal.run))
-        });
+        let proposal = self.cluster_state.proposed_run.clone().filter(|_| !self.cluster_state.is_approval_first_step());
         for notice in render_daemon_notices(&ClusterStateJson { proposed_run: proposal, ..self.cluster_state.clone() })
         {
             let notice = wrap_paragraph(

@@ -43,18 +43,21 @@ impl PauseAndLimitStore {
 
 /// Maps host names in observations to node names as a daemon would, using the journal read-only. If the journal cannot
 /// be read, every host name counts as the first one reported.
-pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
-    let known_nodes =
-        JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_nodes()).unwrap_or_default();
-    let configured_nodes: Vec<KnownNode> = config.clusters.iter().flat_map(configured_nodes_of).collect();
-    let highest_run_number = 0;
-    let (_, mut known_nodes) =
-        state_transfer_on_rename::detect_renames(&known_nodes, &configured_nodes, highest_run_number);
-    let mut observations = observations.to_vec();
-    for observation in &mut observations {
-        apply_node_name(&mut known_nodes, observation);
+#[derive(Debug)]
+pub struct HostNameMapper(Vec<KnownNode>);
+
+impl HostNameMapper {
+    pub fn new(config: &Config) -> HostNameMapper {
+        let known_nodes =
+            JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_nodes()).unwrap_or_default();
+        let configured_nodes: Vec<KnownNode> = config.clusters.iter().flat_map(configured_nodes_of).collect();
+        let highest_run_number = 0;
+        HostNameMapper(state_transfer_on_rename::detect_renames(&known_nodes, &configured_nodes, highest_run_number).1)
     }
-    observations
+
+    pub fn apply(&mut self, observation: &mut Observation) {
+        apply_node_name(&mut self.0, observation);
+    }
 }
 
 /// Replaces the reported host name with the node name. Returns the node's index if its host name is new.
@@ -107,6 +110,12 @@ fn pin_and_replace_host_name(mut nodes: Vec<&mut KnownNode>, node: &str, identit
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
+        let mut observations = observations.to_vec();
+        observations.iter_mut().for_each(|observation| HostNameMapper::new(config).apply(observation));
+        observations
+    }
 
     #[test]
     fn one_shot_check_uses_host_names_from_the_journal() {

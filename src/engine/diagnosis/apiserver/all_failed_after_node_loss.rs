@@ -64,7 +64,7 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
         else {
             return false;
         };
-        // An old success is no failure: a one-shot check does not probe again while it waits for the lost node.
+        // An old success is no failure: defib may not have probed again while it waits for the lost node.
         lookup.has_machine_responded() && failure.last_ready_at < Some(latest.finished_at) && failed_after(failure)
     };
     if others.len() < 2 || !others.iter().all(has_failed) {

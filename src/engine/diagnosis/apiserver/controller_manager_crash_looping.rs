@@ -2,10 +2,8 @@
 //!
 //! defib counts starts by container ID, as kubernetes-mixin's `KubePodCrashLooping` did before Kubernetes reported a
 //! reason: `increase(…_restarts_total[10m])`. In the field, a scheduler and a controller manager were started 80 and 90
-//! times and looked healthy between crashes. After two minutes without a crash, a controller manager counts as
-//! recovered. Without Talos, the mirror pod shows the restarts.
-
-use std::time::Duration;
+//! times and looked healthy between crashes. It has recovered once it has run for twice as long as between its
+//! crashes. Without Talos, the mirror pod shows the restarts.
 
 use super::mirror_pods::{
     MIN_STABLE_POD_UPTIME, control_plane_objects, current_mirror_pods, describe_pod, is_crash_looping,
@@ -17,11 +15,12 @@ use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
+use crate::time::episodes::{MIN_REPEATS, RECURRENCE_WINDOW};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "controller-manager-crash-looping",
     description: "kube-controller-manager on this node started at least 3 times in 10 minutes and has not stayed up \
-                  for 2 minutes since. There is no impact while it runs on another node",
+                  long enough since. There is no impact while it runs on another node",
     title: "kube-controller-manager on {node} is crash-looping",
     past_title: "kube-controller-manager on {node} was crash-looping",
     component: Component::ControllerManager,
@@ -37,10 +36,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(0).close_after_ms(5_000);
-
-/// One start is a restart. Two may be a rollout and its rollback.
-const MIN_STARTS: usize = 3;
-const START_WINDOW: Duration = Duration::from_secs(600);
 
 /// Raises if the static pod with this name is crash-looping on the node.
 pub(super) fn assess_crash_loop(
@@ -61,20 +56,21 @@ pub(super) fn assess_crash_loop(
         Ok(containers) => containers,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    // A one-shot check has seen no starts, so it depends on the restart counts.
-    if view.is_one_shot_check && control_plane_objects(view).is_some_and(|objects| objects.kubelets.is_empty()) {
+    // At first, defib has seen no starts, so it depends on the restart counts.
+    if view.is_first_look() && control_plane_objects(view).is_some_and(|objects| objects.kubelets.is_empty()) {
         let cause = UnknownStateCause::OutdatedAccess("its role shows it no restart counts".to_owned());
         let probe = ProbeKind::ControlPlaneObjects;
         return RuleVerdict::Unknown(UnknownVerdictReason::DefibSideFailure { probe, cause });
     }
-    let starts = || view.observations.probe_history.static_pod_starts_since(node, name, view.now - START_WINDOW);
+    let starts = || view.observations.probe_history.static_pod_starts_since(node, name, view.now - RECURRENCE_WINDOW);
     let Some(last_start) = starts().next_back() else { return RuleVerdict::ConditionAbsent };
     // An open finding needs no minimum, because few starts fit into the window at the longest backoff.
-    if !finding_was_open && starts().count() < MIN_STARTS {
+    if !finding_was_open && starts().count() < MIN_REPEATS {
         return RuleVerdict::ConditionAbsent;
     }
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);
-    if is_running && view.now.duration_since(last_start) >= MIN_STABLE_POD_UPTIME {
+    let recovery_time = view.observations.probe_history.static_pod_recovery_time(node, name).min(MIN_STABLE_POD_UPTIME);
+    if is_running && view.now.duration_since(last_start) >= recovery_time {
         return RuleVerdict::ConditionAbsent;
     }
     let count = match starts().count() {
@@ -82,5 +78,8 @@ pub(super) fn assess_crash_loop(
         many => format!("{many} times"),
     };
     let state = if is_running { "is running" } else { "is not running" };
-    RuleVerdict::raised(format!("{name} started {count} in the last {} and {state} now", HumanDuration(START_WINDOW)))
+    RuleVerdict::raised(format!(
+        "{name} started {count} in the last {} and {state} now",
+        HumanDuration(RECURRENCE_WINDOW)
+    ))
 }

@@ -46,8 +46,6 @@ pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms
 
 /// A lease that was not renewed for this long has expired.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
-/// A one-shot check compares timestamps from several machines and cannot see whether another instance takes over.
-const ONE_SHOT_LEASE_DURATION: Duration = Duration::from_secs(60);
 
 /// Kubernetes keeps the lease of a component that no longer uses one, such as a scheduler without leader election. A
 /// lease this old proves nothing unless defib saw it stop.
@@ -77,13 +75,11 @@ fn mirror_pod_state<'a>(view: &ClusterView<'a>, name: &str) -> ComponentPods<'a>
 }
 
 fn lease_reports<'a>(view: &ClusterView<'a>) -> Vec<&'a LeaderElectionLeases> {
-    // The API is read besides etcd only in a one-shot check, because it shows the ages even if all leases have stopped.
+    // etcd shows a lease's age only from defib's first read on, so at first the API is read as well.
     match control_plane_objects(view).and_then(|objects| objects.leader_leases.as_ref()) {
-        Some(from_api) if view.is_one_shot_check => vec![from_api],
-        from_api => {
-            let from_etcd =
-                view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok());
-            from_etcd.chain(from_api).collect()
+        Some(from_api) => vec![from_api],
+        None => {
+            view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok()).collect()
         }
     }
 }
@@ -99,12 +95,13 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> O
         return None;
     }
     let pods = mirror_pod_state(view, name);
-    let may_be_taken_over = view.is_one_shot_check && matches!(pods, ComponentPods::MayBeRunning);
-    let lease_duration = if may_be_taken_over { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
     let is_expected_to_run = finding_was_open || matches!(pods, ComponentPods::Stopped(..));
     Some(match reports.iter().filter_map(|leases| leases.renewal_age(name)).min() {
         Some(renewal_age) if renewal_age >= ABANDONED_LEASE_AGE && !is_expected_to_run => return None,
-        Some(renewal_age) if renewal_age >= lease_duration => {
+        Some(renewal_age) if renewal_age >= LEASE_DURATION => {
+            // The age compares the clocks of two machines, and another instance may still take over.
+            let may_be_taken_over =
+                matches!(pods, ComponentPods::MayBeRunning) && renewal_age < DEBOUNCE_TIMING.open_after;
             let detail = match pods {
                 ComponentPods::MayBeRunning => String::new(),
                 ComponentPods::Missing => ". No control plane node has its static pod".to_owned(),
@@ -112,6 +109,7 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> O
             };
             let age = HumanDuration(renewal_age);
             RuleVerdict::raised(format!("no {name} instance has renewed the leader lease for {age}{detail}"))
+                .keep_pending_if(may_be_taken_over && view.is_first_look())
         }
         // Without a lease, the component runs elsewhere or without leader election.
         _ => RuleVerdict::ConditionAbsent,
@@ -142,7 +140,7 @@ fn assess_by_lease_once_api_is_ready(view: &ClusterView<'_>, name: &str, finding
     }
     if finding_was_open || serving.all(has_settled) {
         verdict
-    } else if view.is_one_shot_check {
+    } else if view.is_first_look() {
         RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::ControlPlaneObjects))
     } else {
         // The finding's opening delay starts once the instances have had their chance.

@@ -105,5 +105,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         }
         _ => RuleVerdict::ConditionAbsent,
     };
-    verdict.mark_evidence_names_cause_if(has_cause_besides_cpu_or_memory(view, node))
+    let waited =
+        view.apiserver_back_off(node).map(|back_off| back_off.total_duration.saturating_sub(back_off.remaining));
+    verdict.with_recorded_duration(waited).mark_evidence_names_cause_if(has_cause_besides_cpu_or_memory(view, node))
 }

@@ -49,7 +49,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
-    verdict.mark_evidence_names_cause_if(has_cause_besides_cpu_or_memory(view, node))
+    let exit_age = view.last_apiserver_exit(node).map(|(_, age)| age).filter(|_| is_running == Some(false));
+    verdict.with_recorded_duration(exit_age).mark_evidence_names_cause_if(has_cause_besides_cpu_or_memory(view, node))
 }
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.

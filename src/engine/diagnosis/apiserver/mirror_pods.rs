@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use crate::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, NodeName, ProbeData, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
-use crate::time::HumanDuration;
+use crate::time::{HumanDuration, episodes};
 
 /// The waiting reason during the kubelet's restart backoff.
 pub(super) const CRASH_LOOP_BACK_OFF: &str = "CrashLoopBackOff";
-/// A container that has run for this long is no longer crash-looping.
+/// A container that has run for this long is no longer crash-looping, however long its earlier runs were.
 pub(super) const MIN_STABLE_POD_UPTIME: Duration = Duration::from_secs(120);
 
 /// A kubelet retries a failed status update every 10 s, and defib reads the pods every 10 s.
@@ -64,7 +64,8 @@ pub(super) fn is_crash_looping(pod: &MirrorPod, finding_was_open: bool) -> bool 
     if pod.restart_count < MIN_CRASH_LOOP_RESTARTS {
         return false;
     }
-    if pod.running_for.is_some_and(|running_for| running_for >= MIN_STABLE_POD_UPTIME) {
+    let recovery_time = episodes::recovery_time(exit.run_duration).min(MIN_STABLE_POD_UPTIME);
+    if pod.running_for.is_some_and(|running_for| running_for >= recovery_time) {
         return false;
     }
     if finding_was_open {

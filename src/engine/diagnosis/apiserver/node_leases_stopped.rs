@@ -43,7 +43,7 @@ const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let reported = control_plane_objects(view).and_then(|objects| objects.node_leases.as_ref());
-    if view.is_one_shot_check
+    if view.is_first_look()
         && reported.is_some_and(NodeLeases::have_most_leases_stopped)
         && leases_from_api(view).is_none()
     {
@@ -104,7 +104,7 @@ pub(crate) fn remaining_lease_grace_period(view: &ClusterView<'_>) -> Option<Dur
     let ready_nodes = view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
     let ready_since =
         ready_nodes.filter_map(|node| view.observations.probe_history.apiserver_ready_since(node)).min()?;
-    let remaining = view.settling_time(MAX_LEASE_RENEWAL_DELAY).saturating_sub(view.now.duration_since(ready_since));
+    let remaining = view.time_until_settled(ready_since, MAX_LEASE_RENEWAL_DELAY);
     if remaining.is_zero() {
         return None;
     }
@@ -127,7 +127,7 @@ pub(crate) fn leases_if_most_stopped<'a>(
             && view.has_apiserver_been_ready_for(node, MAX_LEASE_RENEWAL_DELAY)
     };
     if !view.nodes().iter().any(is_ready_long_enough) {
-        // Some API servers just became ready. Give the kubelets time, also in a one-shot check.
+        // Some API servers just became ready. Give the kubelets time.
         if view.nodes().iter().any(|node| view.is_apiserver_ready(node)) {
             return Ok(None);
         }

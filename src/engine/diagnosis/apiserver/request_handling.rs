@@ -122,10 +122,10 @@ pub(crate) static OVERLOAD_RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle(
-        "the API servers on {node} are overloaded",
-        "the API servers on {node} were overloaded",
-    )],
+    tags: &[
+        RuleTag::LoadsWholeCluster,
+        RuleTag::PluralTitle("the API servers on {node} are overloaded", "the API servers on {node} were overloaded"),
+    ],
     probe_kinds: PROBE_KINDS,
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

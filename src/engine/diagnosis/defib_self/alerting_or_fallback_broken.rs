@@ -4,7 +4,7 @@
 //! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Does not cover snapshots, which
 //! have their own findings.
 
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeData, ProbeKind};
 use crate::state::view::ClusterView;
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::KnownOnlyToDaemon],
     probe_kinds: &[PROBE_KIND],
     // A message is retried three times within 10 s, and a listener restarts faster after a reload.
     debounce_timing: DebounceTiming::open_after_ms(10_000),

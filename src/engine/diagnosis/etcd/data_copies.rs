@@ -59,7 +59,6 @@ pub(crate) fn compare_last_known_copies(view: &ClusterView<'_>, nodes_without_da
             view.etcd_nodes().filter(is_listed).filter(|peer| !have_split(node, peer)).cloned().collect()
         }),
     };
-    // A one-time check has no earlier identity to compare with.
-    let expected_uid = if view.is_one_shot_check { ClusterUid::Unknown } else { expected_uid };
+    let expected_uid = if history.has_reference() { expected_uid } else { ClusterUid::Unknown };
     compare_copies(&Vec::from_iter(voters.iter().map(describe)), original_voter_count(view), expected_uid)
 }

@@ -4,7 +4,7 @@
 //! or was upgraded, and its API server keeps listing the old objects from its cache. A restore looks the same, so only
 //! the operator can say that the loss was intended.
 
-use super::data_copies::compare_last_known_copies;
+use super::data_copies::{compare_last_known_copies, last_known_voters};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ClusterUid, EtcdDataVersion, EtcdStatus, NodeName, ProbeKind};
@@ -30,7 +30,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 /// Returns the nodes whose members have quorum, but have lost data.
 pub(crate) fn nodes_serving_lost_data<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
-    if view.is_one_shot_check { nodes_behind_other_members(view) } else { nodes_missing_observed_writes(view) }
+    let nodes = nodes_missing_observed_writes(view);
+    if nodes.is_empty() && !view.observations.etcd_data_history.has_reference() {
+        nodes_behind_other_members(view)
+    } else {
+        nodes
+    }
 }
 
 fn nodes_missing_observed_writes<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
@@ -47,12 +52,13 @@ fn nodes_missing_observed_writes<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName
     view.serving_etcd_nodes().filter(|node| has_missed_writes(node) || shares_lost_history(node)).collect()
 }
 
-/// A one-shot check has observed no earlier writes, so it can only compare the members.
+/// Until defib knows which data the cluster should have, it can only compare the members.
 fn nodes_behind_other_members<'a>(view: &ClusterView<'a>) -> Vec<&'a NodeName> {
     let comparison = compare_last_known_copies(view, &[]);
     let is_behind = |node: &&NodeName| {
         let revision = comparison.history_of(node).map(|own| own.version.revision);
         view.observations.etcd_data_history.last_version(node).is_some()
+            && last_known_voters(view).contains(node)
             && (comparison.is_superseded(node)
                 || comparison.candidates.iter().any(|other| Some(other.version.revision) > revision))
     };

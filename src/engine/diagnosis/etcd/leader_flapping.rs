@@ -15,7 +15,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-leader-flapping",
-    description: "etcd had at least 4 leader elections in 15 minutes (resolves below 2). Each election blocks all \
+    description: "etcd had at least 4 leader elections in 15 minutes (until they stop). Each election blocks all \
                   writes for a second or more",
     title: "etcd has frequent leader changes",
     past_title: "etcd had frequent leader changes",
@@ -62,7 +62,8 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
             "etcd had {elections} leader election{plural} in the last {} ({})",
             HumanDuration(ETCD_ELECTION_WINDOW),
             describe_crossed_threshold(elections >= open_threshold, open_threshold, active_threshold)
-        ));
+        ))
+        .with_event_times(view.observations.probe_history.election_times_since(view.now - ETCD_ELECTION_WINDOW));
     }
     super::absent_if_any_member_responds(view)
 }

@@ -3,12 +3,13 @@
 //! Talos adds members as learners and promotes them within a minute or two. After ten minutes a learner is stuck.
 //! A learner serves no client, so the API server beside it cannot work.
 
+use std::time::Duration;
+
 use super::etcd_service;
 use super::voter_state::proof_etcd_is_not_running;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ServiceState};
-use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -20,10 +21,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdMembership,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle(
-        "the etcd members on {node} are stuck as learners",
-        "the etcd members on {node} were stuck as learners",
-    )],
+    tags: &[
+        RuleTag::NormalFor(Duration::from_secs(120)),
+        RuleTag::PluralTitle(
+            "the etcd members on {node} are stuck as learners",
+            "the etcd members on {node} were stuck as learners",
+        ),
+    ],
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
     debounce_timing: DebounceTiming::open_after_ms(600_000).close_after_ms(1_000),
     thresholds: &[],
@@ -32,16 +36,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     match view.node_probe_data::<EtcdStatus>(node) {
-        Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot_check => RuleVerdict::raised(format!(
+        Err(_) if stale_learner_blocks_join(view, node) => RuleVerdict::raised(format!(
             "{node} was added as a learner, but its etcd is not running, so Talos cannot finish the join"
         )),
         // A learner that has exited has its own finding.
         Err(_) if proof_etcd_is_not_running(view, node).is_some() => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),
-        // A one-shot check cannot tell a new learner from a stuck one.
-        Ok(status) if status.is_learner && view.is_one_shot_check => RuleVerdict::Unknown(
-            reason!("the member is a learner, but a one-time check cannot tell whether it is stuck").into(),
-        ),
         Ok(status) if status.is_learner => {
             let lag = highest_raft_index(view).saturating_sub(status.raft_applied_index);
             RuleVerdict::raised(match lag {

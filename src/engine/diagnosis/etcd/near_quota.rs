@@ -7,7 +7,7 @@ use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{EtcdMetrics, NodeName, ProbeKind};
+use crate::observation::{ConsumedResource, EtcdMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -22,6 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::RunsOutOf(&[ConsumedResource::EtcdObjects]),
         RuleTag::HasDeadline,
         RuleTag::PluralTitle(
             "the etcd databases on {node} are at or near their space quota",

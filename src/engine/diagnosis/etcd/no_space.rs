@@ -6,7 +6,7 @@
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::Severity;
-use crate::observation::ProbeKind;
+use crate::observation::{ConsumedResource, ProbeKind};
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -19,6 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
     tags: &[
+        RuleTag::RunsOutOf(&[ConsumedResource::EtcdObjects]),
         RuleTag::Label("quota exceeded"),
         RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd exceeded its space quota (NOSPACE)"),
     ],

@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has lost quorum"), RuleTag::MayFlap],
+    tags: &[RuleTag::QuorumLost, RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has lost quorum"), RuleTag::MayFlap],
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     debounce_timing: DebounceTiming::open_after_ms(1_000),
     thresholds: &[],

@@ -6,7 +6,7 @@
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, VmSetting};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind};
@@ -23,10 +23,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostLoad,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle(
-        "{node} have little memory headroom on Proxmox",
-        "{node} had little memory headroom on Proxmox",
-    )],
+    tags: &[
+        RuleTag::FixedByVmSetting(VmSetting::Host),
+        RuleTag::PluralTitle(
+            "{node} have little memory headroom on Proxmox",
+            "{node} had little memory headroom on Proxmox",
+        ),
+    ],
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[&ALLOCATED_PERCENT_OPEN_THRESHOLD, &ALLOCATED_PERCENT_CLEAR_THRESHOLD],

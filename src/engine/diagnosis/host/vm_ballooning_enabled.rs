@@ -6,7 +6,7 @@
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::oom_analysis::MIB;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, VmSetting};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, VirtualMachine};
 use crate::state::view::ClusterView;
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::VmBalloon,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[],
+    tags: &[RuleTag::FixedByVmSetting(VmSetting::Ballooning)],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[],

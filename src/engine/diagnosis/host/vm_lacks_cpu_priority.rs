@@ -6,7 +6,7 @@
 //! others. They were given 1024, and the workers kept 100.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, VmSetting};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, VirtualMachine};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -22,10 +22,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle(
-        "the VMs for {node} have no higher CPU weight (cpuunits) than other VMs",
-        "the VMs for {node} had no higher CPU weight (cpuunits) than other VMs",
-    )],
+    tags: &[
+        RuleTag::FixedByVmSetting(VmSetting::CpuWeight),
+        RuleTag::PluralTitle(
+            "the VMs for {node} have no higher CPU weight (cpuunits) than other VMs",
+            "the VMs for {node} had no higher CPU weight (cpuunits) than other VMs",
+        ),
+    ],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[],

@@ -4,7 +4,7 @@
 //! its operators pinned the memory of these machines.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, VmSetting};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, VirtualMachine};
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::VmBalloon,
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::FixedByVmSetting(VmSetting::Ballooning)],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(30_000),
     thresholds: &[&RECLAIMED_PERCENT_OPEN_THRESHOLD, &RECLAIMED_PERCENT_CLEAR_THRESHOLD],

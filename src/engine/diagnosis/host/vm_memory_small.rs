@@ -5,7 +5,7 @@
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::oom_analysis::MIB;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, VmSetting};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, VirtualMachine};
@@ -22,10 +22,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle(
-        "{node} have less memory than recommended for a control plane node",
-        "{node} had less memory than recommended for a control plane node",
-    )],
+    tags: &[
+        RuleTag::FixedByVmSetting(VmSetting::Memory),
+        RuleTag::PluralTitle(
+            "{node} have less memory than recommended for a control plane node",
+            "{node} had less memory than recommended for a control plane node",
+        ),
+    ],
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::open_after_ms(30_000),
     thresholds: &[&MIN_MEMORY_MIB],

@@ -9,7 +9,6 @@ use crate::diagnosis::machine::unreachable;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{LifecycleStage, NodeName, ProbeKind, VirtualMachine, VmState};
-use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -22,16 +21,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::VmNetwork,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle(
-        "the VMs for {node} are running but have no network connectivity",
-        "the VMs for {node} were running but had no network connectivity",
-    )],
+    tags: &[
+        RuleTag::NormalFor(DEBOUNCE_TIMING.open_after),
+        RuleTag::PluralTitle(
+            "the VMs for {node} are running but have no network connectivity",
+            "the VMs for {node} were running but had no network connectivity",
+        ),
+    ],
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
-    // A VM that reboots looks the same for up to a minute.
-    debounce_timing: DebounceTiming::open_after_ms(90_000).close_after_ms(2_000),
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assessor: Assessor::Node(assess),
 };
+
+/// A VM that reboots looks the same for up to a minute.
+const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(90_000).close_after_ms(2_000);
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     // A machine that shuts down closes its ports before it leaves the network.
@@ -56,11 +60,6 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         let Some(cpu_percent) = vm.nonzero_cpu_percent() else { return RuleVerdict::ConditionAbsent };
         if !is_vm_healthy || vm.active_operations().next().is_some() || is_starved(view, node) {
             return RuleVerdict::ConditionAbsent;
-        }
-        if view.is_one_shot_check {
-            return RuleVerdict::Unknown(
-                reason!("the VM is running; a one-time check cannot tell whether it is rebooting").into(),
-            );
         }
         RuleVerdict::raised(format!("VM {} is running on {} at {cpu_percent:.0}% CPU", vm.id, vm.host))
     })

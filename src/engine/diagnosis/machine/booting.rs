@@ -1,6 +1,8 @@
 //! A machine in the middle of a boot, reboot or upgrade. This finding explains the services that have not started yet,
 //! so that they are not reported as the cause. After five minutes, `machine-starting` explains this finding.
 
+use std::time::Duration;
+
 use crate::diagnosis::etcd::voter_state::node_and_apiserver_ports_closed;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
@@ -35,13 +37,36 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     if let Some(verdict) = assess_closed_ports(view, node) {
         return verdict;
     }
-    if view.uses_ssh() || services.is_ok_and(|services| services.etcd_and_kubelet().any(NodeService::has_failed)) {
+    if services.is_ok_and(|services| services.etcd_and_kubelet().any(NodeService::has_failed)) {
         return RuleVerdict::ConditionAbsent;
+    }
+    if view.uses_ssh() {
+        return assess_recent_boot(view, node);
     }
     match super::slow_to_start::assess_unfinished_boot(view, node) {
         // A node that stops responding has a finding of its own.
         RuleVerdict::Unknown(_) if finding_was_open => RuleVerdict::ConditionAbsent,
         verdict => verdict,
+    }
+}
+
+/// The static pods of a healthy node are running within this time after its boot.
+const POD_START_TIME: Duration = Duration::from_secs(60);
+
+/// Over SSH, no stage says that the static pods are still to start. After a reboot that was too quick for the node to
+/// be unreachable, nothing else explains why they have stopped.
+fn assess_recent_boot(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
+    let history = &view.observations.probe_history;
+    let is_starting = |booted_at| {
+        view.now.duration_since(booted_at) < POD_START_TIME
+            && !view.observations.node_baselines.get(node).is_some_and(|known| known.was_silent_around(booted_at))
+            && view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some()
+            && history.apiserver_readiness_changed_at(node) < Some(booted_at)
+    };
+    if history.last_boot_at(node).is_some_and(is_starting) {
+        RuleVerdict::raised("the node has just booted, and its API server has not started yet".to_owned())
+    } else {
+        RuleVerdict::ConditionAbsent
     }
 }
 

@@ -24,10 +24,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ContainerRuntime,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::PluralTitle(
-        "the container runtimes on {node} are unhealthy",
-        "the container runtimes on {node} were unhealthy",
-    )],
+    tags: &[
+        RuleTag::NormalFor(DEBOUNCE_TIMING.open_after),
+        RuleTag::PluralTitle(
+            "the container runtimes on {node} are unhealthy",
+            "the container runtimes on {node} were unhealthy",
+        ),
+    ],
     probe_kinds: &[ProbeKind::NodeServices],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
@@ -52,15 +55,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             // The kubelet's own error may be the cause of both failures.
             let failed = [service].into_iter().chain(services.kubelet().filter(|kubelet| !kubelet.is_running()));
             RuleVerdict::raised(failed.map(describe_service_fault_and_cause).collect::<Vec<_>>().join("; "))
+                .with_recorded_duration(view.time_since_service_changed(node, service))
         }
-        Some(service) if view.is_one_shot_check => RuleVerdict::Unknown(
-            reason!(
-                "{service} failed its last health check; a one-time check cannot tell whether the failure is \
-                 persistent",
-                service = &service.id
-            )
-            .into(),
-        ),
         Some(service) => RuleVerdict::raised(describe_service_fault(service)),
     };
     verdict.mark_can_hang_etcd_if(super::kubelet_down::kubelet_starts_etcd(view, services))

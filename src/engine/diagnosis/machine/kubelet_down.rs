@@ -36,8 +36,7 @@ pub(super) fn kubelet_starts_etcd(view: &ClusterView<'_>, services: &NodeService
 
 /// Talos keeps a failed health check across restarts, so that result means nothing just after a start.
 fn awaits_first_health_check(view: &ClusterView<'_>, node: &NodeName, kubelet: &NodeService) -> bool {
-    let times = view.time_on_node_clock(node).zip(kubelet.started_or_exited_at);
-    let is_new = times.is_some_and(|(now, started_at)| now.duration_since(started_at) < STARTUP_TIME);
+    let is_new = view.time_since_service_changed(node, kubelet).is_some_and(|age| age < STARTUP_TIME);
     !view.uses_ssh() && !kubelet.was_healthy_since_start && kubelet.is_healthy.is_none_or(|passes| !passes && is_new)
 }
 
@@ -51,7 +50,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         Some(kubelet) if kubelet.is_running() && awaits_first_health_check(view, node, kubelet) => {
             if finding_was_open {
                 RuleVerdict::raised("the kubelet has restarted and has not passed a health check yet".to_owned())
-            } else if view.is_one_shot_check {
+            } else if view.is_first_look() {
                 RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::NodeServices))
             } else {
                 RuleVerdict::ConditionAbsent
@@ -61,6 +60,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         Some(kubelet) => {
             // Unless the kubelet failed, its state explains why it is not running, so no other finding is blamed.
             RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
+                .with_recorded_duration(view.time_since_service_changed(node, kubelet))
                 .mark_prevents_etcd_start_if(kubelet_starts_etcd(view, services))
                 .mark_evidence_names_cause_if(!kubelet.has_failed())
         }

@@ -12,7 +12,8 @@ use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{
     EtcdStatus, LifecycleStage, ManualChange, NodeName, NodeService, NodeServices, ProbeFailure, ProbeKind,
 };
-use crate::reason::reason;
+
+const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(180_000);
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -26,6 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[
+        RuleTag::NormalFor(DEBOUNCE_TIMING.open_after),
         RuleTag::Label("kubelet stuck"),
         RuleTag::RequiresNodeAccess,
         RuleTag::PluralTitle(
@@ -34,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         ),
     ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::open_after_ms(180_000),
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assessor: Assessor::Node(assess),
 };
@@ -69,11 +71,6 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
         || is_explained
     {
         return RuleVerdict::ConditionAbsent;
-    }
-    if view.is_one_shot_check {
-        return RuleVerdict::Unknown(
-            reason!("the API server is not running; a one-time check cannot tell for how long").into(),
-        );
     }
     RuleVerdict::raised(
         "the kubelet passes its health check and reports no CrashLoopBackOff or error, but has not started \

@@ -1,11 +1,11 @@
 //! The kubelet runs, but fails its health check. A busy node occasionally fails one check, so the finding opens only
 //! after four consecutive failures.
 
+use super::container_runtime_unhealthy::DEBOUNCE_TIMING;
 use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
-use crate::reason::reason;
 use crate::state::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -17,12 +17,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::PluralTitle(
-        "the kubelets on {node} are failing their health checks",
-        "the kubelets on {node} were failing their health checks",
-    )],
+    tags: &[
+        RuleTag::NormalFor(DEBOUNCE_TIMING.open_after),
+        RuleTag::PluralTitle(
+            "the kubelets on {node} are failing their health checks",
+            "the kubelets on {node} were failing their health checks",
+        ),
+    ],
     probe_kinds: &[ProbeKind::NodeServices],
-    debounce_timing: super::container_runtime_unhealthy::DEBOUNCE_TIMING,
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assessor: Assessor::Node(assess),
 };
@@ -35,15 +38,6 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     let Some(kubelet) = services.kubelet() else { return RuleVerdict::ConditionAbsent };
     if !kubelet.is_running() || kubelet.is_healthy != Some(false) {
         return RuleVerdict::ConditionAbsent;
-    }
-    if view.is_one_shot_check {
-        return RuleVerdict::Unknown(
-            reason!(
-                "the kubelet failed its last health check; a one-time check cannot tell whether the failure is \
-                 persistent"
-            )
-            .into(),
-        );
     }
     RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
 }

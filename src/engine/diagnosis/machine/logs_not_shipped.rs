@@ -22,6 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[
+        RuleTag::FixedByLogShipping,
         RuleTag::RequiresTalos,
         RuleTag::PluralTitle("{node} are not sending logs", "{node} were not sending logs"),
     ],

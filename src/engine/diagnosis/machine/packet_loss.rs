@@ -139,7 +139,7 @@ fn assess_own_network(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVe
     if nodes.len() >= 2 {
         let nodes = join_with_and(&nodes);
         RuleVerdict::raised(format!("packets are lost on the way to {nodes}, but no loss is seen between the nodes"))
-    } else if view.is_one_shot_check {
+    } else if view.is_first_look() {
         RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::Apiserver))
     } else {
         RuleVerdict::ConditionAbsent

@@ -4,7 +4,7 @@ use super::consistency::with_consistency;
 use crate::diagnosis::counter_evidence::assess_counters;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{CounterKind, NodeName, ProbeKind, ResourceUsage};
+use crate::observation::{ConsumedResource, CounterKind, NodeName, ProbeKind, ResourceUsage};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -34,6 +34,7 @@ pub(crate) static LIMIT_RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::ResourceExhaustedOrFaulty,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::RunsOutOf(&[ConsumedResource::Inodes, ConsumedResource::Threads]),
         RuleTag::RequiresSsh,
         RuleTag::PluralTitle(
             "{node} are running out of a kernel resource",

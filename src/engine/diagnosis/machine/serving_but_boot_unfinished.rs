@@ -20,6 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[
+        RuleTag::NormalFor(DEBOUNCE_TIMING.open_after),
         RuleTag::Label("stuck booting"),
         RuleTag::RequiresTalos,
         RuleTag::PluralTitle(
@@ -28,11 +29,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         ),
     ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
-    // Other services may still pull their images.
-    debounce_timing: DebounceTiming::open_after_ms(600_000),
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assessor: Assessor::Node(assess),
 };
+
+/// Other services may still pull their images.
+const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(600_000);
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
     let (stage, services) = match (view.lifecycle_stage(node), view.node_probe_data::<NodeServices>(node)) {
@@ -44,22 +47,13 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     {
         return RuleVerdict::ConditionAbsent;
     }
-    match view.uptime(node) {
-        _ if stage.is_going_down() && view.is_one_shot_check => RuleVerdict::ConditionAbsent,
-        _ if stage.is_going_down() => {
-            RuleVerdict::raised(format!("Talos is in the {stage} stage, but has not stopped etcd or the kubelet"))
-        }
-        // A one-shot check can only infer the boot duration from the uptime.
-        None if view.is_one_shot_check => {
-            RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::MachineMetrics))
-        }
-        Some(uptime) if view.is_one_shot_check && uptime < RULE.debounce_timing.open_after => {
-            RuleVerdict::ConditionAbsent
-        }
-        _ => RuleVerdict::raised(
-            "Talos is still in the booting stage, although etcd and the kubelet are running. Talos reboots a \
-             node that is still booting after 70 minutes"
-                .to_owned(),
-        ),
+    if stage.is_going_down() {
+        return RuleVerdict::raised(format!("Talos is in the {stage} stage, but has not stopped etcd or the kubelet"));
     }
+    RuleVerdict::raised(
+        "Talos is still in the booting stage, although etcd and the kubelet are running. Talos reboots a node that is \
+         still booting after 70 minutes"
+            .to_owned(),
+    )
+    .with_recorded_duration(view.reported_uptime(node))
 }

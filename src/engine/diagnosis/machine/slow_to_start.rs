@@ -8,7 +8,6 @@ use crate::diagnosis::etcd::voter_state::node_and_apiserver_ports_closed;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{LifecycleStage, NodeName, NodeService, NodeServices, ProbeKind, ServiceRole, ServiceState};
-use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -22,6 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[
+        RuleTag::NormalFor(DEBOUNCE_TIMING.open_after),
         RuleTag::Implies(&[crate::diagnosis::machine::booting::RULE.name]),
         RuleTag::RequiresTalos,
         RuleTag::PluralTitle(
@@ -30,24 +30,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         ),
     ],
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::LifecycleStage],
-    // A boot takes a minute or two, and an upgrade first drains the node.
-    debounce_timing: DebounceTiming::open_after_ms(300_000),
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assessor: Assessor::Node(assess),
 };
 
+/// A boot takes a minute or two, and an upgrade first drains the node.
+const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(300_000);
+
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
-    let verdict = assess_unfinished_boot(view, node);
-    if view.is_one_shot_check
-        && matches!(verdict, RuleVerdict::Raised(_))
-        && let Ok(stage) = view.lifecycle_stage(node)
-        && (*stage != LifecycleStage::Booting || view.uptime(node) < Some(RULE.debounce_timing.open_after))
-    {
-        return RuleVerdict::Unknown(
-            reason!("Talos is in the {stage} stage; a one-time check cannot tell for how long", stage).into(),
-        );
-    }
-    verdict
+    let is_booting = matches!(view.lifecycle_stage(node), Ok(LifecycleStage::Booting));
+    assess_unfinished_boot(view, node).with_recorded_duration(view.reported_uptime(node).filter(|_| is_booting))
 }
 
 /// Raises if the node's services wait for a boot or shutdown, however long that has lasted.

@@ -36,8 +36,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     }
     let services = view.lookup_node_probe(node, ProbeKind::NodeServices);
     let responds = |kind| view.lookup_node_probe(node, kind).has_target_process_responded();
-    // A one-shot check cannot tell one slow login from a fault, so it ignores a failure to connect.
-    match services.failure().filter(|failure| !view.is_one_shot_check || failure.proves_machine_up()) {
+    match services.failure() {
         Some(failure) if responds(ProbeKind::Apiserver) || responds(ProbeKind::EtcdStatus) => {
             RuleVerdict::raised(format!("the node is up, but requests over SSH fail ({failure})"))
         }

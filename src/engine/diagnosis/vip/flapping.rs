@@ -14,7 +14,7 @@ use crate::time::{HumanDuration, MonotonicTime};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-flapping",
-    description: "the VIP moved at least 4 times in 15 minutes (resolves below 2). Each failover drops open \
+    description: "the VIP moved at least 4 times in 15 minutes (until it stays). Each failover drops open \
                   connections",
     title: "the VIP is flapping between nodes",
     past_title: "the VIP was flapping between nodes",
@@ -70,7 +70,8 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     if view.endpoint_is_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
-    let moves = recent_vip_move_times(view).len();
+    let times = recent_vip_move_times(view);
+    let moves = times.len();
     let limit = view.threshold_as_integer(&VIP_MOVE_OPEN_THRESHOLD);
     let active_limit = if finding_was_open { view.threshold_as_integer(&VIP_MOVE_CLEAR_THRESHOLD) } else { limit };
     if moves as u64 >= active_limit {
@@ -80,7 +81,8 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
             "defib saw {moves} VIP failover{plural} in the last {window} ({}); {}",
             describe_crossed_threshold(moves as u64 >= limit, limit, active_limit),
             describe_possible_cause(view)
-        ));
+        ))
+        .with_event_times(times);
     }
     super::absent_if_vip_holder_known(view)
 }

@@ -13,9 +13,9 @@ use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{MachineIdentity, ProbeKind};
 use crate::reason::{UnknownVerdictReason, join_with_and};
-use crate::state::view::ClusterView;
-use crate::time::HumanDuration;
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
+use crate::time::{HumanDuration, MonotonicTime};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-split",
@@ -95,7 +95,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let limit =
         view.threshold_as_integer(if finding_was_open { &CHANGES_CLEAR_THRESHOLD } else { &CHANGES_OPEN_THRESHOLD });
     // More entries than distinct nodes means that the VIP returned to a node, and did not just move on.
-    if changes as u64 >= limit && holders.len() > nodes.len() {
+    if changes as u64 >= limit && holders.len() > nodes.len() && !has_one_holder_since_last_switch(view) {
         let nodes = Vec::from_iter(nodes).join(" and ");
         let plural = if changes == 1 { "" } else { "es" };
         return RuleVerdict::raised(format!(
@@ -104,6 +104,18 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         ));
     }
     super::absent_if_vip_holder_known(view)
+}
+
+/// Whether all nodes have listed their addresses since the last switch, and only one has the VIP.
+fn has_one_holder_since_last_switch(view: &ClusterView<'_>) -> bool {
+    let switched_at = view.observations.probe_history.vip_moves_since(MonotonicTime(0)).last();
+    let holds_vip = |node| match view.lookup_node_probe(node, ProbeKind::MachineIdentity) {
+        ProbeLookup::Fresh(latest) if Some(latest.sent_at) > switched_at => {
+            view.node_probe_data::<MachineIdentity>(node).ok()?.holds_vip.map(usize::from)
+        }
+        _ => None,
+    };
+    view.apiserver_nodes().map(holds_vip).sum::<Option<usize>>() == Some(1)
 }
 
 fn assess_addresses(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
@@ -122,7 +134,9 @@ fn assess_addresses(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdi
         }
     }
     match unknown {
-        _ if holders.len() > 1 && (finding_was_open || overlap >= view.settling_time(FAILOVER_OVERLAP)) => {
+        _ if holders.len() > 1
+            && (finding_was_open || view.time_until_settled(view.now - overlap, FAILOVER_OVERLAP).is_zero()) =>
+        {
             RuleVerdict::raised(format!("{} have the address", join_with_and(&holders))).with_time_since_onset(overlap)
         }
         _ if holders.len() > 1 => RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::MachineIdentity)),

@@ -4,7 +4,7 @@
 //! version 178.
 
 use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, WorkerImpact};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode, WorkerPool};
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::AffectsWorkers(WorkerImpact::Flapping)],
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&READINESS_CHANGE_THRESHOLD],

@@ -5,7 +5,7 @@
 
 use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
 use crate::diagnosis::apiserver::node_leases_stopped::best_node_lease_summary;
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, WorkerImpact};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
 use crate::state::view::ClusterView;
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::Label("workers lost")],
+    tags: &[RuleTag::AffectsWorkers(WorkerImpact::Unreachable), RuleTag::Label("workers lost")],
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // After an outage, kubelets come back within seconds of each other.
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(1_000),

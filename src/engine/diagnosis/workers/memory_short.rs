@@ -6,7 +6,7 @@
 
 use super::{assess_workers, format_worker_list};
 use crate::diagnosis::oom_analysis::{self, MIB};
-use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, WorkerImpact};
 use crate::finding::{RuleVerdict, Severity};
 use crate::observation::{OomKill, OomReport, OomScope, ProbeKind, WorkerNode, WorkerPool, WorkerTalosReport};
 use crate::state::store::memory_history::has_memory_increased;
@@ -24,7 +24,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::Label("workers low on memory"), RuleTag::RequiresTalos],
+    tags: &[
+        RuleTag::AffectsWorkers(WorkerImpact::LowOnMemory),
+        RuleTag::Label("workers low on memory"),
+        RuleTag::RequiresTalos,
+    ],
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],

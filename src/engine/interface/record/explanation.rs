@@ -13,6 +13,9 @@ const MAX_LISTED_OUTAGES: usize = 32;
 /// Earlier runs still have their own journal records.
 const MAX_LISTED_REPAIRS: usize = 64;
 
+/// The nodes' metrics are read at different times, so one event shows on each within this time.
+const SAME_EVENT_SPREAD: Duration = Duration::from_secs(15);
+
 /// What caused an incident, what followed from that, and what defib did. It covers all occurrences of the incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
@@ -102,9 +105,13 @@ impl Explanation {
         Vec::from_iter(BTreeSet::from_iter(keys.filter_map(|key| key.subject.node()).map(String::as_str)))
     }
 
-    /// Returns how often the cause has occurred, on all nodes together.
+    /// Returns how often the cause has occurred. What began on several nodes together is one event.
     pub fn cause_occurrences(&self) -> u32 {
-        self.cause_instances().map(|(_, finding)| finding.occurrences).fold(0, u32::saturating_add)
+        let mut instances = Vec::from_iter(self.cause_instances().map(|(_, finding)| finding));
+        instances.sort_by_key(|finding| finding.onset);
+        let events =
+            instances.chunk_by(|earlier, later| later.onset.duration_since(earlier.onset) <= SAME_EVENT_SPREAD);
+        events.filter_map(|nodes| nodes.iter().map(|finding| finding.occurrences).max()).fold(0, u32::saturating_add)
     }
 
     /// Returns the direct and indirect causes of a finding.

@@ -1,34 +1,53 @@
-//! How long a condition must have been observed, in the daemon and in a one-shot check.
+//! How long a condition must have been observed, which depends on how long defib has watched.
 
 use std::time::Duration;
 
 use super::ClusterView;
-use crate::observation::{CounterKind, NodeConsistency, NodeName, ProbeData, ProbeKind};
+use crate::observation::{CounterKind, NodeConsistency, NodeName, NodeService, ProbeData, ProbeKind};
 use crate::reason::UnknownVerdictReason;
 use crate::state::counter_streaks::CounterStreak;
+use crate::state::store::FIRST_LOOK;
+use crate::time::MonotonicTime;
 
-/// A one-shot check watches a suspected fault for at least this long. A kubelet retries its lease within 7 s.
-const ONE_SHOT_OBSERVATION_TIME: Duration = Duration::from_secs(8);
-/// This many abnormal samples confirm a streak. A one-shot check takes four samples at most.
+/// What defib sees this soon after its start was probably there before.
+const FIRST_RESULTS: Duration = Duration::from_secs(4);
+/// Such a state has settled after this long. A kubelet retries its lease within 7 s.
+const SETTLING_TIME_OF_OLD_STATE: Duration = Duration::from_secs(8);
+/// This many abnormal samples confirm a streak.
 const STREAK_SAMPLES: u32 = 3;
-const ONE_SHOT_STREAK_SAMPLES: u32 = 2;
+const FIRST_STREAK_SAMPLES: u32 = 2;
 
 impl<'a> ClusterView<'a> {
-    /// Returns how long to wait for something that the daemon gives `daemon_time` to settle.
-    pub(crate) fn settling_time(&self, daemon_time: Duration) -> Duration {
-        if self.is_one_shot_check { daemon_time.min(ONE_SHOT_OBSERVATION_TIME) } else { daemon_time }
+    pub(crate) fn is_first_look(&self) -> bool {
+        self.observations.is_first_look(self.now)
     }
 
-    /// Whether the node's API server has been ready for the [`Self::settling_time`].
-    pub(crate) fn has_apiserver_been_ready_for(&self, node: &NodeName, daemon_time: Duration) -> bool {
+    /// Whether something that defib first saw at this time may be much older.
+    pub(crate) fn may_predate_watching(&self, first_seen_at: MonotonicTime) -> bool {
+        first_seen_at <= self.observations.watched_since + FIRST_RESULTS
+    }
+
+    /// Returns how much longer a state that defib first saw at `since` must last. A new one needs `settling_time`.
+    pub(crate) fn time_until_settled(&self, since: MonotonicTime, settling_time: Duration) -> Duration {
+        let limit = if self.may_predate_watching(since) { SETTLING_TIME_OF_OLD_STATE } else { Duration::MAX };
+        settling_time.min(limit).saturating_sub(self.now.duration_since(since))
+    }
+
+    /// Whether the node's API server has been ready for long enough: see [`Self::time_until_settled`].
+    pub(crate) fn has_apiserver_been_ready_for(&self, node: &NodeName, settling_time: Duration) -> bool {
         let since = self.observations.probe_history.apiserver_ready_since(node);
-        since.is_some_and(|since| self.now.duration_since(since) >= self.settling_time(daemon_time))
+        since.is_some_and(|since| self.time_until_settled(since, settling_time).is_zero())
     }
 
-    /// Returns how long ago Talos changed the API server's manifest. The pod follows up to a minute later.
+    /// Returns how long ago the API server's manifest changed. The pod follows up to a minute later.
     pub(crate) fn apiserver_manifest_age(&self, node: &NodeName) -> Option<Duration> {
         let changed_at = self.node_probe_data::<NodeConsistency>(node).ok()?.apiserver_manifest_changed_at?;
         Some(self.time_on_node_clock(node).unwrap_or(self.wall_clock_now).duration_since(changed_at))
+    }
+
+    /// Returns how long ago the service started or exited.
+    pub(crate) fn time_since_service_changed(&self, node: &NodeName, service: &NodeService) -> Option<Duration> {
+        Some(self.time_on_node_clock(node)?.duration_since(service.started_or_exited_at?))
     }
 
     /// Returns the node's confirmed streaks of this kind, the largest first.
@@ -46,16 +65,15 @@ impl<'a> ClusterView<'a> {
         let Some(ProbeData::Counters(sample)) = lookup.probe_data() else {
             return Err(lookup.missing_data_reason(probe));
         };
-        let required = match (finding_was_open, self.is_one_shot_check) {
-            (true, _) => 1,
-            (false, true) => ONE_SHOT_STREAK_SAMPLES,
-            (false, false) => STREAK_SAMPLES,
+        let is_confirmed = |streak: &&CounterStreak| {
+            let is_old = streak.first_seen_at < self.observations.watched_since + FIRST_LOOK;
+            finding_was_open || streak.sample_count >= if is_old { FIRST_STREAK_SAMPLES } else { STREAK_SAMPLES }
         };
         let streaks = || self.observations.counter_streaks.of_kind(node, kind);
-        let mut confirmed = Vec::from_iter(streaks().filter(|streak| streak.sample_count >= required));
+        let mut confirmed = Vec::from_iter(streaks().filter(is_confirmed));
         confirmed.sort_by_key(|streak| std::cmp::Reverse(streak.latest.amount));
         let is_undecided = sample.period.is_zero() && sample.increases.iter().any(|increase| increase.kind == kind)
-            || self.is_one_shot_check && streaks().next().is_some();
+            || self.is_first_look() && streaks().next().is_some();
         if confirmed.is_empty() && is_undecided {
             Err(UnknownVerdictReason::SingleSample(probe))
         } else {

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use defib_engine::action::ActionRiskLevel;
-use defib_engine::diagnosis::{ETCD_VOTER_GONE_FINDING, name_kubelet_service};
+use defib_engine::diagnosis::name_kubelet_service;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{ClusterStatus, RunStatus, describe_follow_ups};
+use defib_engine::interface::status::{ClusterStatus, PlaybookDecision, RunStatus, describe_follow_ups};
 use defib_engine::observation::ClusterChangeKind;
 use defib_engine::platform::Platform;
 use defib_engine::safety::blocker::{
@@ -43,20 +43,17 @@ pub(super) fn describe_defib_activity(
         && status.unacknowledged_repair_regression.is_none()
     {
         let text = format!("automatic repairs are paused by {}.", pause.paused_by);
-        let text = context.add_cluster_flag_to_commands(&text);
         return (text.clone(), vec![capitalize(&text)]);
     }
     let (activity, note) = describe_unpaused_activity(context, status);
-    let sentences = |first: String| -> Vec<String> {
-        [first].iter().chain(&note).map(|sentence| context.add_cluster_flag_to_commands(sentence)).collect()
-    };
+    let sentences = |first: String| -> Vec<String> { [first].iter().chain(&note).cloned().collect() };
     let with_subject = sentences(format!("defib {activity}"));
     (sentences(activity).join(" "), with_subject)
 }
 
 fn no_repair_text(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> &'static str {
-    let is_member_absent = status.findings.iter().any(|finding| finding.key.rule_name == ETCD_VOTER_GONE_FINDING);
-    if is_member_absent && matches!(context.cluster.environment.platform, Platform::Kubeadm | Platform::Talos) {
+    if status.has_absent_member() && matches!(context.cluster.environment.platform, Platform::Kubeadm | Platform::Talos)
+    {
         "removes an absent etcd member only if an operator declares it failed."
     } else if has_acted_since_problem_began(status) {
         NO_FURTHER_REPAIR
@@ -135,7 +132,7 @@ pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
 /// and its blocker.
 fn describe_plans(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> ActivityAndNote {
     let mode = context.mode;
-    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_closest_to_running_first(context, status, status.evaluated_at.monotonic);
     let format_matching_plans =
         |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(context, plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
@@ -143,12 +140,12 @@ fn describe_plans(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus)
     let runnable = format_matching_plans(|plan| plan.lacks_only_operator_permission && !plan.is_read_only);
     let ready = plans.iter().find(|plan| plan.lacks_only_operator_permission && !plan.is_read_only);
     // For a lab-tested playbook, the headline's first step already has this command.
-    let recover_hint = playbook_awaiting_recover_command(mode, status)
-        .is_none()
-        .then(|| "To start the repair manually, run `defib recover`.".to_owned());
+    let recover_hint = playbook_awaiting_recover_command(context, status).is_none().then(|| {
+        format!("To start the repair manually, run `{}`.", context.add_cluster_flag_if_needed("defib recover"))
+    });
     match (status.effective_mode(mode), &status.unreadable_credentials, ready) {
-        (OperatingMode::Observe, Some(unreadable_credentials), _) => (
-            format!("will not act until this is fixed: {unreadable_credentials}."),
+        (OperatingMode::Observe, Some(_), _) => (
+            "will not act until it can read its credentials.".to_owned(),
             Some(if ready.is_some() {
                 format!("Otherwise, defib would {runnable}.")
             } else {
@@ -174,7 +171,10 @@ fn describe_plans(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus)
 }
 
 /// Returns the lab-tested playbook that only needs `defib recover` to repair a failure now. `None` during a pause.
-pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
+pub(super) fn playbook_awaiting_recover_command(
+    context: ClusterWithOperatingMode<'_>,
+    status: &ClusterStatus,
+) -> Option<String> {
     let busy = status.active_run.is_some() || status.proposed_run.is_some() || !status.approved_follow_ups.is_empty();
     if busy
         || status.unacknowledged_repair_regression.is_some()
@@ -184,9 +184,9 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
     {
         return None;
     }
-    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_closest_to_running_first(context, status, status.evaluated_at.monotonic);
     let mut ready = plans.iter().filter(|plan| plan.lacks_only_operator_permission && !plan.is_read_only);
-    let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
+    let runs_automatically = context.mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
     let plan = ready.next()?;
     let has_failed = status.has_repair_failed(&plan.playbook, &plan.node);
     (!runs_automatically && !has_failed && !plan.is_only_tested_in_simulation).then(|| plan.playbook.clone())
@@ -198,18 +198,26 @@ pub(in crate::api) fn describe_one_off_check_activity(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
 ) -> String {
-    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
-    let runnable =
-        format_plans(context, plans.iter().filter(|plan| plan.lacks_only_operator_permission && !plan.is_read_only));
+    let plans = blockers::playbooks_closest_to_running_first(context, status, status.evaluated_at.monotonic);
+    // A check is too short for the wait that a playbook requires.
+    let needs_only_time_or_permission = |blocker: &BlockerJson| {
+        blocker.safety_check_name == OPERATOR_PERMISSION_CHECK_NAME
+            || blocker.safety_check_name == TRIGGER_FINDING_CHECK_NAME
+                && blocker.unblock_category == UnblockCategory::TimePasses
+    };
+    let is_runnable =
+        |plan: &&PlaybookDecisionJson| !plan.is_read_only && plan.blockers.iter().all(needs_only_time_or_permission);
+    let runnable = format_plans(context, plans.iter().filter(is_runnable));
     if !runnable.is_empty() {
-        return context.add_cluster_flag_to_commands(&format!("took no action. To {runnable}, run `defib recover`."));
+        let command = context.add_cluster_flag_if_needed("defib recover");
+        return format!("took no action. To {runnable}, run `{command}`.");
     }
     match first_applicable_plan(&plans) {
         Some((plan, Some(blocker))) => {
             let action = describe_action(context, &plan.playbook, &[&plan.node]);
             format!("took no action. It cannot {action} because {}.", blocker.text)
         }
-        _ => match find_disallowed_repair(&plans) {
+        _ => match find_disallowed_repair(&without_postponed(status, &plans)) {
             Some(plan) => format!("took no action. The {} playbook is not enabled in defib.yaml.", plan.playbook),
             None => "took no action. No playbook applies.".to_owned(),
         },
@@ -226,7 +234,23 @@ fn describe_proposal(
     let action = describe_action(context, &proposal.playbook, &[&proposal.node]);
     let note = matching.map_or("", simulation_note);
     let follow_ups = proposal.describe_follow_ups().map(|runs| format!(", followed by {runs}")).unwrap_or_default();
-    format!("is waiting for approval to {action}{note}{follow_ups}: `{}`.", proposal.approve_command())
+    let command = context.add_cluster_flag_if_needed(&proposal.approve_command());
+    format!("is waiting for approval to {action}{note}{follow_ups}: `{command}`.")
+}
+
+/// Omits the playbooks for what fails only because of another finding, if they must wait for that one to end.
+fn without_postponed(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> Vec<PlaybookDecisionJson> {
+    let awaits_cause = |decision: &&PlaybookDecision| {
+        decision.check_results.blockers.iter().any(|blocker| {
+            matches!(blocker.unblock_condition, UnblockCondition::WhenFindingResolves(rule)
+                if status.is_explained_by(&decision.trigger_finding, rule))
+        })
+    };
+    let postponed = Vec::from_iter(status.playbook_decisions.iter().filter(awaits_cause));
+    let is_postponed = |plan: &PlaybookDecisionJson| {
+        postponed.iter().any(|own| own.playbook == plan.playbook && own.node == plan.node)
+    };
+    plans.iter().filter(|plan| !is_postponed(plan)).cloned().collect()
 }
 
 /// Says whether defib has no repair at all, or has one that the configuration does not allow.
@@ -235,13 +259,17 @@ fn describe_missing_repair(
     status: &ClusterStatus,
     plans: &[PlaybookDecisionJson],
 ) -> ActivityAndNote {
-    match find_disallowed_repair(plans) {
+    match find_disallowed_repair(&without_postponed(status, plans)) {
         Some(plan) => (
             format!("is not allowed to {}.", describe_action(context, &plan.playbook, &[&plan.node])),
             Some(format!("The {} playbook is not enabled in defib.yaml.", plan.playbook)),
         ),
         None => {
-            (no_repair_text(context, status).to_owned(), Some("`defib explain --all` lists all playbooks.".to_owned()))
+            let is_only_blocked =
+                |decision: &PlaybookDecision| decision.action.is_some() && !decision.check_results.is_not_applicable();
+            let has_repair = status.playbook_decisions.iter().any(is_only_blocked);
+            let text = if has_repair { "has no repair that can run yet." } else { no_repair_text(context, status) };
+            (text.to_owned(), Some("`defib explain --all` lists all playbooks.".to_owned()))
         }
     }
 }
@@ -276,23 +304,28 @@ fn describe_plan_closest_to_running(
                 ),
                 _ => format!("cannot {action} yet ({}).", blocker.unblock_text),
             };
-            (wait, override_hint(status, plan))
+            (wait, override_hint(context, status, plan))
         }
         Some(blocker) if blocker.unblock_condition == UnblockConditionJson::Acknowledgement => {
             let PlaybookDecisionJson { playbook, node, .. } = plan;
-            let ack_command = format!("`defib ack --playbook {playbook} --node {node}`");
+            let ack_command =
+                context.add_cluster_flag_if_needed(&format!("defib ack --playbook {playbook} --node {node}"));
             (
                 format!("is blocked because {}.", blocker.text),
-                Some(format!("Repair {node} manually, then run {ack_command}.")),
+                Some(format!("Repair {node} manually, then run `{ack_command}`.")),
             )
         }
-        Some(blocker) => (format!("cannot {action} because {}.", blocker.text), override_hint(status, plan)),
+        Some(blocker) => (format!("cannot {action} because {}.", blocker.text), override_hint(context, status, plan)),
         None => (format!("cannot {action} now."), None),
     }
 }
 
 /// Suggests `defib recover` for a lab-tested playbook that has not failed, if an operator can override its blockers.
-fn override_hint(status: &ClusterStatus, plan: &PlaybookDecisionJson) -> Option<String> {
+fn override_hint(
+    context: ClusterWithOperatingMode<'_>,
+    status: &ClusterStatus,
+    plan: &PlaybookDecisionJson,
+) -> Option<String> {
     let mut decisions = status.playbook_decisions.iter();
     let decision = decisions.find(|decision| decision.playbook == plan.playbook && decision.node == plan.node)?;
     if plan.is_only_tested_in_simulation || status.has_repair_failed(&plan.playbook, &plan.node) {
@@ -310,16 +343,16 @@ fn override_hint(status: &ClusterStatus, plan: &PlaybookDecisionJson) -> Option<
             _ => return None,
         }
     }
-    let command = match (skips_wait, ignores_limits) {
-        (true, true) => "`defib recover --skip-wait --ignore-limits`",
-        (true, false) => "`defib recover --skip-wait`",
-        (false, true) => "`defib recover --ignore-limits`",
-        (false, false) => "`defib recover`",
-    };
+    let command = context.add_cluster_flag_if_needed(match (skips_wait, ignores_limits) {
+        (true, true) => "defib recover --skip-wait --ignore-limits",
+        (true, false) => "defib recover --skip-wait",
+        (false, true) => "defib recover --ignore-limits",
+        (false, false) => "defib recover",
+    });
     Some(match (may_be_maintenance, ignores_limits, skips_wait) {
-        (true, ..) => format!("If nobody is working on the nodes, try {command}."),
-        (_, true, _) => format!("To override the limit, run {command}."),
-        (.., true) => format!("To skip the wait, run {command}."),
+        (true, ..) => format!("If nobody is working on the nodes, try `{command}`."),
+        (_, true, _) => format!("To override the limit, run `{command}`."),
+        (.., true) => format!("To skip the wait, run `{command}`."),
         _ => return None,
     })
 }

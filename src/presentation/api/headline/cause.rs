@@ -5,16 +5,13 @@
 //! A *finding* is a problem that a diagnosis rule detected. An *incident* groups related findings, and its *root* is
 //! the one that explains the others. A *risk* is a finding that warns of a failure before it happens.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::report::overall_cause_title;
-use defib_engine::diagnosis::{
-    self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, WorkingApiEvidence, causal_map,
-};
-use defib_engine::finding::{FindingKey, StackLayer};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact, WorkingApiEvidence};
+use defib_engine::finding::FindingKey;
 use defib_engine::incident::Incident;
-use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
+use defib_engine::interface::status::{ClusterStatus, Finding};
+use defib_engine::interface::verdict::{Level, UncheckedCause};
 use defib_engine::observation::ProbeConfigPrerequisite;
 use defib_engine::platform::Platform;
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
@@ -22,95 +19,31 @@ use defib_engine::time::HumanDuration;
 use defib_journal::{CauseTextParts, HeadlineTextParts};
 use defib_system::wall_clock;
 
-use super::{component_of, finding_title, finding_title_on_platform, is_worker_rule, oom_killed_nodes};
-use crate::api::health_level::{self, HealthLevel};
+use super::{component_of, finding_title, finding_title_on_platform};
+use crate::report::overall_cause_title;
 
-/// Confidence that the root finding is the cause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CauseConfidence {
-    /// The root finding is present now and states its own reason.
-    Certain,
-    /// The root finding explains the others and no deeper cause was found, or it has cleared and its effects persist.
-    Likely,
-    /// The root finding is only a symptom, or a fault that would explain it could not be checked.
-    Unsure,
-}
-
-impl CauseConfidence {
-    /// Returns the name used in all views, in JSON and in the journal.
-    pub fn name(self) -> &'static str {
-        match self {
-            CauseConfidence::Certain => "certain",
-            CauseConfidence::Likely => "likely",
-            CauseConfidence::Unsure => "unsure",
-        }
-    }
-
-    /// Returns the confidence in the worst incident's root cause, or `None` if there is no incident.
-    pub fn from_status(status: &ClusterStatus) -> Option<CauseConfidence> {
-        describe_cause(status).map(|(_, confidence)| confidence)
-    }
-}
-
-/// Describes the worst incident's root cause with its evidence. Returns `None` if there is no incident.
-pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, CauseConfidence)> {
-    let root = status.root_cause()?;
-    let rule = diagnosis::find_rule(root.rule_name)?;
-    if let Some(evidence) = super::evidence_against_api_outage(status) {
-        return Some(describe_unreachable_apiservers(status, root, evidence));
-    }
-    let unchecked_hint = unchecked_cause_hint(status, root, rule);
-    // If all API servers fail, they probably share a cause that defib has not found, so the finding is only a symptom.
-    // An API server that exited is the exception, because the evidence may include the reason that it logged.
-    let all_apiservers_down = rule.component == Component::Apiserver
-        && rule.severity.is_outage_or_degraded()
-        && rule.failure_mode != FailureMode::Exited
-        && health_level::all_apiservers_down(status);
-    if rule_only_restates_outage(rule.name) || all_apiservers_down {
-        if status.component_evidence.log_quotes.iter().any(|quote| !quote.class.is_dependency_unavailable()) {
-            // An unreachable VIP is never a cause, whatever the logs show.
-            let is_only_symptom = outage_impact_of(rule.name) == Some(OutageImpact::VipUnreachable);
-            let description = CauseTextParts { is_only_symptom, ..describe_root_cause(status, root) };
-            return Some((description, CauseConfidence::Unsure));
-        }
-        // The kubelet is not at fault for a process that it keeps restarting.
-        let is_restarting = matches!(rule.component, Component::ControllerManager | Component::Scheduler)
-            && status.finding_facts_and_steps.iter().any(|context| context.key == *root && context.is_intermittent);
-        let hint = unchecked_hint.filter(|_| !is_restarting);
-        return Some(unidentified_cause(describe_root_cause(status, root), hint));
-    }
-    let description = describe_root_cause(status, root);
-    let is_confirmed = status
-        .currently_occurring_findings()
-        .any(|finding| finding.key == *root && is_confirmed_by_probes(status, finding));
-    Some(match unchecked_hint {
-        Some(hint) => (CauseTextParts { hint: Some(hint), ..description }, CauseConfidence::Unsure),
-        None if is_confirmed && rule.failure_mode == FailureMode::AlwaysRootCause => {
-            (description, CauseConfidence::Certain)
-        }
-        None => (description, CauseConfidence::Likely),
-    })
-}
-
-/// Replaces the root cause's title, because the evidence contradicts that all API servers have exited or hang.
-fn describe_unreachable_apiservers(
-    status: &ClusterStatus,
-    root: &FindingKey,
-    evidence: WorkingApiEvidence,
-) -> (CauseTextParts, CauseConfidence) {
-    let mut description = describe_root_cause(status, root);
-    description.title = Some("defib's requests to the API servers are failing".to_owned());
-    let note = match evidence {
-        WorkingApiEvidence::VipReady => "However, the API is ready at the VIP",
-        WorkingApiEvidence::NodeLeasesRenewed => "However, kubelets are still renewing their leases",
+/// Describes the leading finding with its evidence, if it explains the state.
+pub(super) fn describe_cause(status: &ClusterStatus) -> Option<CauseTextParts> {
+    let verdict = &status.verdict;
+    let (leading, assessment) = verdict.leading.as_ref().zip(verdict.cause.as_ref())?;
+    let mut description = if status.root_cause().is_some() {
+        describe_root_cause(status, leading)
+    } else {
+        describe_risk(status, leading)?
     };
-    description.notes.insert(0, note.to_owned());
-    unidentified_cause(description, Some("check the network path from defib's host".to_owned()))
-}
-
-/// `hint` is only for what the troubleshooting steps do not cover, such as a cause that defib could not check.
-fn unidentified_cause(symptom: CauseTextParts, hint: Option<String>) -> (CauseTextParts, CauseConfidence) {
-    (CauseTextParts { is_only_symptom: true, hint, ..symptom }, CauseConfidence::Unsure)
+    description.is_only_symptom = assessment.is_only_symptom;
+    let distribution = status.topology.distribution;
+    description.hint = assessment.unchecked_cause.as_ref().and_then(|cause| how_to_check(cause, leading, distribution));
+    if let Some(evidence) = verdict.evidence_against_outage {
+        let note = match evidence {
+            WorkingApiEvidence::VipReady => "However, the API is ready at the VIP",
+            WorkingApiEvidence::NodeLeasesRenewed => "However, kubelets are still renewing their leases",
+        };
+        description.title = Some("defib's requests to the API servers are failing".to_owned());
+        description.notes.insert(0, note.to_owned());
+        description.hint = Some("check the network path from defib's host".to_owned());
+    }
+    Some(description)
 }
 
 /// Returns the heading of a cause and the text below it, which may be empty.
@@ -153,17 +86,12 @@ pub(super) fn omit_title_named_in_headline(mut cause: CauseTextParts, headline: 
 
 /// Describes the evidence for the top risk, which the troubleshooting steps refer to. Omits the risk's title if the
 /// headline already names it.
-pub(super) fn describe_risk(status: &ClusterStatus, top_risk: &Finding) -> Option<(CauseTextParts, CauseConfidence)> {
-    let rule = diagnosis::find_rule(top_risk.key.rule_name)?;
-    let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
-    if !in_headline && !is_worker_rule(rule) && !rule.has_tag(RuleTag::PreventsObservingCluster) {
-        // The headline is about another state, usually `Unknown`, and this risk does not explain that state.
-        return None;
-    }
+fn describe_risk(status: &ClusterStatus, key: &FindingKey) -> Option<CauseTextParts> {
+    let top_risk = status.findings.iter().find(|finding| finding.key == *key)?;
+    let in_headline = status.verdict.level == Level::Risk;
     let title = finding_title(&[&top_risk.key]);
     let evidence = top_risk.evidence_with_staleness_note(status.evaluated_at);
-    let on_other_nodes =
-        status.findings.iter().any(|finding| finding.key.rule_name == rule.name && finding.key != top_risk.key);
+    let on_other_nodes = status.findings.iter().any(|finding| finding.key.has_same_rule(key) && finding.key != *key);
     let (title, evidence) = if evidence.is_empty() {
         (Some(title), Vec::new())
     } else if !in_headline {
@@ -174,36 +102,12 @@ pub(super) fn describe_risk(status: &ClusterStatus, top_risk: &Finding) -> Optio
         (None, vec![evidence.into_owned()])
     };
     let notes = related_facts(status, &top_risk.key);
-    let description = CauseTextParts { title, evidence, notes, ..CauseTextParts::default() };
-    if is_risk_only_symptom(rule) {
-        return Some(unidentified_cause(description, None));
-    }
-    let is_certain = in_headline && is_confirmed_by_probes(status, top_risk);
-    Some((description, if is_certain { CauseConfidence::Certain } else { CauseConfidence::Likely }))
+    Some(CauseTextParts { title, evidence, notes, ..CauseTextParts::default() })
 }
 
 fn related_facts(status: &ClusterStatus, key: &FindingKey) -> Vec<String> {
     let context = status.finding_facts_and_steps.iter().find(|context| context.key == *key);
     context.map(|context| context.facts.clone()).unwrap_or_default()
-}
-
-/// Returns whether defib's own probes currently confirm the finding.
-fn is_confirmed_by_probes(status: &ClusterStatus, finding: &Finding) -> bool {
-    finding.last_observed_at_if_stale.is_none() && !status.findings_from_unauthenticated_logs.contains(&finding.key)
-}
-
-/// Returns whether a risk is only a symptom. Otherwise its evidence is its reason.
-fn is_risk_only_symptom(rule: &DiagnosisRule) -> bool {
-    matches!(
-        (rule.component, rule.failure_mode),
-        (
-            Component::NodeLeases | Component::Machine | Component::TalosApi | Component::Vip,
-            FailureMode::SymptomOfOtherFault
-        ) | (Component::Machine, FailureMode::ResourceExhaustedOrFaulty)
-            | (Component::EtcdQuorum | Component::Apiserver, FailureMode::Slow)
-            | (Component::Host, FailureMode::Unavailable)
-            | (Component::Vm, FailureMode::Unresponsive)
-    )
 }
 
 /// See [`DiagnosisRule::only_restates_outage`].
@@ -215,50 +119,12 @@ fn outage_impact_of(finding: &str) -> Option<OutageImpact> {
     Some(diagnosis::find_rule(finding)?.outage_impact()?.0)
 }
 
-/// Returns how to check a possible cause of `root` that defib could not evaluate, if there is one.
-fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
-    let in_scope = |unknown: &&UnevaluatedFinding| match (unknown.key.subject.node(), root.subject.node()) {
-        (Some(node), Some(root_node)) => node == root_node,
-        _ => true,
-    };
-    // An etcd fault that stops the scheduler or the controller manager would also affect an API server or the node
-    // leases. If neither has a finding, etcd is not the cause, even if defib has no probe for it.
-    let mut open_rules = status.findings.iter().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name));
-    let rules_out_etcd = matches!(rule.component, Component::ControllerManager | Component::Scheduler)
-        && open_rules.all(|open| !matches!(open.component, Component::Apiserver | Component::NodeLeases));
-    let could_explain = |unknown: &'_ UnevaluatedFinding| {
-        let cause = diagnosis::find_rule(unknown.key.rule_name)?;
-        let is_ruled_out = rules_out_etcd && cause.layer() == StackLayer::Etcd && unknown.is_not_configured();
-        // Lost data explains a failing member only once it is found. Most members fail for other reasons.
-        if cause.component == Component::DefibNetwork || cause.name == diagnosis::ETCD_DATA_LOST_FINDING || is_ruled_out
-        {
-            return None;
-        }
-        causal_map::causal_link(cause, rule)?;
-        // The lowest rank wins. Prefer a cause that defib is about to confirm, then the one nearest to `root`.
-        // Components are ordered from the bottom of the stack up, so the nearest is the highest.
-        let rank = (!is_within_debounce_delay(&unknown.reason), Reverse(cause.component));
-        Some((rank, how_to_check(unknown, cause, root, status.topology.distribution)?))
-    };
-    status.unevaluated_findings.iter().filter(in_scope).filter_map(could_explain).min().map(|(_, hint)| hint)
-}
-
-/// Returns what the operator can do so that defib can evaluate `rule`. Returns `None` if the rule is only a risk, or if
-/// its probe fails because of the root cause: neither lowers the confidence.
-fn how_to_check(
-    unknown: &UnevaluatedFinding,
-    rule: &DiagnosisRule,
-    root: &FindingKey,
-    distribution: Option<Platform>,
-) -> Option<String> {
+/// Returns what the operator can do about a cause of `root` that defib could not check.
+fn how_to_check(unchecked: &UncheckedCause, root: &FindingKey, distribution: Option<Platform>) -> Option<String> {
+    let rule = diagnosis::find_rule(unchecked.key.rule_name)?;
     let component = rule.component.spec().name;
-    if is_within_debounce_delay(&unknown.reason) {
-        return Some(format!("check whether {}", finding_title(&[&unknown.key])));
-    }
-    if !unknown.severity.is_outage_or_degraded() {
-        return None;
-    }
-    Some(match innermost_reason(&unknown.reason) {
+    Some(match &unchecked.reason {
+        UnknownVerdictReason::PendingDebounce(_) => format!("check whether {}", finding_title(&[&unchecked.key])),
         UnknownVerdictReason::NotConfigured(probe)
             if probe.spec().config_prerequisite == ProbeConfigPrerequisite::NodeAccess =>
         {
@@ -288,23 +154,18 @@ fn how_to_check(
     })
 }
 
-/// Returns whether the condition is observed but has not lasted long enough to count.
-pub(crate) fn is_within_debounce_delay(reason: &UnknownVerdictReason) -> bool {
-    matches!(innermost_reason(reason), UnknownVerdictReason::PendingDebounce(_))
-}
-
-pub(super) fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdictReason {
-    if let UnknownVerdictReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
-}
-
 /// Returns the root cause on every node that has it. A recurring warning counts on every node that has had it.
-pub(in crate::api) fn root_cause_keys<'a>(status: &'a ClusterStatus, root: &'a FindingKey) -> Vec<&'a FindingKey> {
-    let open = status
-        .findings
-        .iter()
-        .filter(|finding| finding.key.rule_name == root.rule_name && finding.explained_by.is_empty());
+pub(in crate::api) fn root_cause_keys<'a>(
+    findings: &'a [Finding],
+    incident: Option<&'a Incident>,
+    root: &'a FindingKey,
+) -> Vec<&'a FindingKey> {
+    let open =
+        findings.iter().filter(|finding| finding.key.rule_name == root.rule_name && finding.explained_by.is_empty());
     let mut keys: Vec<&FindingKey> = open.map(|finding| &finding.key).collect();
-    if let Some(incident) = incident_with_cause(status, root).filter(|incident| incident.has_recurring_warning()) {
+    if let Some(incident) =
+        incident.filter(|own| own.explanation.cause.has_same_rule(root) && own.has_recurring_warning())
+    {
         keys.extend(incident.explanation.cause_instances().map(|(key, _)| key));
         keys.sort();
         keys.dedup();
@@ -329,6 +190,10 @@ fn describe_recurrence(status: &ClusterStatus, root: &FindingKey) -> Option<Stri
     let first = explanation.cause_instances().map(|(_, finding)| finding.onset).min()?;
     let text = format!("This has happened {count} times since {}", wall_clock::format_utc_time_of_day(first.0));
     let nodes = explanation.cause_nodes();
+    // The finding's own evidence has the count.
+    if nodes.len() < 2 && status.findings.iter().any(|finding| finding.key == *root && finding.keeps_returning()) {
+        return None;
+    }
     // The title of a recurring warning names all its nodes.
     Some(if nodes.len() < 2 || incident.has_recurring_warning() {
         text
@@ -347,7 +212,7 @@ fn describe_earlier_cause(status: &ClusterStatus, root: &FindingKey) -> Option<S
 
 /// Describes the root cause on every node that has it, with its evidence.
 fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextParts {
-    let keys = root_cause_keys(status, root);
+    let keys = root_cause_keys(&status.findings, status.worst_incident(), root);
     let root_finding = status.findings.iter().find(|finding| finding.key == *root);
     // An incident keeps its root cause after that finding has closed, if the finding recurs or its effects last.
     let is_recurring_warning = incident_with_cause(status, root).is_some_and(Incident::has_recurring_warning);
@@ -387,6 +252,9 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
             format!("{ready_servers} ready, but the VIP is unreachable")
         }
         _ if has_cleared => format!("earlier, {}", super::past_finding_title(&keys)),
+        _ if root_finding.is_some_and(Finding::is_between_episodes) => {
+            format!("{} from time to time", super::past_finding_title(&keys))
+        }
         _ if status.component_evidence.is_cause_invalid_setting => {
             format!("{} because of an invalid setting", finding_title_on_platform(&keys, status))
         }
@@ -444,7 +312,7 @@ fn evidence_wording(finding: &Finding) -> impl Iterator<Item = &str> {
 /// Names the OOM-killed API servers if `roots` are a memory shortage on one of their nodes. This is listed before the
 /// memory metrics, which look harmless once a kill has freed memory.
 fn describe_oom_kills(status: &ClusterStatus, roots: &[&FindingKey]) -> Option<String> {
-    let nodes = oom_killed_nodes(status);
+    let nodes = Vec::from_iter(status.oom_killed_apiserver_nodes().map(String::as_str));
     let explains_kill = |root: &&FindingKey| {
         component_of(root) == Some(Component::Memory)
             && root.subject.node().is_some_and(|node| nodes.contains(&node.as_str()))

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::{self, Component};
-use defib_engine::finding::FindingKey;
 use defib_engine::interface::component_evidence::{
     ConfigDifference, DifferenceKind, LogQuote, NewLogLine, NodeDifference,
 };
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::observation::{ConsumedResource, Consumers, ErrorClass, ProcessEnd};
+use defib_engine::observation::{ConsumedResource, Consumers, ProcessEnd};
 use defib_engine::time::HumanDuration;
 use defib_journal::ProcessExitText;
 use defib_system::wall_clock;
 
-use crate::changes_before_fault::SuspectChanges;
+use crate::changes_before_fault::describe_suspect;
 
 const MAX_DIFFERENCES: usize = 3;
 const COMPARED_QUOTE_BYTES: usize = 100;
@@ -28,30 +26,6 @@ pub(super) fn describe_log_quotes(status: &ClusterStatus, cause: &str) -> Vec<St
     };
     let quotes = status.component_evidence.log_quotes.iter().filter(|quote| !is_in_cause(quote));
     quotes.map(|LogQuote { node, program, text, .. }| format!("{} on {node}: {text}", program.name())).collect()
-}
-
-/// Whether the root cause is about a certificate, or the log of a failing program is.
-pub(super) fn has_certificate_error(status: &ClusterStatus) -> bool {
-    use ErrorClass::{CertificateName, CertificateTrust, CertificateValidity, KubeletCredential};
-    let Some(root) = status.root_cause() else { return false };
-    let is_logged = |quote: &LogQuote| {
-        matches!(quote.class, CertificateName | CertificateTrust | CertificateValidity | KubeletCredential)
-    };
-    let lacks_vip =
-        |node: &String| status.has_condition(node, diagnosis::ObservedNodeCondition::VipMissingFromCertificate);
-    matches!(super::component_of(root), Some(Component::EtcdCerts | Component::ApiserverCerts))
-        || status.component_evidence.log_quotes.iter().any(is_logged)
-        || status.node_metrics.keys().any(lacks_vip)
-}
-
-/// Whether the failing node runs another version or image than all healthy nodes.
-pub(super) fn failing_node_version_differs(status: &ClusterStatus) -> bool {
-    status.component_evidence.differences.iter().any(|difference| {
-        matches!(
-            difference.kind,
-            DifferenceKind::Version { .. } | DifferenceKind::Config(_, ConfigDifference::Image { .. })
-        )
-    })
 }
 
 pub(super) fn describe_exit(status: &ClusterStatus) -> Option<ProcessExitText> {
@@ -76,33 +50,32 @@ pub(super) fn describe_new_log_lines(status: &ClusterStatus) -> Vec<String> {
     status.component_evidence.new_log_lines.iter().map(describe).collect()
 }
 
-/// Starts with the consumers of a resource that runs out, and the likely triggers. Omits the differences that those or
-/// the evidence for `root` already name.
-pub(super) fn describe_differences(
-    status: &ClusterStatus,
-    root: Option<&FindingKey>,
-    changes: &SuspectChanges<'_>,
-) -> Vec<String> {
-    let triggers = changes.main_triggers();
+/// Starts with the consumers of a resource that runs out, and the likely triggers. Omits the differences that those
+/// already name.
+pub(super) fn describe_differences(status: &ClusterStatus) -> Vec<String> {
+    let verdict = &status.verdict;
+    let triggers = || verdict.suspect_changes.iter().filter(|suspect| suspect.is_main_trigger);
     let is_already_named = |difference: &&NodeDifference| {
         let is_trigger = |subject: &str| {
-            triggers.iter().any(|change| change.transition.as_ref().is_some_and(|known| known.subject == subject))
+            triggers().any(|suspect| suspect.change.transition.as_ref().is_some_and(|known| known.subject == subject))
         };
         match &difference.kind {
             DifferenceKind::Config(program, _) => is_trigger(program.name()),
             DifferenceKind::Version { software, .. } => is_trigger(software),
             DifferenceKind::Setting { name, .. } => is_trigger(&name.to_string()),
-            DifferenceKind::ClockOffset { .. } => root.is_some_and(|root| {
-                root.rule_name == diagnosis::CLOCK_SKEWED_FINDING && root.subject.node() == Some(&difference.node)
-            }),
-            DifferenceKind::CgroupDrivers { .. } | DifferenceKind::RecentBoot { .. } => false,
+            DifferenceKind::ClockOffset { .. }
+            | DifferenceKind::CgroupDrivers { .. }
+            | DifferenceKind::RecentBoot { .. } => false,
         }
     };
     let evidence = &status.component_evidence;
-    let consumers =
-        evidence.consumers.iter().filter(|(key, _)| Some(key) == root).map(|(_, found)| describe_consumers(found));
+    let consumers = evidence
+        .consumers
+        .iter()
+        .filter(|(key, _)| Some(key) == verdict.leading.as_ref())
+        .map(|(_, found)| describe_consumers(found));
     let differences = evidence.differences.iter().filter(|difference| !is_already_named(difference));
-    let triggers = triggers.iter().map(|change| changes.describe(change));
+    let triggers = triggers().map(|suspect| describe_suspect(suspect, verdict));
     consumers.chain(triggers).chain(differences.map(describe_difference)).take(MAX_DIFFERENCES).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact, RuleTag};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact, RuleTag, WorkerImpact};
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 use defib_engine::interface::record::OutagePeriod;
 use defib_engine::interface::status::ClusterStatus;
@@ -11,20 +11,13 @@ use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
 use super::component_of;
-use crate::api::health_level::{self, HealthLevel};
+use crate::api::health_level::HealthLevel;
 
 /// The text used if defib cannot evaluate the cluster.
 pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "unknown.";
 
 /// Only a possibility, so it follows an actual failure of the control plane.
 const LOW_MEMORY_IMPACT: &str = "pods on workers that are low on memory may be evicted or OOM-killed";
-
-/// The findings about workers, the worst first, and what happens to the pods there.
-const WORKER_IMPACTS: [(&str, &str); 3] = [
-    (diagnosis::NODES_LOST_FINDING, "pods on unreachable workers receive no traffic"),
-    (diagnosis::WORKERS_MEMORY_SHORT_FINDING, LOW_MEMORY_IMPACT),
-    (diagnosis::NODES_FLAPPING_FINDING, "pods on flapping nodes intermittently lose traffic"),
-];
 
 /// Returns the text, and whether it says that users notice nothing. `None` if the cluster is healthy.
 pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Option<(String, bool)> {
@@ -79,10 +72,14 @@ fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option
         return Some("pods on NotReady nodes receive no traffic".to_owned());
     }
     // Searches all open findings, not only the active ones: a worker fault that comes and goes still affects pods.
-    let workers =
-        WORKER_IMPACTS.iter().find(|(rule, _)| status.findings.iter().any(|finding| finding.key.rule_name == *rule));
-    if let Some((_, pods)) = workers {
-        return Some((*pods).to_owned());
+    let open_rules = status.findings.iter().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name));
+    if let Some(impact) = open_rules.filter_map(DiagnosisRule::worker_impact).min() {
+        let pods = match impact {
+            WorkerImpact::Unreachable => "pods on unreachable workers receive no traffic",
+            WorkerImpact::LowOnMemory => LOW_MEMORY_IMPACT,
+            WorkerImpact::Flapping => "pods on flapping nodes intermittently lose traffic",
+        };
+        return Some(pods.to_owned());
     }
     // Small clusters run applications on their control plane nodes. Mention those pods only if the control plane
     // itself works, because its failure matters more.
@@ -115,19 +112,18 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
     let no_quorum =
         active_rules.iter().any(|rule| rule.component == Component::EtcdQuorum && rule.severity == Severity::Outage);
     let no_vip = has(OutageImpact::VipUnreachable) || has(OutageImpact::VipRequestsFail);
-    let no_api = health_level::all_apiservers_down(status)
+    let no_api = status.are_all_apiservers_down()
         || has(OutageImpact::ClientsRejectApiServers)
         || has(OutageImpact::NoApiServer);
     let writes_or_controllers_down =
         has(OutageImpact::NoEtcdWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
     let fails_requests =
         |severity| matches!(severity, Severity::Outage | Severity::Degraded(NodeImpact::LosesApiServer));
-    let mut flapping =
-        status.currently_clear_flapping_findings.iter().filter_map(|key| diagnosis::find_rule(key.rule_name));
+    let mut flapping = status.findings_between_episodes().filter_map(|open| diagnosis::find_rule(open.key.rule_name));
     let has_slow_apiserver = active_rules
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
-    Some(if super::evidence_against_api_outage(status).is_some() {
+    Some(if status.verdict.evidence_against_outage.is_some() {
         "API requests from some clients may fail"
     } else if has(OutageImpact::DataLost) {
         "an API server may still list lost objects from its cache"

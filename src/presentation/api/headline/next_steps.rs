@@ -6,11 +6,12 @@ use defib_advice::{GeneralStep, Step, StepContext, StepKind, TemplateVars, rende
 use defib_engine::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, OutageImpact};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
+use defib_engine::interface::verdict::Level;
 use defib_engine::observation::NodeName;
 
 use super::log_quote_step::{quotes_with_steps, top_log_quote_names_cause};
 use super::suggested_repair::{SuggestedRepair, suggest_repair};
-use crate::api::{ClusterWithOperatingMode, DisplayText, HealthLevel};
+use crate::api::{ClusterWithOperatingMode, DisplayText};
 
 /// The Talos VIP is the slowest to fail over.
 const MAX_FAILOVER_TIME: Duration = Duration::from_secs(75);
@@ -19,14 +20,6 @@ const MAX_VIP_RELEASE_TIME: Duration = Duration::from_secs(45);
 
 /// More steps would not fit on the screen. The findings list the rest.
 const MAX_STEPS_FOR_SEVERAL_PROBLEMS: usize = 4;
-
-/// The problems that the steps are for.
-pub(super) struct Problems<'a> {
-    pub(super) health_level: HealthLevel,
-    pub(super) root_cause: Option<&'a FindingKey>,
-    pub(super) others: &'a [Vec<&'a FindingKey>],
-    pub(super) follows_config_change: bool,
-}
 
 #[derive(Clone, Copy)]
 struct Advisor<'a> {
@@ -38,19 +31,19 @@ struct Advisor<'a> {
 pub(super) fn build_next_steps(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
-    problems: &Problems<'_>,
 ) -> (Vec<DisplayText>, Option<SuggestedRepair>) {
+    let verdict = &status.verdict;
     let advisor = Advisor { context, status };
-    let (mut manual, mut further) = advisor.manual_steps(problems);
+    let (mut manual, mut further) = advisor.manual_steps();
     let running = status.active_run.as_ref().filter(|run| run.modifies_node);
     // The operator should confirm that the cluster is failing before changing anything.
-    let confirmation = match problems.health_level {
-        HealthLevel::Unknown => Some(GeneralStep::CheckApi),
-        _ => super::evidence_against_api_outage(status).map(|_| GeneralStep::CheckNetworkPath),
+    let confirmation = match verdict.level {
+        Level::Unknown => Some(GeneralStep::CheckApi),
+        _ => verdict.evidence_against_outage.map(|_| GeneralStep::CheckNetworkPath),
     };
     let mut first = Vec::from_iter(confirmation.and_then(|step| advisor.general_step(step, None)));
     let mut repair = None;
-    if let Some(run) = running.filter(|_| problems.health_level != HealthLevel::Healthy) {
+    if let Some(run) = running.filter(|_| verdict.level != Level::Healthy) {
         let step = if run.starts_at.is_some() { GeneralStep::WaitOrCancelRepair } else { GeneralStep::WaitForRepair };
         first.extend(advisor.general_step(step, Some(&run.node)));
     } else {
@@ -62,11 +55,11 @@ pub(super) fn build_next_steps(
     for steps in [&mut manual, &mut further] {
         steps.retain(|step| step.playbook.is_none() || step.playbook.as_ref() != started);
     }
-    if !problems.others.is_empty() && problems.health_level == HealthLevel::Outage {
+    if !verdict.independent_causes.is_empty() && verdict.level == Level::Outage {
         further
             .truncate(MAX_STEPS_FOR_SEVERAL_PROBLEMS.saturating_sub(first.len() + manual.len() + repair.iter().len()));
     }
-    let mut texts = advisor.render(&[first, manual, further].concat());
+    let mut texts = Advisor::render(&[first, manual, further].concat());
     if let Some(repair) = &repair {
         texts.insert(repair.step_index.min(texts.len()), repair.step_text());
     }
@@ -82,9 +75,10 @@ fn take_first_action(steps: &mut Vec<Step>) -> Vec<Step> {
 impl Advisor<'_> {
     /// Returns the first step for each cause, and the remaining steps for the root cause. Omits the steps for a node
     /// that a playbook is repairing.
-    fn manual_steps(self, problems: &Problems<'_>) -> (Vec<Step>, Vec<Step>) {
-        let Problems { root_cause, others, .. } = *problems;
+    fn manual_steps(self) -> (Vec<Step>, Vec<Step>) {
         let status = self.status;
+        let root_cause = status.verdict.leading.as_ref();
+        let others = &status.verdict.independent_causes;
         let node_under_repair = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
         let target = root_cause.map(|root| self.step_target(root));
         let root_node = target.as_ref().and_then(|root| root.subject.node());
@@ -109,7 +103,7 @@ impl Advisor<'_> {
             let condition = "Continue only if the repair fails.";
             steps.extend(quote_steps.into_iter().take(1).map(|step| step.with_introduction(condition.to_owned())));
         } else {
-            if can_quote_explain_root && problems.follows_config_change && status.root_cause().is_some() {
+            if can_quote_explain_root && status.verdict.follows_config_change && status.root_cause().is_some() {
                 self.add_revert_step(&quote_steps, &mut root_steps);
             }
             steps.extend(quote_steps);
@@ -140,7 +134,7 @@ impl Advisor<'_> {
     fn step_target(self, root: &FindingKey) -> FindingKey {
         let can_restart =
             |key: &&FindingKey| key.subject.node().is_none_or(|node| !self.status.is_apiserver_needed(node));
-        let same_fault = super::cause::root_cause_keys(self.status, root);
+        let same_fault = super::cause::root_cause_keys(&self.status.findings, self.status.worst_incident(), root);
         [root].into_iter().chain(same_fault).find(can_restart).unwrap_or(root).clone()
     }
 
@@ -171,8 +165,8 @@ impl Advisor<'_> {
         self.with_context(key.subject.node(), rule.name, |context| context.steps_for_finding(rule))
     }
 
-    fn render(self, steps: &[Step]) -> Vec<DisplayText> {
-        render_steps(steps).iter().map(|step| self.context.add_cluster_flag_to_commands(step).into()).collect()
+    fn render(steps: &[Step]) -> Vec<DisplayText> {
+        render_steps(steps).into_iter().map(DisplayText::from_step).collect()
     }
 
     /// Calls `select` with the values for a node or for the whole cluster, and for the workers that a finding names.
@@ -280,7 +274,7 @@ pub(in crate::api) fn next_steps_unless_risk_has_cleared(
     status: &ClusterStatus,
     finding: &Finding,
 ) -> Vec<DisplayText> {
-    let is_absent = finding.severity == Severity::Risk && finding.last_observed_at_if_stale.is_some();
+    let is_absent = finding.severity == Severity::Risk && finding.is_stale();
     if is_absent { Vec::new() } else { next_steps_for_finding(context, status, &finding.key) }
 }
 
@@ -291,5 +285,5 @@ pub fn next_steps_for_finding(
     key: &FindingKey,
 ) -> Vec<DisplayText> {
     let advisor = Advisor { context, status };
-    advisor.render(&advisor.finding_steps(key))
+    Advisor::render(&advisor.finding_steps(key))
 }

@@ -3,32 +3,29 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, NODE_NOT_READY_FINDING, OutageImpact};
-use defib_engine::finding::{FindingKey, NodeImpact, Severity, StackLayer};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact};
+use defib_engine::finding::{FindingKey, NodeImpact, Severity, StackLayer, Standing};
 use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
 use defib_engine::observation::{ProbeFailure, ProbeKind, UnknownStateCause};
 use defib_engine::reason::{UnknownVerdictReason, join_with_and, join_with_or};
 use defib_journal::HeadlineTextParts;
+use defib_system::wall_clock;
 
-use super::{component_of, finding_title, is_explained_by};
+use super::{component_of, finding_title};
 use crate::api::health_level::{self, HealthLevel};
 use crate::api::{ClusterWithOperatingMode, group_by_key};
 
-/// `risks` are the open risks, most important first.
 pub(super) fn describe_state(
     context: ClusterWithOperatingMode<'_>,
     level: HealthLevel,
     status: &ClusterStatus,
-    risks: &[&Finding],
 ) -> HeadlineTextParts {
     let names_flapping_nodes = level == HealthLevel::Degraded && !flapping_findings(status).is_empty();
     let instability_note = if status.recent_outage_count > 1 {
         // The period is the engine's `RECENT_OUTAGE_WINDOW`.
         Some(format!("There were {} outages in the last 10 minutes.", status.recent_outage_count))
-    } else if level != HealthLevel::Risk
-        && !names_flapping_nodes
-        && !status.currently_clear_flapping_findings.is_empty()
+    } else if level != HealthLevel::Risk && !names_flapping_nodes && status.findings_between_episodes().next().is_some()
     {
         Some("Some checks are failing intermittently.".to_owned())
     } else {
@@ -36,9 +33,12 @@ pub(super) fn describe_state(
     };
     match level {
         HealthLevel::Healthy if status.recent_outage_count > 1 => {
-            with_notes("The Kubernetes API is up", instability_note)
+            with_notes("The Kubernetes API is up", instability_note.into_iter().chain(describe_recovery(status)))
         }
-        HealthLevel::Healthy => with_notes("All monitored components are healthy", monitoring_gaps(status)),
+        HealthLevel::Healthy => with_notes(
+            "All monitored components are healthy",
+            describe_recovery(status).into_iter().chain(monitoring_gaps(status)),
+        ),
         HealthLevel::Unknown if status.is_own_network_down => with_notes(
             "defib has lost network connectivity",
             ["It cannot reach the cluster or any connectivity test host.".to_owned()],
@@ -49,14 +49,14 @@ pub(super) fn describe_state(
             // Show the most useful reason: first a failure on defib's side, which the operator can fix, then any other
             // failed probe, and last a probe that is not configured.
             let unknown = unknown_outages.min_by_key(|unknown| {
-                let reason = super::cause::innermost_reason(&unknown.reason);
+                let reason = unknown.reason.innermost();
                 (
                     reason.unconfigured_probe().is_some(),
                     !matches!(reason, UnknownVerdictReason::DefibSideFailure { .. }),
                 )
             });
             let mut parts = HeadlineTextParts::from_statement("defib cannot tell whether the cluster is available");
-            parts.reason = unknown.map(|unknown| match super::cause::innermost_reason(&unknown.reason) {
+            parts.reason = unknown.map(|unknown| match unknown.reason.innermost() {
                 // The full text would repeat "defib cannot" and "because".
                 UnknownVerdictReason::DefibSideFailure {
                     cause: cause @ UnknownStateCause::Unauthorized(_), ..
@@ -67,13 +67,13 @@ pub(super) fn describe_state(
             parts
         }
         HealthLevel::Risk => {
-            let (top_risk, other_risks_note) = describe_risks(status, risks).unzip();
+            let (top_risk, other_risks_note) = describe_risks(status).unzip();
             api_up_text_parts(top_risk, [other_risks_note.flatten(), instability_note])
         }
         HealthLevel::Degraded => {
             api_up_text_parts(describe_degradation(status), [describe_redundancy(status), instability_note])
         }
-        HealthLevel::Outage if super::evidence_against_api_outage(status).is_some() => {
+        HealthLevel::Outage if status.verdict.evidence_against_outage.is_some() => {
             HeadlineTextParts::from_statement("defib cannot reach any API server directly")
         }
         HealthLevel::Outage => describe_outage(context, status),
@@ -90,6 +90,15 @@ fn api_up_text_parts(problem: Option<String>, notes: [Option<String>; 2]) -> Hea
     HeadlineTextParts { problem, ..parts }
 }
 
+/// Names the finding that kept returning until most recently, with all its nodes.
+fn describe_recovery(status: &ClusterStatus) -> Option<String> {
+    let last_at = |finding: &Finding| if let Standing::Recovered(at) = finding.standing { Some(at) } else { None };
+    let latest = status.recovered_findings.iter().max_by_key(|finding| last_at(finding))?;
+    let keys = status.recovered_findings.iter().map(|finding| &finding.key);
+    let title = super::past_finding_title(&Vec::from_iter(keys.filter(|key| key.rule_name == latest.key.rule_name)));
+    Some(format!("Until {}, {title} from time to time.", wall_clock::format_utc_time_of_day(last_at(latest)?.0)))
+}
+
 /// Lists the monitoring gaps that qualify a healthy state.
 fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
     let is_too_large = |unknown: &UnevaluatedFinding| {
@@ -98,14 +107,12 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
             UnknownVerdictReason::TargetFailed { probe: ProbeKind::Workers, failure: ProbeFailure::ResponseTooLarge }
         )
     };
-    let hides_readiness =
-        |unknown: &UnevaluatedFinding| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
     let gaps = [
         (status.topology.has_etcd() && !status.is_layer_monitored(StackLayer::Etcd), "etcd is not monitored directly."),
         (status.topology.datastore == Some(Datastore::Unmonitored), "The datastore is not monitored directly."),
         (!status.is_layer_monitored(StackLayer::Apiserver), "The API servers are not monitored directly."),
         (
-            status.unevaluated_findings.iter().any(hides_readiness),
+            status.is_node_readiness_hidden(),
             "Node readiness is not monitored because defib is not allowed to list nodes.",
         ),
         (
@@ -114,13 +121,9 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
         ),
     ];
     let unconfigured = gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
-    let programs =
-        [(diagnosis::ETCD_MEMBER_DOWN_FINDING, "etcd"), (diagnosis::APISERVER_DOWN_FINDING, "the API server")];
-    let unknown = programs.into_iter().filter_map(|(rule, program)| {
-        let checks = status.unevaluated_findings.iter().filter(|check| check.key.rule_name == rule);
-        let nodes = Vec::from_iter(
-            checks.filter(|check| !check.is_not_configured()).filter_map(|check| check.key.subject.node()),
-        );
+    let programs = [(StackLayer::Etcd, "etcd"), (StackLayer::Apiserver, "the API server")];
+    let unknown = programs.into_iter().filter_map(|(layer, program)| {
+        let nodes = status.nodes_with_unknown_server(layer);
         (!nodes.is_empty()).then(|| format!("The state of {program} on {} is unknown.", join_with_and(&nodes)))
     });
     unconfigured.chain(unknown).collect()
@@ -128,9 +131,7 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
 
 /// What one more failure would mean, as far as that is known.
 fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
-    let quorum_at_risk =
-        status.findings.iter().any(|finding| finding.key.rule_name == diagnosis::ETCD_QUORUM_THIN_FINDING);
-    if quorum_at_risk {
+    if status.has_no_failure_tolerance() {
         return Some(match status.etcd_voter_count {
             // A status that was rebuilt from the journal has no count.
             0 => "etcd has no failure tolerance left.".to_owned(),
@@ -179,7 +180,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
             impacts.push(ActiveImpact { impact, reason, rule_name: Some(rule.name) });
         }
     }
-    if health_level::all_apiservers_down(status) {
+    if status.are_all_apiservers_down() {
         impacts.push(ActiveImpact { impact: OutageImpact::NoApiServer, reason: "", rule_name: None });
     }
     impacts.sort_by_key(|active| active.impact);
@@ -194,7 +195,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         status
             .currently_occurring_findings()
             .filter(is_primary)
-            .any(|finding| is_explained_by(status, &finding.key, rule))
+            .any(|finding| status.is_explained_by(&finding.key, rule))
     };
     let vip = context.cluster.control_plane_endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
     let impact = match primary.impact {
@@ -267,8 +268,8 @@ fn describe_flapping(keys: &[&FindingKey]) -> Option<String> {
 /// Lists the flapping failures of the nodes that currently work.
 fn flapping_findings(status: &ClusterStatus) -> Vec<&FindingKey> {
     let flapping = status
-        .currently_clear_flapping_findings
-        .iter()
+        .findings_between_episodes()
+        .map(|finding| &finding.key)
         .filter(|key| HealthLevel::implied_by_rule(key.rule_name) == Some(HealthLevel::Degraded));
     let unhealthy: Vec<_> = status
         .currently_occurring_findings()
@@ -279,38 +280,20 @@ fn flapping_findings(status: &ClusterStatus) -> Vec<&FindingKey> {
 }
 
 /// Returns a clause that names the first risk, and a sentence that names the second and counts the rest.
-fn describe_risks(status: &ClusterStatus, risks: &[&Finding]) -> Option<(String, Option<String>)> {
-    let by_finding =
-        |finding: &'_ Finding| (finding.key.rule_name, status.currently_clear_flapping_findings.contains(&finding.key));
-    let distinct_risks = risks.iter().copied().filter(|finding| !restates_top_risk(finding, risks));
-    let risks = group_by_key(distinct_risks.map(|finding| (by_finding(finding), &finding.key)));
-    let mut clauses = risks.iter().map(|((_, is_intermittent), keys)| risk_clause(keys, *is_intermittent));
-    let first = clauses.next()??;
-    let others = clauses.next().flatten().map(|second| match risks.len() {
+fn describe_risks(status: &ClusterStatus) -> Option<(String, Option<String>)> {
+    let is_absent = |key: &FindingKey| status.findings_between_episodes().any(|finding| finding.key == *key);
+    let risks = group_by_key(status.verdict.risks.iter().map(|key| ((key.rule_name, is_absent(key)), key)));
+    let mut clauses = risks.iter().map(|((_, is_absent), keys)| match is_absent {
+        true => super::past_finding_title(keys) + " several times recently",
+        false => finding_title(keys),
+    });
+    let first = clauses.next()?;
+    let others = clauses.next().map(|second| match risks.len() {
         2 => format!("Also, {second}."),
         3 => format!("Also, {second} (plus 1 other risk)."),
         count => format!("Also, {second} (plus {} other risks).", count - 2),
     });
     Some((first, others))
-}
-
-/// Returns whether the finding reports an expiring certificate file on the node whose certificate is the top risk.
-fn restates_top_risk(finding: &Finding, risks: &[&Finding]) -> bool {
-    finding.key.rule_name == diagnosis::CERTIFICATE_FILE_EXPIRING_FINDING
-        && risks.first().is_some_and(|top| {
-            top.key.rule_name == diagnosis::CERTIFICATE_EXPIRING_FINDING && top.key.subject == finding.key.subject
-        })
-}
-
-/// Names one risk with all its nodes.
-fn risk_clause(keys: &[&FindingKey], is_intermittent: bool) -> Option<String> {
-    if !is_intermittent {
-        Some(finding_title(keys))
-    } else if keys.iter().copied().all(is_apiserver_failure) {
-        describe_flapping(keys)
-    } else {
-        Some(super::past_finding_title(keys) + " several times recently")
-    }
 }
 
 /// The present findings of a level, each as one sentence with all its nodes.

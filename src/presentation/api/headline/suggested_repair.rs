@@ -25,7 +25,7 @@ pub struct SuggestedRepair {
 
 impl SuggestedRepair {
     pub(super) fn step_text(&self) -> DisplayText {
-        format!("Let defib repair this. {} Or repair it manually.", self.description).into()
+        DisplayText::instruction(format!("Let defib repair this. {} Or repair it manually.", self.description))
     }
 }
 
@@ -36,7 +36,7 @@ pub(super) fn suggest_repair(
     step_index: usize,
 ) -> Option<SuggestedRepair> {
     let is_lab_tested = |playbook: &str| {
-        let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
+        let plans = blockers::playbooks_closest_to_running_first(context, status, status.evaluated_at.monotonic);
         plans.iter().any(|plan| plan.playbook == playbook && !plan.is_only_tested_in_simulation)
     };
     let proposal =
@@ -51,13 +51,13 @@ pub(super) fn suggest_repair(
             )
         }
         None => (
-            playbook_awaiting_recover_command(context.mode, status)?,
+            playbook_awaiting_recover_command(context, status)?,
             "Review and confirm".to_owned(),
             "defib recover".to_owned(),
         ),
     };
     let command = context.add_cluster_flag_if_needed(&command);
     let plan = defib_config::playbook::builtin_playbook_summary(&playbook).map(|purpose| format!("Plan: {purpose} "));
-    let description = format!("{}{instruction}: `{command}`.", plan.unwrap_or_default()).into();
+    let description = DisplayText::instruction(format!("{}{instruction}: `{command}`.", plan.unwrap_or_default()));
     Some(SuggestedRepair { step_index, playbook, command, needs_approval: proposal.is_some(), description })
 }

@@ -1,9 +1,11 @@
 //! Tests the headline with hand-built statuses.
 
-use defib_engine::finding::{FindingSubject, StackLayer};
+use defib_engine::finding::{FindingSubject, Severity, StackLayer};
+use defib_engine::incident::Incident;
 use defib_engine::interface::record::ExplainedFinding;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnevaluatedFinding};
+use defib_engine::interface::status::{Finding, NodeMetrics, PlaybookDecision, ProposedRun, UnevaluatedFinding};
+use defib_engine::interface::verdict::CauseConfidence;
 use defib_engine::observation::{ClusterChange, ClusterChangeKind, ProbeKind};
 use defib_engine::reason::{ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults, UnblockCondition};
@@ -12,13 +14,14 @@ use defib_engine::time::UnixMs;
 
 use super::*;
 use crate::api::MonitoredClusterInfo;
-use crate::testing::{node_finding_key, open_finding, open_incident};
+use crate::testing::{between_episodes, judged, node_finding_key, open_finding, open_incident};
 
 /// Builds the decision for a lab-tested playbook on `cp1` that no check blocks.
 fn lab_tested_decision(playbook: &str, trigger_finding: FindingKey) -> PlaybookDecision {
     PlaybookDecision {
         playbook: playbook.to_owned(),
         node: "cp1".to_owned(),
+        action: None,
         trigger_finding,
         check_results: SafetyCheckResults::default(),
         test_evidence: PlaybookTestEvidence::LabTested {
@@ -82,9 +85,12 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
     let incident = |root_cause| open_incident(root_cause, &findings);
     let cause_of = |incident: Incident| {
         let open_incidents = vec![incident];
-        let (cause, _) =
-            describe_cause(&ClusterStatus { findings: findings.clone(), open_incidents, ..ClusterStatus::default() })
-                .unwrap();
+        let cause = describe_cause(&judged(&ClusterStatus {
+            findings: findings.clone(),
+            open_incidents,
+            ..ClusterStatus::default()
+        }))
+        .unwrap();
         cause_text(&cause)
     };
     let cause_for_root = |root_cause| cause_of(incident(root_cause));
@@ -138,7 +144,7 @@ fn incident_status(finding_specs: &[&'static str]) -> ClusterStatus {
 }
 
 fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
-    build_headline(MonitoredClusterInfo::default().with_operating_mode(OperatingMode::Observe), Some(status))
+    build_headline(MonitoredClusterInfo::default().with_operating_mode(OperatingMode::Observe), Some(&judged(status)))
 }
 
 #[test]
@@ -179,10 +185,8 @@ fn impact_text_matches_open_findings() {
         headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["vip-lost"]) }).impact.as_deref(),
         Some(UNKNOWN_IMPACT_TEXT)
     );
-    let flapping = ClusterStatus {
-        currently_clear_flapping_findings: [finding_key("apiserver-not-ready cp1")].into(),
-        ..incident_status(&["apiserver-not-ready cp1"])
-    };
+    let flapping =
+        between_episodes(incident_status(&["apiserver-not-ready cp1"]), &finding_key("apiserver-not-ready cp1"));
     assert_eq!(
         headline_of(&flapping).impact.unwrap(),
         "rollouts and kubectl may fail intermittently. Existing pods keep running."
@@ -222,12 +226,9 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
         let key = finding_key(unknown);
         let rule = diagnosis::find_rule(finding_key(unknown).rule_name).unwrap();
         let unknown = vec![UnevaluatedFinding { key, layer: rule.layer(), severity: rule.severity, reason }];
-        let (cause, confidence) = describe_cause(&ClusterStatus {
-            unevaluated_findings: unknown.into(),
-            ..incident_status(&["apiserver-down cp1"])
-        })
-        .unwrap();
-        (confidence, cause.hint.unwrap_or_default())
+        let status =
+            judged(&ClusterStatus { unevaluated_findings: unknown.into(), ..incident_status(&["apiserver-down cp1"]) });
+        (status.verdict.cause.as_ref().unwrap().confidence, describe_cause(&status).unwrap().hint.unwrap_or_default())
     };
     let (confidence, hint) =
         cause_with("etcd-member-down cp1", UnknownVerdictReason::NotConfigured(ProbeKind::EtcdStatus));
@@ -247,8 +248,8 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
         assert_eq!(cause_with(unknown, reason), (CauseConfidence::Likely, String::new()), "{unknown}");
     }
     let mut stale = incident_status(&["etcd-no-space"]);
-    stale.findings[0].last_observed_at_if_stale = Some(UnixMs(0));
-    assert_eq!(CauseConfidence::from_status(&stale), Some(CauseConfidence::Likely));
+    stale.findings[0].standing = defib_engine::finding::Standing::Stale(UnixMs(0));
+    assert_eq!(judged(&stale).verdict.cause.unwrap().confidence, CauseConfidence::Likely);
 }
 
 /// Like `incident_status`, but without an incident.
@@ -276,7 +277,8 @@ fn identical_evidence_names_no_node() {
     let key = |node| node_finding_key("machine-unreachable", node);
     let findings = vec![open_finding(key("cp2"), "no response"), open_finding(key("cp3"), "no response")];
     let open_incidents = vec![open_incident(key("cp3"), &findings)];
-    let (cause, _) = describe_cause(&ClusterStatus { findings, open_incidents, ..ClusterStatus::default() }).unwrap();
+    let cause =
+        describe_cause(&judged(&ClusterStatus { findings, open_incidents, ..ClusterStatus::default() })).unwrap();
     assert_eq!(cause.evidence, ["no response"]);
 }
 
@@ -324,8 +326,6 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
     let mut two_risks = risk_status(&["etcd-slow-disk cp1", "host-starved cp1"]);
     two_risks.findings[0].explained_by.push(finding_key("host-starved cp1"));
     assert_top_risk(&two_risks, "host-starved cp1");
-    two_risks.currently_clear_flapping_findings.insert(finding_key("host-starved cp1"));
-    assert_top_risk(&two_risks, "etcd-slow-disk cp1");
 }
 
 #[test]
@@ -426,7 +426,7 @@ fn recover_step_is_not_duplicated() {
                 ..MonitoredClusterInfo::default()
             }
             .with_operating_mode(OperatingMode::Observe),
-            Some(&status),
+            Some(&judged(&status)),
         )
         .next_steps;
         assert!(
@@ -442,8 +442,7 @@ fn flapping_is_attributed_to_the_api_server_only_if_nothing_else_flaps() {
         ("apiserver-down cp1", "the API server on cp1 is flapping"),
         ("kubelet-down cp1", "cp1 is intermittently unhealthy"),
     ] {
-        let mut status = incident_status(&["etcd-member-down cp2", spec]);
-        status.currently_clear_flapping_findings.insert(finding_key(spec));
+        let status = between_episodes(incident_status(&["etcd-member-down cp2", spec]), &finding_key(spec));
         let description = headline_of(&status).state_description;
         assert!(description.contains(expected), "{description}");
     }

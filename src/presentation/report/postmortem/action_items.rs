@@ -8,24 +8,32 @@ use defib_journal::vm_details;
 
 use super::{PostmortemBuilder, cited_statement, node_name};
 use crate::api::{self, HealthLevel, ReportStatement, group_by_key};
-use crate::journal_replay::RaisedFinding;
+use crate::journal_replay::{RaisedFinding, older_journals};
 use crate::notify::sentences::capitalize;
 use crate::report::finding_title;
 
 impl<'a> PostmortemBuilder<'a> {
     /// Lists what is still wrong, how to prevent a recurrence, and what defib is waiting for.
     pub(super) fn action_items(&self) -> Vec<ReportStatement> {
-        let mut status = self.history.status_without_findings(self.input.cluster_and_mode, self.incident_began_at_ms);
+        let mut status = older_journals::status_without_findings(
+            &self.history,
+            self.input.cluster_and_mode,
+            self.incident_began_at_ms,
+        );
         status.node_metrics.extend(vm_details::vm_details_by_node(self.input.rows.iter().map(|row| &row.body)));
         let mut lines: Vec<ReportStatement> = Vec::new();
         let nested = |text: String, rows: &[i64]| ReportStatement {
             indent_level: 1,
             ..cited_statement(text, rows.iter().copied())
         };
-        let steps_for = |key: &FindingKey, rows: &[i64]| {
-            let steps = api::next_steps_for_finding(self.input.cluster_and_mode, &status, key);
-            Vec::from_iter(steps.iter().map(|step| nested(step.to_string(), rows)))
-        };
+        let steps_for =
+            |key: &FindingKey, rows: &[i64]| {
+                let steps = api::next_steps_for_finding(self.input.cluster_and_mode, &status, key);
+                Vec::from_iter(steps.iter().map(|step| ReportStatement {
+                    commands: step.commands().to_vec(),
+                    ..nested(step.to_string(), rows)
+                }))
+            };
         // The daemon has checked these steps against the cluster's state. Older versions did not record them.
         let checked = self.history.last_recorded_state.as_ref().filter(|(_, state)| !state.next_steps.is_empty());
         let unresolved = self.unresolved_findings();
@@ -72,7 +80,10 @@ impl<'a> PostmortemBuilder<'a> {
             self.history.unacknowledged_regressions.values().find(|(row, _)| row.at_ms >= self.incident_began_at_ms)?;
         let text =
             format!("defib has suspended repairs. Check the cluster, then run `{}`", repair_regression.ack_command);
-        Some(cited_statement(text, [row.seq]))
+        Some(ReportStatement {
+            commands: vec![repair_regression.ack_command.clone()],
+            ..cited_statement(text, [row.seq])
+        })
     }
 
     /// Returns the outages and degradations that are still open and that no other one explains.

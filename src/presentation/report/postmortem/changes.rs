@@ -6,9 +6,10 @@ use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
 
 use super::{PostmortemBuilder, cited_statement, node_name};
 use crate::api::ReportStatement;
-use crate::changes_before_fault::FaultOnset;
+use crate::changes_before_fault::format_time_before_fault;
 use crate::plural::pluralize;
 use crate::report::journal_record_line::describe_step_outcome;
+use defib_engine::verdict::FaultOnset;
 
 /// Maximum number of changes listed individually for the hour before.
 const MAX_LISTED_CHANGES: usize = 20;
@@ -83,8 +84,11 @@ impl PostmortemBuilder<'_> {
                 format!(". \"Events before the incident\" lists {}", pluralize(count as u64, "more possible trigger"))
             }
         };
-        let text =
-            format!("Possible trigger: {} ({}){others}", first.description, onset.format_time_before_fault(first));
+        let text = format!(
+            "Possible trigger: {} ({}){others}",
+            first.description,
+            format_time_before_fault(first, onset.began_at)
+        );
         Some(cited_statement(text, [*seq]))
     }
 

@@ -107,10 +107,16 @@ fn backdate(periods: &mut Vec<ClusterStatePeriod>, next: &mut ClusterStatePeriod
 
 /// Returns the period that starts at this record.
 fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: i64, seq: i64) -> ClusterStatePeriod {
-    let status = cluster.status_from_findings(input.cluster_and_mode, input.checks_own_connectivity, at_ms);
+    let is_own_network_down = cluster.is_own_network_down(input.checks_own_connectivity);
     let (level, state_description) = match &cluster.last_recorded_state {
         Some((_, recorded)) => (HealthLevel::from_name(&recorded.health_level), recorded.summary.clone()),
         None => {
+            let status = crate::journal_replay::older_journals::derive_status(
+                cluster,
+                input.cluster_and_mode,
+                input.checks_own_connectivity,
+                at_ms,
+            );
             let headline = build_headline(input.cluster_and_mode, Some(&status));
             (Some(headline.health_level), headline.state_description)
         }
@@ -124,14 +130,13 @@ fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: 
     if rows.is_empty() {
         rows.push(seq);
     }
-    let state_description =
-        if level.is_some() || status.is_own_network_down { state_description } else { String::new() };
+    let state_description = if level.is_some() || is_own_network_down { state_description } else { String::new() };
     ClusterStatePeriod {
         from_ms: at_ms,
         until_ms: at_ms,
         level,
         state_description,
-        is_own_network_down: status.is_own_network_down,
+        is_own_network_down,
         is_monitored: true,
         cited_row_seqs: rows,
     }

@@ -2,7 +2,7 @@
 //!
 //! A layer is one level of the control plane stack: hypervisor host, machine, etcd or API server.
 
-use defib_engine::diagnosis::{self, Component};
+use defib_engine::diagnosis::Component;
 use defib_engine::finding::StackLayer;
 
 use super::TerminalPage;
@@ -71,7 +71,7 @@ impl ClusterStateJson {
             scheduler.level.max(manager.level) <= HealthLevel::Unknown,
             format!("{:<10} {:<MIN_COLUMN_WIDTH$}controller manager {manager}", "scheduler", format!("{scheduler} ")),
         ));
-        if self.is_finding_active(diagnosis::ETCD_QUORUM_LOST_FINDING) {
+        if self.is_quorum_lost() {
             rows.push((false, format!("{:<10} ✗ lost", "quorum")));
         } else if let Some(root) = &self.root_cause
             && root.scope == CLUSTER_SCOPE

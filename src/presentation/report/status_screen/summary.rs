@@ -1,9 +1,10 @@
 //! The top of every screen: the headline, and the root cause with its evidence and consequences.
 
+use defib_engine::interface::verdict::CauseConfidence;
 use defib_system::wall_clock;
 
 use super::{TEXT_COLUMN, finding_title, node_name_or_empty};
-use crate::api::{CauseConfidence, ClusterStateJson, ClusterStateSource, HealthLevel, cause_heading_and_detail};
+use crate::api::{ClusterStateJson, ClusterStateSource, HealthLevel, cause_heading_and_detail};
 use crate::report::TERMINAL_COLUMNS;
 use crate::report::terminal_page::{TerminalPage, TitledList};
 

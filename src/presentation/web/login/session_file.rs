@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use defib_system::private_files::write_atomic;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ impl Session {
 }
 
 pub(super) fn hash_secret(secret: &str) -> String {
-    crate::notify::to_hex(digest(&SHA256, secret.as_bytes()).as_ref())
+    HEXLOWER.encode(digest(&SHA256, secret.as_bytes()).as_ref())
 }
 
 /// A file that cannot be read logs everybody out.

@@ -7,11 +7,8 @@ use defib_system::wall_clock;
 use maud::{Markup, html};
 
 use super::PageTimestamps;
-use crate::api::HealthLevel;
+use crate::api::{DisplayText, HealthLevel};
 pub(super) use crate::notify::sentences::{capitalize, to_sentence};
-
-/// Words that introduce a command to run when they directly precede it.
-const WORDS_BEFORE_COMMAND: [&str; 6] = ["run", "read", "with", "from", "then", "("];
 
 pub(super) fn health_level_symbol(level: HealthLevel) -> Markup {
     html! { span class={ "sign " (level) } { (level.symbol()) } }
@@ -75,42 +72,26 @@ pub(super) fn render_title_and_evidence(title: &str, evidence: &str) -> Markup {
 }
 
 /// Renders the operator's steps as a numbered list.
-pub(super) fn render_operator_steps(items: impl IntoIterator<Item = impl ToString>) -> Markup {
-    let items = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
-    html! { @if !items.is_empty() { ol.steps { @for item in &items { li { (render_operator_step(item)) } } } } }
+pub(super) fn render_operator_steps(items: &[DisplayText]) -> Markup {
+    html! { @if !items.is_empty() { ol.steps { @for item in items { li { (render_operator_step(item)) } } } } }
 }
 
-/// Renders one operator step. Commands after a colon, up to the end of the sentence, get a copy button, as do those
-/// that match [`is_command_to_run`]. Other code is only mentioned, and may be something that must not be run. A
-/// copyable command before a period or comma gets its own line, which replaces the punctuation.
-pub(super) fn render_operator_step(text: &str) -> Markup {
+/// Renders one operator step, with a copy button for each command. A command before a period or comma gets its own
+/// line, which replaces the punctuation.
+pub(super) fn render_operator_step(step: &DisplayText) -> Markup {
+    let text = step.to_string();
     let mut parts = text.split('`');
-    let mut before = parts.next().unwrap_or_default();
-    let mut fragments = vec![html! { (before) }];
-    let mut follows_colon = false;
+    let mut fragments = vec![html! { (parts.next().unwrap_or_default()) }];
     while let Some(code) = parts.next() {
         let after = parts.next().unwrap_or_default();
-        let colon = before.trim_end().ends_with(':');
-        follows_colon = colon || (follows_colon && !before.contains('.'));
-        let copyable = (follows_colon || is_command_to_run(before, code, after)) && code.contains(' ');
+        let copyable = step.commands().iter().any(|command| command == code) && code.contains(' ');
         let after_punctuation = if copyable { after.strip_prefix(['.', ',']) } else { None };
         fragments.push(html! {
             @if copyable { (render_copyable_command(code, after_punctuation.is_some())) } @else { code { (code) } }
             (after_punctuation.unwrap_or(after))
         });
-        before = after;
     }
     html! { @for fragment in fragments { (fragment) } }
-}
-
-/// Whether the words around some code make it a command to type, as in "run `…`" or "`…` shows".
-fn is_command_to_run(before: &str, code: &str, after: &str) -> bool {
-    let sentence = before.rsplit(". ").next().unwrap_or_default().to_lowercase();
-    let has_cue = sentence.split_whitespace().next_back().is_some_and(|word| WORDS_BEFORE_COMMAND.contains(&word));
-    let has_verb = [" shows", " prints", " runs"].iter().any(|word| after.starts_with(word));
-    let is_program =
-        code.split(' ').next().is_some_and(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '-'));
-    (has_cue || has_verb) && is_program && !["do not", "never"].iter().any(|phrase| sentence.contains(phrase))
 }
 
 /// Renders a command that scrolls instead of wrapping. The style sheet shows the copy button only if the script runs.
@@ -140,10 +121,16 @@ pub(super) fn saturating_duration_between(from_ms: i64, until_ms: i64) -> Durati
 mod tests {
     use super::*;
 
+    fn render(text: &str, commands: &[&str]) -> String {
+        let commands = commands.iter().map(ToString::to_string).collect();
+        let step = DisplayText::from_step(defib_advice::StepText { text: text.to_owned(), commands });
+        render_operator_step(&step).into_string()
+    }
+
     #[test]
     fn invocation_is_escaped_and_replaces_only_defib_commands() {
-        let step = render_operator_step("defib waits. Run `defib approve`, not `qm list` or `defib ack`.");
-        let page = substitute_cli_invocation(&step.into_string(), "defib --config '<a>'");
+        let step = render("defib waits. Run `defib approve`, not `qm list` or `defib ack`.", &["defib approve"]);
+        let page = substitute_cli_invocation(&step, "defib --config '<a>'");
         assert_eq!(page.matches("defib --config '&lt;a&gt;' a").count(), 3, "{page}");
         assert!(page.starts_with("defib waits.") && page.contains("<code>qm list</code>"), "{page}");
     }
@@ -161,20 +148,14 @@ mod tests {
 
     #[test]
     fn only_instructed_commands_are_copyable() {
-        let render = |text| render_operator_step(text).into_string();
-        let own_line = render("Limit it: `qm set 201 --cpulimit 4`. Then wait.");
+        let own_line = render("Limit it: `qm set 201 --cpulimit 4`. Then wait.", &["qm set 201 --cpulimit 4"]);
         assert!(own_line.contains(r#"<span class="command alone"><code tabindex="0">qm set 201 --cpulimit 4</code>"#));
         assert!(own_line.ends_with("</button></span> Then wait."), "{own_line}");
-        let inline = render("Restart it: `qm stop 1`, then `qm start 1`.");
+        let inline = render("Restart it: `qm stop 1`, then `qm start 1`.", &["qm stop 1", "qm start 1"]);
         assert!(
             inline.matches("<button").count() == 2 && inline.contains("</span> then ") && inline.ends_with("</span>")
         );
-        assert_eq!(render("Do not use `talosctl reset`."), "Do not use <code>talosctl reset</code>.");
-        assert_eq!(render("Set `bwlimit`."), "Set <code>bwlimit</code>.");
-        assert_eq!(render("Look: `qm list`. Do not use `qm destroy`.").matches("<button").count(), 1);
-        let buttons = |text| render(text).matches("<button").count();
-        assert_eq!(buttons("If not, run `kubeadm certs renew all`, with the ID from `qm list`."), 2);
-        assert_eq!(buttons("`defib explain` shows why."), 1);
-        assert_eq!(buttons("Do not run `qm destroy 1`. Start with `vm: 101`. `talosctl rotate-ca` fails."), 0);
+        assert_eq!(render("Avoid this: `talosctl reset`.", &[]), "Avoid this: <code>talosctl reset</code>.");
+        assert_eq!(render("Look: `qm list`, not `qm destroy 1`.", &["qm list"]).matches("<button").count(), 1);
     }
 }

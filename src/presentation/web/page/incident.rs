@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::report::incidents::INCIDENT_LIST_HEADINGS;
+use defib_advice::StepText;
 use defib_engine::interface::record::IncidentCloseReason;
 use defib_engine::interface::settings::OperatingMode;
 use maud::{Markup, html};
@@ -11,9 +12,12 @@ use maud::{Markup, html};
 use super::{
     ClusterSummary, MetricGraphsResult, PageTimestamps, collapsed_details, components, layout, metric_graphs, urls,
 };
-use crate::api::{IncidentKeyFacts, IncidentReport, MonitoredClusterInfo, ReportStatement};
+use crate::api::{DisplayText, IncidentKeyFacts, IncidentReport, MonitoredClusterInfo, ReportStatement};
 use crate::plural::pluralize;
 use crate::report::incidents::IncidentSummary;
+
+/// The list of what defib did. Its code is the commands that undo that, or that show more.
+const ACTIONS_CLASS: &str = "commands actions";
 
 const MAX_LISTED_INCIDENTS: usize = 500;
 /// Maximum number of links to other incidents.
@@ -88,7 +92,7 @@ fn timeline_card(report: &IncidentReport) -> Markup {
 fn collapsed_sections(report: &IncidentReport, incidents: &[IncidentSummary]) -> Markup {
     let sections = [
         ("impact", "Impact details", "plain", &report.impact),
-        ("done", "Actions taken", "commands", &report.actions_taken),
+        ("done", "Actions taken", ACTIONS_CLASS, &report.actions_taken),
         ("would-have-run", "Playbooks that would have run if allowed", "plain", &report.playbooks_lacking_permission),
         ("not-done", "Blocked playbooks", "plain", &report.blocked_playbooks),
         ("chain", "Causal chain", "plain", &report.causal_chain),
@@ -189,10 +193,11 @@ fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
                     @let text = &statement.text;
                     @let text = if starts_sentence { components::capitalize(text) } else { text.clone() };
                     span {
-                        @if class == "commands" {
-                            (components::render_operator_step(&text))
+                        @if class == ACTIONS_CLASS {
+                            (components::render_operator_step(&DisplayText::instruction(text)))
                         } @else {
-                            (components::render_inline_code(&text))
+                            @let step = StepText { text, commands: statement.commands.clone() };
+                            (components::render_operator_step(&DisplayText::from_step(step)))
                         }
                     }
                 }

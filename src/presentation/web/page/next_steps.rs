@@ -1,14 +1,13 @@
 //! The root cause with its evidence and consequences, and right below it the operator's steps with their commands. Then
 //! what defib is doing, or which playbook is closest to running and what blocks it.
 
+use defib_engine::interface::verdict::CauseConfidence;
 use defib_engine::state::apiserver_route::VIP_FAILBACK_DELAY;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
-use crate::api::{
-    ApiRouteJson, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel, cause_heading_and_detail,
-};
+use crate::api::{ApiRouteJson, ClusterHeadline, ClusterStateJson, DisplayText, HealthLevel, cause_heading_and_detail};
 use crate::report::finding_title_for_scopes;
 
 /// The HTML `id` of the section with the next steps.
@@ -135,7 +134,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             @if state.api_route.bypasses_vip { (render_vip_bypass(&state.api_route)) }
             div.defib {
                 h2 { "What defib is doing" }
-                p.doing { (components::render_operator_step(&headline.activity_sentences.join(" "))) }
+                p.doing { (components::render_operator_step(&DisplayText::instruction(headline.activity_sentences.join(" ")))) }
                 @for reason in observe_only_reasons {
                     p.warning { "! defib is only observing. " (components::capitalize(reason)) }
                 }
@@ -170,7 +169,7 @@ fn render_repair_and_manual_steps(ctx: &ClusterPageContext<'_>, recommends_repai
                     a.button.primary href=(urls::recovery_url(&state.cluster)) { "Review repair…" }
                 }
                 @if let Some(repair) = &repair {
-                    p { (components::render_operator_step(&repair.description.to_string())) }
+                    p { (components::render_operator_step(&repair.description)) }
                 }
             }
         }
@@ -194,10 +193,9 @@ fn render_vip_bypass(route: &ApiRouteJson) -> Markup {
                 Some(first) => { "If you cannot reach the VIP, connect directly to " b { (first) } "." }
                 None => "No API server is ready.",
             }
-            @let access = route.describe_apiserver_access();
-            @if let Some(command) = access.as_deref().and_then(|access| access.split('`').nth(1)) {
+            @if let Some(kubectl) = route.direct_kubectl() {
                 @let on_own_line = true;
-                (components::render_copyable_command(command, on_own_line))
+                (components::render_copyable_command(&format!("{kubectl} get nodes"), on_own_line))
             }
         }
     }

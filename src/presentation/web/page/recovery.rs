@@ -348,7 +348,7 @@ fn reports_unconfigured_probe(reason: &ReasonMessage, probe: ProbeKind) -> bool 
     reason.values().any(|(_, value)| match value {
         MessageValue::Unknown(cause) => cause.unconfigured_probe() == Some(probe),
         MessageValue::JoinedReasons(_, reasons) => reasons.iter().any(|part| reports_unconfigured_probe(part, probe)),
-        MessageValue::Text(_) | MessageValue::Count(_) | MessageValue::Duration(_) => false,
+        MessageValue::Text(_) | MessageValue::Command(_) | MessageValue::Count(_) | MessageValue::Duration(_) => false,
     })
 }
 

@@ -103,7 +103,7 @@ fn render_finished_run(run: &RecordedRun<'_>, end: &RunEndBody) -> Markup {
 fn render_undo(step: Option<&StepOutcomeBody>) -> Markup {
     html! {
         @if let Some(step) = step.filter(|step| step.text.contains('`')) {
-            p.quiet { (components::render_operator_step(&step.text)) }
+            p.quiet { (components::render_operator_step(&crate::api::DisplayText::instruction(step.text.clone()))) }
         }
     }
 }

@@ -5,11 +5,12 @@
 
 use defib_engine::diagnosis::Component;
 use defib_engine::finding::StackLayer;
+use defib_engine::interface::verdict::CauseConfidence;
 use defib_system::wall_clock;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_section};
-use crate::api::{CLUSTER_SCOPE, CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_finding_in_layer};
+use crate::api::{CLUSTER_SCOPE, ClusterStateJson, HealthLevel, StatusCell, is_finding_in_layer};
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     // Without the API, nodes cannot report, so the worker status is stale.

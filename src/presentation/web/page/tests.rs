@@ -71,7 +71,7 @@ fn finding(key: FindingKey, layer: StackLayer, age_s: i64, text: &str, causes: &
         layer,
         severity: Severity::Outage,
         started_at: UnixMs(NOW_MS - age_s * 1_000),
-        last_observed_at_if_stale: None,
+        standing: defib_engine::finding::Standing::Present(UnixMs(NOW_MS - age_s * 1_000)),
         evidence_text: text.to_owned(),
         explained_by: causes.to_vec(),
     }
@@ -134,6 +134,7 @@ fn outage_status() -> ClusterStatus {
         playbook_decisions: blocked_decisions(),
         ..healthy_status()
     }
+    .with_verdict(Default::default())
 }
 
 fn blocked_decisions() -> Vec<PlaybookDecision> {
@@ -142,6 +143,7 @@ fn blocked_decisions() -> Vec<PlaybookDecision> {
     let decision = |node: &str, blockers| PlaybookDecision {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
+        action: None,
         trigger_finding: finding_key("apiserver-down", Some(node)),
         check_results: SafetyCheckResults {
             passed_checks: vec![passed_check("fresh", "7 probes, the oldest 2.1s")],
@@ -210,6 +212,8 @@ fn with_page_context<T>(
     loop_lag: Duration,
     render: impl FnOnce(ClusterPageContext<'_>) -> T,
 ) -> T {
+    let status = status.map(crate::testing::judged);
+    let status = status.as_ref();
     let timestamps = PageTimestamps {
         evaluated_at_ms: NOW_MS,
         time_since_main_loop_ran: loop_lag,

@@ -1,6 +1,8 @@
 //! Executes the scenario lines that begin with `ask`, which simulate an operator's commands.
 
-use defib_engine::interface::command::{OperatorCommand, OperatorCommandPayload, RecoveryRequest};
+use defib_engine::interface::command::{
+    GuidedRepair, GuidedRepairKind, OperatorCommand, OperatorCommandPayload, RecoveryRequest,
+};
 use defib_engine::interface::event::EngineEvent;
 
 use super::{ScenarioRunner, parse_duration};
@@ -29,6 +31,15 @@ impl ScenarioRunner {
                     node: node.to_owned(),
                 }
             }
+            "restore" => {
+                let has_succeeded = match rest {
+                    "begins" => None,
+                    "succeeds" => Some(true),
+                    _ => return Err("expected `restore begins` or `restore succeeds`".to_owned()),
+                };
+                let repair = GuidedRepair { kind: GuidedRepairKind::RestoreEtcd, node: None, has_succeeded };
+                OperatorCommandPayload::RecordGuidedRepair { cluster, repair }
+            }
             "approve" => match rest.strip_suffix(" all") {
                 Some(run_id) => OperatorCommandPayload::ApproveWithFollowUps { cluster, run_id: run_id.to_owned() },
                 None => OperatorCommandPayload::Approve { cluster, run_id: rest.to_owned() },
@@ -44,8 +55,8 @@ impl ScenarioRunner {
     }
 
     /// Parses `playbook NAME`, `node NAME`, `as seen` (only if the first plan of the last preview still applies),
-    /// `all` (its other plans are follow-ups), `waive-for` (do not wait until the problem has lasted for the playbook's
-    /// `for`), `pass-limits` (ignore the rate limits) and `declare-failed NODE`.
+    /// `all` (its other plans are follow-ups), `skip-wait` (do not wait until the problem has lasted for the playbook's
+    /// `for`), `ignore-limits` (ignore the rate limits) and `declare-failed NODE`.
     fn parse_recover(&self, text: &str) -> Result<RecoveryRequest, String> {
         let mut recover = RecoveryRequest { cluster: self.cluster.clone(), ..RecoveryRequest::default() };
         let mut tokens = text.split(' ').filter(|token| !token.is_empty());
@@ -58,8 +69,8 @@ impl ScenarioRunner {
                 }
                 "all" => recover.follow_up_fingerprints.clone_from(&self.previewed_plan_fingerprints),
                 "declare-failed" => recover.declared_failed_nodes.extend(tokens.next().map(str::to_owned)),
-                "waive-for" => recover.skip_trigger_wait = true,
-                "pass-limits" => recover.ignore_limits = true,
+                "skip-wait" => recover.skip_trigger_wait = true,
+                "ignore-limits" => recover.ignore_limits = true,
                 _ => return Err(format!("unknown recover option `{token}`")),
             }
         }

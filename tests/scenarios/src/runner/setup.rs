@@ -80,7 +80,6 @@ impl ClusterSetup {
             ["observe"] => settings.mode = OperatingMode::Observe,
             ["ask"] => settings.mode = OperatingMode::Ask,
             ["act"] => settings.mode = OperatingMode::Act,
-            ["once"] => settings.is_one_shot_check = true,
             ["armed", "everything"] => {
                 cluster_settings.allowed_playbooks =
                     settings.playbooks.iter().map(|playbook| playbook.name.clone()).collect()

@@ -30,7 +30,7 @@ impl ScenarioRunner {
 
     /// Returns the arguments of each repair that `defib recover` offers besides playbooks.
     pub fn offered_guided_repairs(&self) -> Vec<String> {
-        defib::cli::applicable_guided_repairs(&self.cluster_state()).into_iter().map(|offer| offer.arguments).collect()
+        self.cluster_state().headline.guided_repairs.into_iter().map(|offer| offer.arguments).collect()
     }
 
     pub(crate) fn check_steps(&self) -> Result<(), String> {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use defib_presentation::api::CauseConfidence;
+use defib_engine::interface::verdict::CauseConfidence;
 
 use super::{DiagnosisCase, ResultsByCredentialSet};
 

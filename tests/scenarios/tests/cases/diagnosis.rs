@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
-use defib_presentation::api::{CauseConfidence, HealthLevel};
+use defib_engine::interface::verdict::CauseConfidence;
+use defib_presentation::api::HealthLevel;
 use serde::{Deserialize, Serialize};
 
 /// The diagnosis of a control plane.
@@ -153,7 +154,7 @@ pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, Str
         |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !runner.is_probe_configured(*kind));
     Ok(CaseResult {
         diagnosis: CaseDiagnosis { health, root, node, actions },
-        confidence: CauseConfidence::from_status(status),
+        confidence: status.root_cause().and(status.verdict.cause.as_ref()).map(|cause| cause.confidence),
         open: status.findings.iter().map(open).collect(),
         unknown: status.unevaluated_findings.iter().map(|finding| to_finding_and_node(&finding.key)).collect(),
         has_hypervisor: credentials.contains("hypervisor"),

@@ -17,7 +17,7 @@ fn check(specs: &[FindingSpec], is_linked: bool) -> Result<(), ExplanationViolat
             layer: rule.layer(),
             severity: rule.severity,
             started_at: UnixMs(i64::from(start_s) * 1_000),
-            last_observed_at_if_stale: None,
+            standing: defib_engine::finding::Standing::Present(UnixMs(0)),
             evidence_text: evidence.to_owned(),
             explained_by: Vec::new(),
         })

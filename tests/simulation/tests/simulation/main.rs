@@ -299,7 +299,7 @@ fn check_final_state(
     // A resolved finding is still shown for ten minutes.
     let has_open_finding = |status: &&ClusterStatus| {
         let mut findings = status.open_incidents.iter().flat_map(|incident| &incident.open_findings);
-        findings.any(|key| !status.currently_clear_flapping_findings.contains(key))
+        findings.any(|key| status.findings_between_episodes().all(|absent| absent.key != *key))
     };
     if !group.model().is_healthy() {
         stats

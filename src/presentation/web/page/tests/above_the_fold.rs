@@ -93,7 +93,7 @@ fn repair_is_an_alternative_to_the_numbered_steps_and_the_causal_chain_is_collap
             playbook: "revive-vm".to_owned(),
             command: "defib recover".to_owned(),
             needs_approval: false,
-            description: "Confirm: `defib recover`.".into(),
+            description: crate::api::DisplayText::instruction("Confirm: `defib recover`.".to_owned()),
         });
         headline.next_steps = vec!["Let defib repair this.".into(), "Start cp3.".into()];
     });
@@ -150,7 +150,10 @@ fn new_or_short_outage_has_a_visible_bar() {
     };
     for (duration_s, min_width) in [(0, 1.5), (3, 9.0), (10, 30.0), (100, 30.0), (1_200, 30.0), (9_000, 99.0)] {
         let mut status = outage_status();
-        status.findings.iter_mut().for_each(|finding| finding.started_at = UnixMs(NOW_MS - duration_s * 1_000));
+        for finding in &mut status.findings {
+            finding.started_at = UnixMs(NOW_MS - duration_s * 1_000);
+            finding.standing = defib_engine::finding::Standing::Present(finding.started_at);
+        }
         assert!(
             width(&status, &[row(duration_s, "outage"), row(10_000, "well")], HistoryWindow::Auto) >= min_width,
             "{duration_s}"

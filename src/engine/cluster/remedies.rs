@@ -1,0 +1,94 @@
+//! The events after which a finding's earlier episodes no longer say when it will return: a changed configuration, more
+//! memory, a restart of a machine, or a guided repair.
+
+use std::time::Duration;
+
+use super::ClusterEngine;
+use super::finding_table::FindingTable;
+use crate::diagnosis::machine::{booting, unreachable};
+use crate::diagnosis::{Component, DiagnosisRule};
+use crate::finding::{FindingKey, Severity};
+use crate::incident::RunningGuidedRepair;
+use crate::interface::command::GuidedRepair;
+use crate::observation::{ClusterChangeKind, NodeName};
+use crate::state::view::ClusterView;
+use crate::time::MonotonicTime;
+
+/// A guided repair that has not reported its end after this long was interrupted.
+const MAX_GUIDED_REPAIR_TIME: Duration = Duration::from_secs(30 * 60);
+/// The components settle within this time after a guided repair's last step.
+const GUIDED_REPAIR_SETTLING_TIME: Duration = Duration::from_secs(30);
+
+pub(super) struct Remedy {
+    pub(super) at: MonotonicTime,
+    scope: RemedyScope,
+}
+
+enum RemedyScope {
+    Cluster,
+    /// The node's findings, and those about the cluster.
+    Node(NodeName),
+    /// Each restart of a node can cause an election, and so a brief failure on every node. It must not cause an outage.
+    AllButOutages,
+}
+
+impl RemedyScope {
+    fn of(node: Option<&NodeName>) -> RemedyScope {
+        node.cloned().map_or(RemedyScope::Cluster, RemedyScope::Node)
+    }
+}
+
+impl Remedy {
+    pub(super) fn concerns(&self, key: &FindingKey, rule: &DiagnosisRule) -> bool {
+        match &self.scope {
+            RemedyScope::Cluster => true,
+            RemedyScope::Node(node) => key.subject.node().is_none_or(|subject| subject == node),
+            RemedyScope::AllButOutages => rule.severity != Severity::Outage && rule.component > Component::Machine,
+        }
+    }
+}
+
+/// The latest repair that `defib recover` has run outside the daemon, and until when its effects are expected.
+#[derive(Default)]
+pub(super) struct GuidedRepairTracker(Option<(RunningGuidedRepair, MonotonicTime)>);
+
+impl GuidedRepairTracker {
+    pub(super) fn record(&mut self, repair: &GuidedRepair, now: MonotonicTime) {
+        let started_at = self.running(now).map_or(now, |running| running.started_at);
+        let remaining = match repair.has_succeeded {
+            None => MAX_GUIDED_REPAIR_TIME,
+            Some(true) => GUIDED_REPAIR_SETTLING_TIME,
+            Some(false) => Duration::ZERO,
+        };
+        self.0 = Some((RunningGuidedRepair { node: repair.node.clone(), started_at }, now + remaining));
+    }
+
+    pub(super) fn running(&self, now: MonotonicTime) -> Option<&RunningGuidedRepair> {
+        self.0.as_ref().filter(|(_, until)| now < *until).map(|(repair, _)| repair)
+    }
+}
+
+impl ClusterEngine {
+    pub(super) fn recent_remedies(&self, view: &ClusterView<'_>, findings: &FindingTable) -> Vec<Remedy> {
+        let mut remedies = Vec::new();
+        for (node, at) in view.observations.memory_histories.memory_increases() {
+            remedies.push(Remedy { at, scope: RemedyScope::Node(node.clone()) });
+        }
+        for change in view.observations.change_tracker.history().iter() {
+            if matches!(change.kind, ClusterChangeKind::MachineConfig | ClusterChangeKind::NodeSetting) {
+                let at = view.now - view.wall_clock_now.duration_since(change.latest_at);
+                remedies.push(Remedy { at, scope: RemedyScope::of(change.node.as_ref()) });
+            }
+        }
+        for (key, tracked) in findings.active_or_recent() {
+            let is_down = [booting::RULE.name, unreachable::RULE.name].contains(&key.rule_name);
+            if let Some(at) = tracked.history().confirmed_since().filter(|_| is_down) {
+                remedies.push(Remedy { at, scope: RemedyScope::AllButOutages });
+            }
+        }
+        if self.guided_repair.running(view.now).is_some() {
+            remedies.push(Remedy { at: view.now, scope: RemedyScope::Cluster });
+        }
+        remedies
+    }
+}
