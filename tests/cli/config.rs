@@ -84,6 +84,15 @@ fn recommended_playbooks_are_fixed_and_can_all_run() {
 }
 
 #[test]
+fn config_check_omits_the_playbooks_of_other_vip_providers() {
+    let keys = format!("arm: recommended, distribution: kubeadm, {SSH}, vip: 127.0.0.2:6443, vip-provider: kube-vip");
+    let [stdout, _] = check_cluster("act", &keys);
+    let (_, repairs) = stdout.split_once("defib can run").unwrap();
+    assert!(repairs.contains("revive-vip") && !repairs.contains("release-vip"), "{stdout}");
+    assert!(!repairs.contains("keepalived"), "{stdout}");
+}
+
+#[test]
 fn config_check_says_why_repairs_cannot_run() {
     let read_only = "distribution: kubeadm, ssh: { known-hosts: h, reader-key: r }";
     for (mode, keys, reason, warning) in [

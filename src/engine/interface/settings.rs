@@ -68,6 +68,13 @@ pub enum VipProvider {
     LoadBalancer,
 }
 
+impl VipProvider {
+    /// Whether keepalived can have a part in the endpoint.
+    pub(crate) fn may_use_keepalived(self) -> bool {
+        matches!(self, VipProvider::Keepalived | VipProvider::LoadBalancer)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
     /// The configured or assumed Kubernetes distribution. `ClusterView::platform` also considers the API server's

@@ -1,11 +1,13 @@
-//! Which `vip-provider` rules out a safety check, and with it every playbook that requires the check.
+//! Which `vip-provider` rules out a safety check or a playbook.
 
 use super::{SafetyCheck, kube_vip, vip_held_without_lease, vip_service_stuck};
+use crate::diagnosis::machine::haproxy_or_keepalived_down::KEEPALIVED_RULE;
 use crate::interface::settings::VipProvider::{self, Keepalived, KubeVip, LoadBalancer, Talos};
+use crate::playbook::Playbook;
 
 impl SafetyCheck {
     /// Whether the check can pass with this provider. If none is configured, only the node can tell.
-    pub fn fits_vip_provider(&self, provider: Option<VipProvider>) -> bool {
+    pub(super) fn fits_vip_provider(&self, provider: Option<VipProvider>) -> bool {
         let fitting: [(&SafetyCheck, &[VipProvider]); 4] = [
             (&kube_vip::KUBE_VIP_RUNNING_CHECK, &[KubeVip, LoadBalancer]),
             (&kube_vip::KUBE_VIP_ABSENT_CHECK, &[Talos]),
@@ -14,5 +16,13 @@ impl SafetyCheck {
         ];
         let own = fitting.iter().find(|(check, _)| check.name == self.name);
         provider.zip(own).is_none_or(|(provider, (_, providers))| providers.contains(&provider))
+    }
+}
+
+impl Playbook {
+    /// Whether the playbook can ever run with this provider.
+    pub fn fits_vip_provider(&self, provider: Option<VipProvider>) -> bool {
+        (self.trigger.rule.name != KEEPALIVED_RULE.name || provider.is_none_or(VipProvider::may_use_keepalived))
+            && self.required_checks.iter().all(|required| required.check.fits_vip_provider(provider))
     }
 }

@@ -44,6 +44,10 @@ pub(crate) static KEEPALIVED_RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> RuleVerdict {
+    let is_leftover = view.settings.vip_provider.is_some_and(|provider| !provider.may_use_keepalived());
+    if role == ServiceRole::Keepalived && is_leftover {
+        return RuleVerdict::ConditionAbsent;
+    }
     match view.node_probe_data::<NodeServices>(node).map(|services| services.with_role(role)) {
         Ok(Some(service)) if !service.is_running() => RuleVerdict::raised(describe_service_fault_and_cause(service))
             .mark_evidence_names_cause_if(!service.has_failed())
