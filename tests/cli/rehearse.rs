@@ -84,6 +84,12 @@ fn observe_mode_takes_no_action_and_matches_the_baseline() {
 }
 
 #[test]
+fn cluster_is_healthy_again_after_a_cpu_shortage() {
+    let (code, report) = rehearse(&["starve"]);
+    assert_eq!((code, &report["verdict"]["now"]["state"]), (0, &Value::from("well")), "{:#}", report["verdict"]);
+}
+
+#[test]
 fn incident_b_is_diagnosed_and_left_to_the_operator() {
     let (code, report) = rehearse(&["incident-b"]);
     let verdict = &report["verdict"];

@@ -27,6 +27,7 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecutionPermit};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::{ClusterStatus, ProposedRun};
+use defib_engine::interface::verdict::Level;
 use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -358,8 +359,8 @@ impl SimulationLoop<'_> {
         let RehearsalConfig { scenario, engine_settings: settings, .. } = self.config;
         let status = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned());
         let is_repair_running = status.is_some_and(|status| status.active_run.is_some());
-        let is_healthy = status.is_none_or(|status| !status.has_outage_or_degradation());
-        let end_reason = self.progress.detect_end_reason(now, is_repair_running, is_healthy)?;
+        let level = status.map_or(Level::Healthy, |status| status.verdict.level);
+        let end_reason = self.progress.detect_end_reason(now, is_repair_running, level)?;
         let mut result = self.progress.to_result(end_reason, now);
         if let Some(cluster) = hub_settings(self.config).clusters.first()
             && let Some(status) = status
@@ -399,8 +400,7 @@ pub fn simulate_without_defib(scenario: &Scenario, seed: u64) -> (Vec<(Duration,
     let mut progress = RehearsalProgress::with_speed(scenario.clone(), maximum_speed);
     let mut now = MonotonicTime(0);
     let is_repair_running = false;
-    let is_healthy = true;
-    while progress.detect_end_reason(now, is_repair_running, is_healthy).is_none() {
+    while progress.detect_end_reason(now, is_repair_running, Level::Healthy).is_none() {
         now = now + MODEL_TIME_STEP;
         progress.apply_due_events(&mut model, now);
         progress.advance_model(&mut model, now);

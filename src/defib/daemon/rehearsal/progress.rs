@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::{ClusterStatus, ProposedRun};
+use defib_engine::interface::verdict::Level;
 use defib_engine::reason::UnknownVerdictReason;
 use defib_engine::time::MonotonicTime;
 use defib_journal::NewRecord;
@@ -22,6 +23,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(1_200);
 /// How long to wait for the remaining failures to clear once the API is back. The kubelet's restart backoff is at most
 /// five minutes.
 const FULL_HEALTH_TIMEOUT: Duration = Duration::from_secs(360);
+/// The same for risks, most of which are measured over a minute.
+const RISK_TIMEOUT: Duration = Duration::from_secs(120);
 /// The most records that are kept for the result.
 const MAX_RECORDS: usize = 20_000;
 /// A condition that is unknown for less than this is not reported.
@@ -221,7 +224,7 @@ impl RehearsalProgress {
         &mut self,
         now: MonotonicTime,
         is_repair_running: bool,
-        is_healthy: bool,
+        level: Level,
     ) -> Option<RehearsalEndReason> {
         let last_event_at = self.first_event_at + self.scenario.duration();
         if self.is_finished || self.applied_event_count < self.scenario.events.len() {
@@ -230,7 +233,12 @@ impl RehearsalProgress {
         let steady = self
             .available_since
             .is_some_and(|since| now.duration_since(since.max(last_event_at)) >= self.steady_period);
-        if steady && !is_repair_running && !is_healthy && now.duration_since(last_event_at) < FULL_HEALTH_TIMEOUT {
+        let patience = match level {
+            Level::Healthy => Duration::ZERO,
+            Level::Risk | Level::Unknown => RISK_TIMEOUT,
+            Level::Degraded | Level::Outage => FULL_HEALTH_TIMEOUT,
+        };
+        if steady && !is_repair_running && now.duration_since(last_event_at) < patience {
             self.speed = None;
             return None;
         }
