@@ -143,7 +143,7 @@ mod tests {
         ] {
             assert_eq!(read_bytes(&bytes, SecretKind::HttpHeaderToken).as_deref(), Ok("tk_abc123"), "{bytes:?}");
         }
-        assert!(read_bytes(&utf16("tk_abc123\n", u16::to_le_bytes), SecretKind::HttpHeaderToken).is_err());
+        assert!(read_bytes(utf16("tk_abc123\n", u16::to_le_bytes), SecretKind::HttpHeaderToken).is_err());
     }
 
     #[test]

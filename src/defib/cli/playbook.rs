@@ -111,7 +111,7 @@ fn lint(files: &[PathBuf], config_file: &Path) -> Result<CliExit, YamlErrors> {
     let sources = load_sources(&paths)?;
     let custom_count = sources.iter().filter(|source| !source.is_builtin()).count();
     let playbooks = to_playbooks(&sources);
-    let warnings = engine_settings_from_config::superseded_playbook_warnings(&playbooks).into_iter();
+    let warnings = engine_settings_from_config::superseded_playbook_warnings(&playbooks);
     warnings.for_each(|text| print_error(&format!("defib: {text}")));
     print_line(&format!("all playbooks are valid ({custom_count} custom, {} built-in)", sources.len() - custom_count));
     Ok(CliExit::Success)

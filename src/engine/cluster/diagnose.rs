@@ -109,6 +109,9 @@ impl ClusterEngine {
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
         let now = poll.now;
         let first_new_record = poll.journal_batch.records.len();
+        if self.guided_repair.running(now.monotonic).is_some() {
+            self.observation_state.store.guided_repair_at = Some(now.monotonic);
+        }
         let mut tracker = std::mem::take(&mut self.tracked_findings);
         let view =
             ClusterView { extends_max_age_of_timeouts: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
@@ -130,10 +133,7 @@ impl ClusterEngine {
                     FindingSubject::Node(node) => view.node_probe_target(node),
                 });
             }
-            changes
-                .iter()
-                .filter(|change| change.concerns(key, rule))
-                .for_each(|change| tracked.note_change(change.at));
+            changes.iter().filter(|change| change.concerns(key, rule)).for_each(|change| tracked.note_change(change));
             let log_evidence = evidence_from_forwarded_logs(&view, rule, &key.subject, &verdict);
             let timing = || self.debounce_timing(rule);
             if let Some(record) = tracked.apply_verdict(key, verdict, log_evidence, timing, now) {

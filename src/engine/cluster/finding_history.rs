@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::remedies::Remedy;
 use crate::diagnosis::{DiagnosisRule, RuleTag};
 use crate::finding::{CausalLinkModifiers, Evidence, FindingKey};
 use crate::incident::is_outage_or_degraded;
@@ -144,11 +145,11 @@ impl DetectionHistory {
     }
 
     /// Something happened that may have removed the cause, or that explains the earlier episodes.
-    pub(super) fn note_change(&mut self, at: MonotonicTime) {
-        self.episodes.note_remedy(at);
+    pub(super) fn note_change(&mut self, change: &Remedy) {
+        self.episodes.note_remedy(change.at);
         // The failures of a rolling restart or of a rollout must not add up.
-        if self.repeating_since.is_none() && !self.counts_events {
-            self.episodes.forget_before(at);
+        if (self.repeating_since.is_none() || change.discredits_episodes()) && !self.counts_events {
+            self.episodes.forget_before(change.at);
         }
     }
 

@@ -1,12 +1,12 @@
 //! The events after which a finding's earlier episodes no longer say when it will return: a changed configuration, more
-//! memory, a restart of a machine, or a guided repair.
+//! memory, a restart of a machine, a guided repair, or packet loss on the way to defib.
 
 use std::time::Duration;
 
 use super::ClusterEngine;
 use super::finding_table::FindingTable;
-use crate::diagnosis::machine::{booting, unreachable};
-use crate::diagnosis::{Component, DiagnosisRule};
+use crate::diagnosis::machine::{booting, packet_loss, unreachable};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingKey, Severity};
 use crate::incident::RunningGuidedRepair;
 use crate::interface::command::GuidedRepair;
@@ -30,6 +30,8 @@ enum RemedyScope {
     Node(NodeName),
     /// Each restart of a node can cause an election, and so a brief failure on every node. It must not cause an outage.
     AllButOutages,
+    /// While packets to defib are lost, anything seems to fail from time to time. Only an exit is real.
+    LossyPath,
 }
 
 impl RemedyScope {
@@ -44,7 +46,13 @@ impl Remedy {
             RemedyScope::Cluster => true,
             RemedyScope::Node(node) => key.subject.node().is_none_or(|subject| subject == node),
             RemedyScope::AllButOutages => rule.severity != Severity::Outage && rule.component > Component::Machine,
+            RemedyScope::LossyPath => rule.failure_mode != FailureMode::Exited,
         }
+    }
+
+    /// Whether the earlier episodes may not have happened at all.
+    pub(super) fn discredits_episodes(&self) -> bool {
+        matches!(self.scope, RemedyScope::LossyPath)
     }
 }
 
@@ -84,6 +92,9 @@ impl ClusterEngine {
             let is_down = [booting::RULE.name, unreachable::RULE.name].contains(&key.rule_name);
             if let Some(at) = tracked.history().confirmed_since().filter(|_| is_down) {
                 remedies.push(Remedy { at, scope: RemedyScope::AllButOutages });
+            }
+            if key.rule_name == packet_loss::OWN_NETWORK_RULE.name && tracked.open_since().is_some() {
+                remedies.push(Remedy { at: view.now, scope: RemedyScope::LossyPath });
             }
         }
         if self.guided_repair.running(view.now).is_some() {

@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::finding_history::DetectionHistory;
+use super::remedies::Remedy;
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{CausalLinkModifiers, Evidence, FindingKey, RuleVerdict, Severity, Standing};
 use crate::incident::{CausalGraphNode, FindingGraph, FindingPresence};
@@ -226,8 +227,8 @@ impl TrackedFinding {
     }
 
     /// See [`DetectionHistory::note_change`].
-    pub(super) fn note_change(&mut self, at: MonotonicTime) {
-        self.history.iter_mut().for_each(|history| history.note_change(at));
+    pub(super) fn note_change(&mut self, change: &Remedy) {
+        self.history.iter_mut().for_each(|history| history.note_change(change));
     }
 
     /// Applies a verdict, and the evidence from unauthenticated logs if it is unknown. Returns a record if the finding

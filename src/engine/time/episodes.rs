@@ -55,7 +55,9 @@ impl Episodes {
 
     /// Forgets the ongoing episode, which turned out not to count.
     pub(crate) fn discard_ongoing(&mut self) {
-        self.list.pop_back_if(|last| last.ended_at.is_none());
+        if self.ongoing_since().is_some() {
+            self.list.pop_back();
+        }
     }
 
     /// Replaces the episodes with events that take no time.

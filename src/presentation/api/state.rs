@@ -279,6 +279,9 @@ pub struct IncidentJson {
     pub root_nodes: Vec<String>,
     /// The overall cause, and all findings, outages and repairs so far.
     pub explanation: record_body::ExplanationBody,
+    /// All its open findings are steps of a guided repair.
+    #[serde(skip)]
+    pub is_effect_of_guided_repair: bool,
 }
 
 /// An open finding with the time at which it opened.
@@ -505,6 +508,7 @@ pub(crate) fn incident_to_json(findings: &[Finding], incident: &Incident) -> Inc
     IncidentJson {
         root_nodes: roots.iter().filter_map(|key| key.subject.node().cloned()).collect(),
         explanation: (&*incident.explanation).into(),
+        is_effect_of_guided_repair: incident.is_effect_of_guided_repair,
         incident: incident.id.clone(),
         root_cause: FindingKeyJson::from(&incident.root_cause),
         recurrence_text: incident.describe_recurrence(),

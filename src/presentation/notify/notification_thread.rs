@@ -232,8 +232,10 @@ impl ClusterNotificationState {
         let open = self.unresolved_notification();
         let reported = self.reported_level();
         let (level_event, delay) = self.event_and_delay(level, reported);
-        let is_stable = now - since >= delay;
-        let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage);
+        let is_expected = level == HealthLevel::Degraded
+            && state.incidents.iter().map(|incident| incident.is_effect_of_guided_repair).min() == Some(true);
+        let is_stable = now - since >= delay && !is_expected;
+        let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage) && !is_expected;
         let unacknowledged = open.is_some_and(|notification| notification.ack.is_none());
 
         let mut due = Vec::new();

@@ -4,7 +4,9 @@ use std::sync::Mutex;
 
 use defib_engine::action::{RebootMode, RestartableContainer, RestartableService};
 use defib_engine::interface::settings::NodeRoles;
-use defib_engine::observation::{LifecycleStage, ManualChange, ProbeFailure, ServiceState, TimeoutStage};
+use defib_engine::observation::{
+    LifecycleStage, ManualChange, ProbeFailure, ServiceState, TimeoutStage, UnknownStateCause,
+};
 
 use super::*;
 
@@ -176,6 +178,13 @@ fn pinned_hostname_is_expected_unless_it_names_another_node() {
         std::fs::write(&driver.config.known_hosts_file, known_hosts).unwrap();
         assert_eq!(driver.expected_hostnames().unwrap(), expected, "{known_hosts}");
     }
+}
+
+#[test]
+fn unknown_request_is_no_fault_of_the_node_and_names_the_update() {
+    let error = session::ScriptResponse { status: 64, output: "invalid request".to_owned() }.into_output().unwrap_err();
+    assert!(matches!(error, ProbeError::ServerStateUnknown(UnknownStateCause::OutdatedAccess(_))), "{error}");
+    assert!(error.to_string().contains("`defib node install`"), "{error}");
 }
 
 #[tokio::test]

@@ -301,6 +301,7 @@ mod tests {
                 findings: Vec::new(),
                 root_nodes: Vec::new(),
                 explanation: Default::default(),
+                is_effect_of_guided_repair: false,
             });
             state.open_findings.push(open);
         }

@@ -46,7 +46,9 @@ pub(super) fn assess_crash_loop(
 ) -> RuleVerdict {
     if let Some(pods) = current_mirror_pods(view, node) {
         match pods.iter().find(|pod| pod.name == name && pod.last_exit.is_some()) {
-            Some(pod) if is_crash_looping(pod, finding_was_open) => return RuleVerdict::raised(describe_pod(pod)),
+            Some(pod) if is_crash_looping(view, pod, finding_was_open) => {
+                return RuleVerdict::raised(describe_pod(pod));
+            }
             // The node may show restarts that no mirror pod has recorded.
             None if view.control_plane_containers(node).is_ok() => {}
             _ => return RuleVerdict::ConditionAbsent,
@@ -70,7 +72,8 @@ pub(super) fn assess_crash_loop(
     }
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);
     let recovery_time = view.observations.probe_history.static_pod_recovery_time(node, name).min(MIN_STABLE_POD_UPTIME);
-    if is_running && view.now.duration_since(last_start) >= recovery_time {
+    let uptime = view.now.duration_since(last_start);
+    if is_running && (uptime >= recovery_time || view.is_covered_by_guided_repair(uptime)) {
         return RuleVerdict::ConditionAbsent;
     }
     let count = match starts().count() {

@@ -4,6 +4,8 @@
 //! or was upgraded, and its API server keeps listing the old objects from its cache. A restore looks the same, so only
 //! the operator can say that the loss was intended.
 
+use std::time::Duration;
+
 use super::data_copies::{compare_last_known_copies, last_known_voters};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -70,7 +72,12 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
         return RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadSerializable));
     }
     let affected = nodes_serving_lost_data(view);
-    match view.observations.etcd_data_history.highest_version() {
+    let history = &view.observations.etcd_data_history;
+    // The member lists differ for a moment whenever a restore adds a member.
+    if !finding_was_open && !history.has_reference() && view.is_covered_by_guided_repair(Duration::ZERO) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    match history.highest_version() {
         Some(highest) if !affected.is_empty() => RuleVerdict::raised(describe(view, &affected, highest)),
         _ if finding_was_open => super::absent_if_any_member_responds(view),
         _ => RuleVerdict::ConditionAbsent,

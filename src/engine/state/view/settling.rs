@@ -22,6 +22,11 @@ impl<'a> ClusterView<'a> {
         self.observations.is_first_look(self.now)
     }
 
+    /// Whether something that happened this long ago is no later than a guided repair, which restarts components.
+    pub(crate) fn is_covered_by_guided_repair(&self, age: Duration) -> bool {
+        self.observations.guided_repair_at.is_some_and(|at| self.now.duration_since(at) <= age)
+    }
+
     /// Whether something that defib first saw at this time may be much older.
     pub(crate) fn may_predate_watching(&self, first_seen_at: MonotonicTime) -> bool {
         first_seen_at <= self.observations.watched_since + FIRST_RESULTS

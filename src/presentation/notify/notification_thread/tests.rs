@@ -86,6 +86,7 @@ impl ThreadFixture {
             findings: Vec::new(),
             root_nodes: vec!["cp1".to_owned()],
             explanation: serde_json::from_value(explanation).unwrap(),
+            is_effect_of_guided_repair: false,
         };
         self.state.root_cause = Some(root);
         self.state.incidents = vec![open_incident];
@@ -125,6 +126,17 @@ fn the_length_of_a_degradation_does_not_include_the_wait_for_the_message() {
     assert_eq!(fixture.run_at_health_level(400, HealthLevel::Degraded), [(300, NotificationEvent::Degraded)]);
     assert_eq!(fixture.run_at_health_level(30, HealthLevel::Healthy), []);
     assert_eq!(fixture.poll().unwrap().title, "prod: Healthy, recovered after 6m40s");
+}
+
+#[test]
+fn steps_of_a_guided_repair_are_reported_only_if_they_outlast_it_or_cause_an_outage() {
+    let mut fixture = ThreadFixture::new();
+    fixture.set_root_cause("I-7", "etcd-member-down");
+    fixture.state.incidents[0].is_effect_of_guided_repair = true;
+    assert_eq!(fixture.run_at_health_level(60, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Degraded), []);
+    fixture.state.incidents[0].is_effect_of_guided_repair = false;
+    assert_eq!(fixture.poll().unwrap().event, NotificationEvent::Degraded);
 }
 
 #[test]

@@ -16,7 +16,7 @@ impl<'a> PostmortemBuilder<'a> {
     /// Lists what is still wrong, how to prevent a recurrence, and what defib is waiting for.
     pub(super) fn action_items(&self) -> Vec<ReportStatement> {
         let mut status = older_journals::status_without_findings(
-            &self.history,
+            self.history,
             self.input.cluster_and_mode,
             self.incident_began_at_ms,
         );
