@@ -40,6 +40,7 @@ const DELAY_AFTER_NEW_FAULT: Duration = Duration::from_secs(2);
 /// After a boot, a new configuration or a new risk, the node is read again once it has had this long to settle.
 const DELAY_AFTER_EVENT: Duration = Duration::from_secs(5);
 const MIN_INTERVAL_AFTER_EVENT: Duration = Duration::from_secs(30);
+const MAX_FIRST_READ_RETRIES: u8 = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct EvidenceTracker {
@@ -90,9 +91,19 @@ struct NodeLogsAndConfigs {
     requested_at: Option<MonotonicTime>,
     /// When something happened on the node that the last request was too early for.
     unread_event_at: Option<MonotonicTime>,
+    first_read_retries: u8,
 }
 
 impl EvidenceTracker {
+    /// Without a first report, nothing is known about the healthy node, so that one does not wait for an hour.
+    pub(crate) fn record_failed_report(&mut self, node: &NodeName, now: MonotonicTime) {
+        let Some(reports) = self.nodes.get_mut(node) else { return };
+        if reports.logs.is_empty() && reports.first_read_retries < MAX_FIRST_READ_RETRIES {
+            reports.first_read_retries += 1;
+            reports.unread_event_at.get_or_insert(now);
+        }
+    }
+
     /// Stores a report, and returns the changes since the previous one.
     pub(crate) fn record_report(
         &mut self,
@@ -289,6 +300,23 @@ mod tests {
         let mut tracker = EvidenceTracker { fault, ..EvidenceTracker::default() };
         let times = (0..3_600).map(|second| MonotonicTime(second * 1_000));
         times.filter(|now| tracker.take_due_report_request(&"cp1".to_owned(), &store, *now)).count()
+    }
+
+    #[test]
+    fn failed_first_read_is_repeated_a_few_times() {
+        let node = "cp1".to_owned();
+        let mut store = ObservationStore::default();
+        let services = ProbeOutcome::Succeeded(crate::observation::ProbeData::NodeServices(NodeServices::default()));
+        store.observe(node_observation("cp1", ProbeKind::NodeServices, MonotonicTime(0), services));
+        let mut tracker = EvidenceTracker::default();
+        let requests = (0..600).filter(|second| {
+            let now = MonotonicTime(second * 1_000);
+            tracker
+                .take_due_report_request(&node, &store, now)
+                .then(|| tracker.record_failed_report(&node, now))
+                .is_some()
+        });
+        assert_eq!(Vec::from_iter(requests), [0, 30, 60, 90, 120]);
     }
 
     #[test]

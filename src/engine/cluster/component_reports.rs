@@ -12,8 +12,10 @@ const DELAY_AFTER_REPAIR: Duration = Duration::from_secs(15);
 
 impl ClusterEngine {
     pub(super) fn record_component_report(&mut self, observation: Observation, now: ClockReading) {
-        let ProbeOutcome::Succeeded(ProbeData::ComponentReport(report)) = observation.outcome else { return };
         let Some(node) = observation.target.node() else { return };
+        let ProbeOutcome::Succeeded(ProbeData::ComponentReport(report)) = observation.outcome else {
+            return self.observation_state.component_evidence.record_failed_report(node, now.monotonic);
+        };
         let read_at = now.wall.earlier_by(now.monotonic.duration_since(observation.sent_at));
         let ObservationState { component_evidence, store, .. } = &mut self.observation_state;
         let changes = component_evidence.record_report(node, report, read_at);
