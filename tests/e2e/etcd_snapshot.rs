@@ -108,7 +108,7 @@ pub(crate) fn takes_scheduled_snapshots(e2e: &E2eContext) {
     let is_backup = |file: &PathBuf| is_snapshot(file) && !unrelated_files.contains(file);
     let backups = || Vec::from_iter(list_files(&dir).into_iter().filter(is_backup));
     wait_until("the next attempt succeeds", Duration::from_secs(240), || {
-        daemon.has_finding_change("backup-failed", "cleared")
+        daemon.has_finding_change("backup-failed", "cleared") && !backups().is_empty()
     });
     let first = backups().remove(0);
     wait_until("the next backup replaces the first", Duration::from_secs(180), || !first.exists());
