@@ -71,6 +71,16 @@ pub(super) fn print_line(text: &str) {
     record_stdout_write_result(writeln!(stdout, "{}", escape_invisible_chars(text)).and_then(|()| stdout.flush()));
 }
 
+/// Prints rows of plain text in aligned columns.
+pub(super) fn print_columns<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) {
+    let widths: [usize; COLUMNS] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    for row in rows {
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  "));
+        print_line(String::from_iter(cells).trim_end());
+    }
+}
+
 /// Prints text wrapped to the terminal width.
 pub(super) fn print_wrapped_text(text: &str) {
     wrap_with_hanging_indent(&substitute_cli_invocation(text, program_name())).iter().for_each(|line| print_line(line));

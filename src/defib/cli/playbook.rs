@@ -207,10 +207,7 @@ fn print_table(playbooks: &[Playbook], allowed_clusters: impl Fn(&Playbook) -> S
     });
     let rows =
         Vec::from_iter([["PLAYBOOK", "TRIGGER", "PROVEN", "ALLOWED IN"].map(str::to_owned)].into_iter().chain(rows));
-    let [name_width, trigger_width] = [0, 1].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    for [name, trigger, is_proven, allowed] in &rows {
-        print_line(&format!("{name:<name_width$}  {trigger:<trigger_width$}  {is_proven:<6}  {allowed}"));
-    }
+    super::output::print_columns(&rows);
 }
 
 fn print_details(source: &PlaybookWithSource, allowed: &str) {

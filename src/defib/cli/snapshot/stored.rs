@@ -142,11 +142,7 @@ fn print_table(backups: &[ListedBackup], now: UnixMs) {
             describe_check(backup),
         ]);
     }
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    for row in &rows {
-        let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column) + 2));
-        print_line(String::from_iter(cells).trim_end());
-    }
+    crate::cli::output::print_columns(&rows);
 }
 
 pub(super) fn accept_newest(directory: &BackupDirectory) -> CliExit {

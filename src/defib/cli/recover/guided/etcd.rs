@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_clusters::client::cluster_api::ClusterApiClient;
-use defib_clusters::client::talos::ConfigFileCredential;
+use defib_clusters::client::talos::{ConfigFileCredential, read_talos_access_level};
 use defib_config::{ClusterConfig, Config, TalosCredential};
 use defib_engine::interface::command::GuidedRepairKind;
 use defib_engine::observation::NodeAccessLevel;
@@ -13,7 +13,6 @@ use defib_engine::platform::talos::role_name;
 use defib_formats::sanitize::format_error_chain;
 use defib_presentation::api::OperatorCommandRequest;
 use defib_system::clock::Clock;
-use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::credential_cache::CredentialCache;
 use tokio::runtime::Runtime;
 
@@ -60,11 +59,10 @@ pub(super) fn run(
         Ok(runtime) => runtime,
         Err(exit) => return Ok(exit),
     };
-    let credential =
-        match args.admin_talosconfig.clone().map(|file| load_admin_talosconfig(file, args, runtime)).transpose() {
-            Ok(credential) => credential,
-            Err(message) => return Ok(report_usage_error(&message)),
-        };
+    let credential = match args.admin_talosconfig.clone().map(|file| load_admin_talosconfig(file, args)).transpose() {
+        Ok(credential) => credential,
+        Err(message) => return Ok(report_usage_error(&message)),
+    };
     let cluster = ssh.cluster;
     let access = credential.map_or(AdminAccess::Ssh(ssh), |credential| {
         AdminAccess::Talos(AdminTalosAccess { cluster, credential, timeout: ssh.timeout, store, runtime })
@@ -88,27 +86,18 @@ pub(super) fn run(
     Ok(exit)
 }
 
-fn load_admin_talosconfig(
-    file: PathBuf,
-    args: &RecoverArgs,
-    runtime: &Runtime,
-) -> Result<Arc<CredentialCache>, String> {
+fn load_admin_talosconfig(file: PathBuf, args: &RecoverArgs) -> Result<Arc<CredentialCache>, String> {
     let name = file.display().to_string();
-    let source = ConfigFileCredential::from_talosconfig(&TalosCredential {
-        talosconfig_file: file,
-        context: args.talos_context.clone(),
-    });
+    let talos = TalosCredential { talosconfig_file: file, context: args.talos_context.clone() };
+    let source = ConfigFileCredential::from_talosconfig(&talos);
     if let Some(error) = source.errors().first() {
         return Err(format!("cannot use {name}: {}", format_error_chain(error)));
     }
-    let credential = CredentialCache::new(source);
-    let status = runtime
-        .block_on(async { credential.reload_and_get_status(StallExcludingInstant::now() + REQUEST_TIMEOUT).await });
-    let role = role_name(NodeAccessLevel::Admin);
-    if !status.metadata.roles_or_groups.iter().any(|granted| granted == role) {
+    if read_talos_access_level(&talos) != Some(NodeAccessLevel::Admin) {
+        let role = role_name(NodeAccessLevel::Admin);
         return Err(format!("{name} lacks the role {role}; choose another file, or a context with --talos-context"));
     }
-    Ok(Arc::new(credential))
+    Ok(Arc::new(CredentialCache::new(source)))
 }
 
 impl Session<'_> {
