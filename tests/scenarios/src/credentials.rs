@@ -29,12 +29,13 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
     let has = |name| names.contains(&name);
     match prerequisite {
         ProbeConfigPrerequisite::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),
-        ProbeConfigPrerequisite::KubernetesCredential | ProbeConfigPrerequisite::SqlDatastore => has("kubernetes"),
+        ProbeConfigPrerequisite::KubernetesCredential
+        | ProbeConfigPrerequisite::KubernetesObjectAccess
+        | ProbeConfigPrerequisite::SqlDatastore => has("kubernetes"),
         ProbeConfigPrerequisite::NodeAccess => has("talos"),
         ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort => has("etcd"),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => has("etcd") || has("talos"),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),
-        ProbeConfigPrerequisite::KubernetesObjectAccess => has("kubernetes") && !(has("talos") && has("etcd")),
         ProbeConfigPrerequisite::Hypervisor => has("hypervisor"),
         ProbeConfigPrerequisite::NoCredentialNeeded
         | ProbeConfigPrerequisite::DefibDaemonRunning

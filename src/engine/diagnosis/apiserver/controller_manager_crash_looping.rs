@@ -10,7 +10,7 @@ use super::mirror_pods::{
 };
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER_POD_NAME, NodeName, ProbeKind, UnknownStateCause};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, MirrorPod, NodeName, ProbeKind, UnknownStateCause};
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -44,18 +44,15 @@ pub(super) fn assess_crash_loop(
     finding_was_open: bool,
     name: &str,
 ) -> RuleVerdict {
-    if let Some(pods) = current_mirror_pods(view, node) {
-        match pods.iter().find(|pod| pod.name == name && pod.last_exit.is_some()) {
-            Some(pod) if is_crash_looping(view, pod, finding_was_open) => {
-                return RuleVerdict::raised(describe_pod(pod));
-            }
-            // The node may show restarts that no mirror pod has recorded.
-            None if view.control_plane_containers(node).is_ok() => {}
-            _ => return RuleVerdict::ConditionAbsent,
-        }
+    let pods = current_mirror_pods(view, node);
+    let is_looping = |pod: &&MirrorPod| pod.name == name && is_crash_looping(view, pod, finding_was_open);
+    if let Some(pod) = pods.into_iter().flatten().find(is_looping) {
+        return RuleVerdict::raised(describe_pod(pod));
     }
+    // The node shows every start, and a mirror pod only the last one.
     let containers = match view.control_plane_containers(node) {
         Ok(containers) => containers,
+        Err(_) if pods.is_some() => return RuleVerdict::ConditionAbsent,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     // At first, defib has seen no starts, so it depends on the restart counts.

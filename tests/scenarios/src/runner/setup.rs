@@ -34,7 +34,7 @@ impl ClusterSetup {
     pub(super) fn new(nodes: Vec<NodeName>, playbooks: Vec<Playbook>) -> ClusterSetup {
         let enabled_probes = ProbeKind::kinds_enabled_by_default()
             .filter(|kind| *kind != ProbeKind::Vip)
-            .chain([ProbeKind::ComponentReport])
+            .chain([ProbeKind::ComponentReport, ProbeKind::ControlPlaneObjects])
             .collect();
         ClusterSetup {
             fleet_settings: FleetSettings { playbooks, ..FleetSettings::default() },
@@ -126,11 +126,7 @@ impl ClusterSetup {
         self.configured_credentials.retain(|name| *name != "talos");
         self.can_read_api_objects = true;
         self.cluster_settings.ssh_access = Some(access);
-        self.cluster_settings.enabled_probes.extend([
-            ProbeKind::ControlPlaneObjects,
-            ProbeKind::CertificateFiles,
-            ProbeKind::NodeCounters,
-        ]);
+        self.cluster_settings.enabled_probes.extend([ProbeKind::CertificateFiles, ProbeKind::NodeCounters]);
     }
 
     /// Keeps only the probes that are possible with these credentials.
@@ -148,12 +144,7 @@ impl ClusterSetup {
                 self.connect_only_probes.push(*kind);
             }
         }
-        self.cluster_settings.enabled_probes.insert(ProbeKind::ControlPlaneObjects);
         self.cluster_settings.enabled_probes.retain(is_possible);
-        // With SSH, `talos` stands for the SSH keys, and defib still reads the API's objects.
-        if self.cluster_settings.ssh_access.is_some() && names.contains(&"kubernetes") {
-            self.cluster_settings.enabled_probes.insert(ProbeKind::ControlPlaneObjects);
-        }
         Ok(())
     }
 }
