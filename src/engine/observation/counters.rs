@@ -63,7 +63,8 @@ impl CounterIncrease {
             // A request makes at least one call, so half of its SLO is gone.
             CounterKind::DatastoreTime => self.total > 0 && self.amount >= self.total.saturating_mul(500),
             CounterKind::Retransmissions => self.amount >= 2 && has_share(5),
-            CounterKind::CpuWait => per_second >= 500.0 && has_share(80),
+            // A few seconds may be a burst, such as defib's own logins and log reads at its start.
+            CounterKind::CpuWait => per_second >= 500.0 && has_share(if period.as_secs() < 8 { 95 } else { 80 }),
         }
     }
 }
