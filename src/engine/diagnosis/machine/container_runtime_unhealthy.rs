@@ -55,7 +55,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
             // The kubelet's own error may be the cause of both failures.
             let failed = [service].into_iter().chain(services.kubelet().filter(|kubelet| !kubelet.is_running()));
             RuleVerdict::raised(failed.map(describe_service_fault_and_cause).collect::<Vec<_>>().join("; "))
-                .with_recorded_duration(view.time_since_service_changed(node, service))
+                .with_recorded_duration(Some(view.service_failure_age(node, service)))
         }
         Some(service) => RuleVerdict::raised(describe_service_fault(service)),
     };

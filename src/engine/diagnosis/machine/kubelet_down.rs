@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         Some(kubelet) => {
             // Unless the kubelet failed, its state explains why it is not running, so no other finding is blamed.
             RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
-                .with_recorded_duration(view.time_since_service_changed(node, kubelet))
+                .with_recorded_duration(Some(view.service_failure_age(node, kubelet)))
                 .mark_prevents_etcd_start_if(kubelet_starts_etcd(view, services))
                 .mark_evidence_names_cause_if(!kubelet.has_failed())
         }

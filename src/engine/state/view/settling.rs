@@ -13,6 +13,8 @@ use crate::time::MonotonicTime;
 const FIRST_RESULTS: Duration = Duration::from_secs(4);
 /// Such a state has settled after this long. A kubelet retries its lease within 7 s.
 const SETTLING_TIME_OF_OLD_STATE: Duration = Duration::from_secs(8);
+/// systemd gives up on a service that starts more often, so each of its restarts stands for this long.
+const MIN_RESTART_PERIOD: Duration = Duration::from_secs(2);
 /// This many abnormal samples confirm a streak.
 const STREAK_SAMPLES: u32 = 3;
 const FIRST_STREAK_SAMPLES: u32 = 2;
@@ -53,6 +55,13 @@ impl<'a> ClusterView<'a> {
     /// Returns how long ago the service started or exited.
     pub(crate) fn time_since_service_changed(&self, node: &NodeName, service: &NodeService) -> Option<Duration> {
         Some(self.time_on_node_clock(node)?.duration_since(service.started_or_exited_at?))
+    }
+
+    /// Returns how long a service that is not running has been down or in a restart loop, as a lower bound.
+    pub(crate) fn service_failure_age(&self, node: &NodeName, service: &NodeService) -> Duration {
+        let restarts = service.restart_count.filter(|_| service.has_failed()).unwrap_or(0);
+        let loop_age = MIN_RESTART_PERIOD * u32::from(u8::try_from(restarts).unwrap_or(u8::MAX));
+        self.time_since_service_changed(node, service).unwrap_or_default() + loop_age
     }
 
     /// Returns the node's confirmed streaks of this kind, the largest first.
