@@ -10,7 +10,7 @@ use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::Severity;
-use crate::observation::ProbeKind;
+use crate::observation::{ProbeKind, UnknownStateCause};
 use crate::reason::UnknownVerdictReason;
 use crate::state::store::FIRST_LOOK;
 use crate::state::view::ClusterView;
@@ -32,6 +32,9 @@ fn missing_sample(tracked: &TrackedFinding) -> Option<ProbeKind> {
     match tracked.last_unknown_reason {
         Some(UnknownVerdictReason::SingleSample(EtcdMetrics | MachineMetrics | Apiserver)) => None,
         Some(UnknownVerdictReason::SingleSample(kind)) => Some(kind),
+        Some(UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::DefibOverloaded }) => {
+            Some(probe)
+        }
         _ => None,
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::finding::RuleVerdict;
 use crate::observation::{FromProbeData, NodeName, are_disjoint};
+use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 
 /// Returns the nodes with which `node` shares no value, unless `node` is on the larger side. `values` has an entry for
@@ -16,13 +17,15 @@ pub(super) fn nodes_outvoting<'a>(
 }
 
 /// The verdict when no difference is seen. An open finding stays open while one of `peers` has no data of type `T`.
+/// Before each peer's first result, there is nothing to compare.
 pub(super) fn absent_unless_peer_unknown<'a, T: FromProbeData>(
     view: &ClusterView<'_>,
     mut peers: impl Iterator<Item = &'a NodeName>,
     finding_was_open: bool,
 ) -> RuleVerdict {
-    let unknown = || peers.find_map(|peer| Some(view.node_probe_data::<T>(peer).err()?.on_node(peer)));
-    finding_was_open.then(unknown).flatten().map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown)
+    let counts = |reason: &_| finding_was_open || matches!(reason, UnknownVerdictReason::NoResultYet(_));
+    let unknown = peers.find_map(|peer| Some(view.node_probe_data::<T>(peer).err().filter(counts)?.on_node(peer)));
+    unknown.map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown)
 }
 
 #[cfg(test)]
