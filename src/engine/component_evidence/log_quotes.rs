@@ -61,8 +61,11 @@ pub(super) fn select_quotes(
             let was_healthy_since = Some(logged_at) < reports.last_read_while_healthy_at;
             // A service that restarted and then stayed quiet still has its fatal line near the end of the log.
             let has_restarted = message.level == LogLevel::Fatal && unit_state == Some(ServiceState::Running);
-            let has_ended =
-                was_healthy_since && (has_restarted || !is_last_error(message, log)) || *read_at < fault.began_at;
+            let has_kept_running =
+                *relevance != LogRelevance::RootCause && message.last_occurrence_age > RECOVERY_PERIOD_BEFORE_STOP;
+            let has_ended = has_restarted && (was_healthy_since || has_kept_running)
+                || was_healthy_since && !is_last_error(message, log)
+                || *read_at < fault.began_at;
             if is_background || has_ended || !is_recent(message, log, logged_at, *relevance, fault) {
                 continue;
             }
