@@ -105,7 +105,7 @@ enum CliCommand {
     /// Check all clusters once and show problems and root causes
     ///
     /// This command is read-only and does not require the daemon. It watches a healthy cluster for a few seconds, and
-    /// a suspected fault for up to 20.
+    /// a suspected fault for up to 20. A slow fence agent extends that to its timeout.
     ///
     /// If there is no defib.yaml, or you pass --kubeconfig, --context or --node, defib uses your kubeconfig. It
     /// discovers the control plane nodes and caches their addresses for use when the API is down.
@@ -139,7 +139,7 @@ enum CliCommand {
                       DEFIB_LOG=info defib run --config /etc/defib/defib.yaml\n\nExit codes:\n  \
                       0  stopped by a signal\n  \
                       2  usage error, or the listen address is in use\n  \
-                      3  another defib process has locked the journal")]
+                      3  another defib process has locked the journal, or repairs the cluster")]
     Run,
     /// Show a repair plan, run it after confirmation and verify the result
     ///

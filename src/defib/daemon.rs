@@ -47,6 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use assembly::{AssembledDaemon, DaemonInputs};
+pub use cluster_claims::ClaimError;
 use defib_clusters::api_fallback::ApiFallbackProxies;
 use defib_config::Config;
 use defib_engine::fleet::FleetSettings;
@@ -102,7 +103,7 @@ pub enum DaemonError {
     #[error("the journal in {} belongs to a rehearsal; use a different directory", .0.display())]
     JournalBelongsToRehearsal(PathBuf),
     #[error(transparent)]
-    ClusterClaimed(#[from] cluster_claims::ClaimError),
+    ClusterClaimed(#[from] ClaimError),
     /// Another recorder for metrics is installed already.
     #[error("cannot install the metrics recorder")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),

@@ -453,7 +453,7 @@ fn a_daemon_with_another_journal_may_only_observe_the_same_cluster() {
     second.write_config(config.replace("name: prod", "name: other"));
     let acting = first.start_daemon();
     let (code, _, stderr) = second.run_defib(&["run"]);
-    assert!(code != 0 && collapse_whitespace(&stderr).contains("another defib on this host repairs"), "{stderr}");
+    assert!(code == 3 && collapse_whitespace(&stderr).contains("another defib on this host repairs"), "{stderr}");
     second.replace_in_config("mode: act", "mode: observe");
     drop(second.start_daemon());
     drop(acting);

@@ -11,7 +11,7 @@ use defib_system::descriptor_limit;
 use defib_system::wall_clock;
 
 use super::{CliExit, build_tokio_runtime, credentials, init_logging, print_error, print_error_chain, print_line};
-use crate::daemon::{self, DaemonError, DaemonExit};
+use crate::daemon::{self, ClaimError, DaemonError, DaemonExit};
 use crate::engine_settings_from_config;
 
 /// Warnings, and the state of each cluster whenever it changes.
@@ -58,7 +58,8 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         Err(error) => {
             print_error_chain(&error);
             match error {
-                DaemonError::OpenJournal(JournalError::Locked { .. }) => CliExit::Blocked,
+                DaemonError::OpenJournal(JournalError::Locked { .. })
+                | DaemonError::ClusterClaimed(ClaimError::Taken { .. }) => CliExit::Blocked,
                 _ => CliExit::UsageError,
             }
         }
