@@ -34,8 +34,9 @@ const MAX_WAIT_INTERVAL: Duration = Duration::from_secs(15);
                   defib check --kubeconfig admin.conf --node 192.0.2.1 --node 192.0.2.2\n  \
                   defib check --wait healthy --timeout 5m && echo 'continue with the next node'\n  \
                   defib check --cluster prod --output json | jq '.[0].root'\n\nExit codes: 0 healthy or at risk, 1 \
-                  outage, 2 usage error, 4 cluster state unknown, 5 degraded (or at risk with --strict). With --wait, \
-                  the exit code is 0 once the state is reached. On timeout, the exit code reflects the last check")]
+                  outage, 2 usage error, 4 cluster state unknown or a failure still pending, 5 degraded (or at risk \
+                  with --strict). With --wait, the exit code is 0 once the state is reached. On timeout, the exit code \
+                  reflects the last check")]
 pub(super) struct CheckArgs {
     /// Limit the output to this cluster
     #[arg(long, value_name = "NAME")]
@@ -72,10 +73,14 @@ impl CheckArgs {
 
     /// The exit code for one cluster.
     fn exit_code(&self, report: &CheckReport) -> CliExit {
-        match report.state.headline.health_level {
+        self.exit_code_at(report.state.headline.health_level, report.has_pending_failure)
+    }
+
+    fn exit_code_at(&self, level: HealthLevel, has_pending_failure: bool) -> CliExit {
+        match level {
             HealthLevel::Risk | HealthLevel::Degraded if self.wait == Some(WaitCondition::Usable) => CliExit::Success,
             HealthLevel::Healthy | HealthLevel::Risk
-                if self.wait == Some(WaitCondition::Healthy) && report.has_pending_failure =>
+                if self.wait != Some(WaitCondition::Usable) && has_pending_failure =>
             {
                 CliExit::StateUnknown
             }
@@ -220,4 +225,18 @@ pub(super) fn retain_selected_cluster(name: Option<&str>, config: &mut Config) -
         config.clusters.retain(|cluster| cluster.name == *name);
     }
     Ok(has_multiple_clusters)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pending_failure_is_not_healthy_but_usable() {
+        let mut args = CheckArgs::new(None, OutputFormat::Text, false);
+        assert_eq!(args.exit_code_at(HealthLevel::Healthy, false), CliExit::Success);
+        assert_eq!(args.exit_code_at(HealthLevel::Healthy, true), CliExit::StateUnknown);
+        args.wait = Some(WaitCondition::Usable);
+        assert_eq!(args.exit_code_at(HealthLevel::Healthy, true), CliExit::Success);
+    }
 }
