@@ -108,6 +108,7 @@ fn incident_b_is_diagnosed_and_left_to_the_operator() {
     assert!(advice.starts_with(&format!("Give cp1 more memory (3 GiB → 5 GiB). {usage}")), "{advice}");
     assert!(advice.contains("On pve1, run `qm set 101 --memory 5120`"), "{advice}");
     assert!(!verdict["open"].to_string().contains("oom-killed"), "more memory ends the kills: {verdict:#}");
+    assert!(!verdict["open"].to_string().contains("vip-flapping"), "the failovers end with it: {verdict:#}");
     let blockers: u64 = verdict["holds"].as_object().unwrap().values().filter_map(Value::as_u64).sum();
     assert!(blockers > 5, "{verdict:#}");
     let lines = report["lines"].as_array().unwrap().iter().filter_map(|line| line["text"].as_str());

@@ -129,6 +129,37 @@ fn the_length_of_a_degradation_does_not_include_the_wait_for_the_message() {
 }
 
 #[test]
+fn recovery_names_the_reported_cause_and_not_a_later_blip() {
+    let mut fixture = ThreadFixture::new();
+    fixture.set_root_cause("I-1", "etcd-member-down");
+    fixture.run_at_health_level(400, HealthLevel::Degraded);
+    fixture.set_root_cause("I-2", "load-balancer-down");
+    for incident in ["I-1", "I-2"] {
+        fixture.append_record("incident", json!({"incident": incident, "state": "closed"}));
+    }
+    (fixture.state.root_cause, fixture.state.incidents) = (None, Vec::new());
+    fixture.run_at_health_level(30, HealthLevel::Healthy);
+    let text = fixture.poll().unwrap().text;
+    assert!(text.contains("etcd on cp1") && !text.contains("load balancer"), "{text}");
+}
+
+#[test]
+fn a_later_fault_does_not_last_since_an_earlier_one() {
+    let mut fixture = ThreadFixture::new();
+    for _ in 0..2 {
+        fixture.state.headline.since_ms = Some(fixture.now().wall.0);
+        fixture.run_at_health_level(400, HealthLevel::Degraded);
+        fixture.run_at_health_level(30, HealthLevel::Healthy);
+        let mut recovery = fixture.poll();
+        for _ in 0..600 {
+            fixture.now_s += 1;
+            recovery = recovery.or(fixture.poll());
+        }
+        assert_eq!(recovery.unwrap().title, "prod: Healthy, recovered after 6m40s");
+    }
+}
+
+#[test]
 fn steps_of_a_guided_repair_are_reported_only_if_they_outlast_it_or_cause_an_outage() {
     let mut fixture = ThreadFixture::new();
     fixture.set_root_cause("I-7", "etcd-member-down");
