@@ -46,7 +46,8 @@ fn write_findings(page: &mut String) {
     page.push_str(
         "\nA finding is a condition that defib checks for. It opens once the condition has lasted for \
         *opens after*, and is resolved once the condition has been absent for *closes after*. While the condition is \
-        unknown, the finding does not change.\n\nThe steps on this page are for Talos and kubeadm, with stacked etcd \
+        unknown, the finding does not change. Most conditions that are present when defib starts open within \
+        6 seconds.\n\nThe steps on this page are for Talos and kubeadm, with stacked etcd \
         and Proxmox VE. `defib check` and the dashboard adapt them to your cluster, including \
         [k3s, RKE2 and k0s](../k3s-rke2-k0s.md).\n\nOverride thresholds and delays under `thresholds` in `defib.yaml`, \
         globally or per cluster:\n\n    \

@@ -19,8 +19,9 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   maintenance window is active. If an operator starts or approves the run, the mode and `arm` do not \
                   apply. If an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in \
                   `ask` mode. A playbook that erases data or removes a voting member runs only if an operator \
-                  specifies both the playbook and the node. No data is erased on a Talos or etcd minor version \
-                  that is newer than defib knows. Expired certificates are renewed even if defib's own \
+                  specifies both the playbook and the node. No node is wiped on a Talos, and no data erased on an \
+                  etcd, whose minor version is newer than defib knows. \
+                  Expired certificates are renewed even if defib's own \
                   certificates have expired",
     takes_duration_argument: false,
     required_probes: no_required_probes,

@@ -7,8 +7,8 @@ use crate::observation::{ProbeKind, SCHEDULER_POD_NAME};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "scheduler-crash-looping",
-    description: "kube-scheduler on this node started at least 3 times in 10 minutes and has not stayed up for 2 \
-                  minutes since. There is no impact while it runs on another node",
+    description: "kube-scheduler on this node started at least 3 times in 10 minutes and has not stayed up long \
+                  enough since. There is no impact while it runs on another node",
     title: "kube-scheduler on {node} is crash-looping",
     past_title: "kube-scheduler on {node} was crash-looping",
     component: Component::Scheduler,
