@@ -109,13 +109,14 @@ impl ClusterEngine {
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
         let now = poll.now;
         let first_new_record = poll.journal_batch.records.len();
-        if self.guided_repair.running(now.monotonic).is_some() {
-            self.observation_state.store.guided_repair_at = Some(now.monotonic);
+        if let Some(repair) = self.guided_repair.running(now.monotonic) {
+            self.observation_state.store.last_guided_repair = Some((now.monotonic, repair.node.clone()));
         }
         let mut tracker = std::mem::take(&mut self.tracked_findings);
         let view =
             ClusterView { extends_max_age_of_timeouts: poll.fleet.is_defib_overloaded, ..self.cluster_view(poll) };
         let changes = self.recent_remedies(&view, &tracker);
+        let awaited_probes = first_look::awaited_probes(&view);
         let mut newly_suspect_targets = Vec::new();
         let mut unmonitored = Vec::new();
         tracker.update_all(|key, tracked| {
@@ -138,6 +139,9 @@ impl ClusterEngine {
             let timing = || self.debounce_timing(rule);
             if let Some(record) = tracked.apply_verdict(key, verdict, log_evidence, timing, now) {
                 poll.journal_batch.records.push(record);
+            }
+            if awaited_probes.iter().any(|kind| rule.probe_kinds.contains(kind)) {
+                tracked.forget_absence();
             }
             if tracked.is_pending_since_first_look()
                 && first_look::opening_time(&view, rule).is_some_and(|at| at <= view.now)

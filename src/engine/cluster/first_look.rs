@@ -26,6 +26,14 @@ pub(super) fn opening_time(view: &ClusterView<'_>, rule: &DiagnosisRule) -> Opti
     (view.is_first_look() && rule.normal_duration().is_none()).then(|| view.observations.watched_since + delay)
 }
 
+/// Returns the probes without any result so far. Until they have one, no condition that they may show is ruled out.
+pub(super) fn awaited_probes(view: &ClusterView<'_>) -> Vec<ProbeKind> {
+    let is_awaited = |kind: &ProbeKind| {
+        view.is_first_look() && !kind.runs_only_on_request() && view.observations.iter().all(|seen| seen.kind != *kind)
+    };
+    view.settings.enabled_probes.iter().copied().filter(is_awaited).collect()
+}
+
 /// Returns the probe of which the finding needs another sample, unless a rate means little over a few seconds.
 fn missing_sample(tracked: &TrackedFinding) -> Option<ProbeKind> {
     use ProbeKind::{Apiserver, EtcdMetrics, MachineMetrics};

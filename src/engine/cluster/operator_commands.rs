@@ -219,7 +219,11 @@ impl ClusterEngine {
                 OperatorCommandPayload::AcceptEtcdData { .. } => self.accept_etcd_data(poll),
                 OperatorCommandPayload::RecordGuidedRepair { mut repair, .. } => {
                     repair.node = repair.node.as_deref().map(sanitize_text);
-                    self.guided_repair.record(&repair, now.monotonic);
+                    if !self.guided_repair.record(&repair, now.monotonic) {
+                        let reply = CommandReply::Done("the repair is recorded already".to_owned());
+                        self.operator_commands.replies.push((request_id, reply));
+                        continue;
+                    }
                     Ok((RecordedCommand::GuidedRepair(repair), "recorded the repair".to_owned()))
                 }
                 action @ (OperatorCommandPayload::Preview(_)

@@ -7,15 +7,15 @@ use super::ClusterEngine;
 use super::finding_table::FindingTable;
 use crate::diagnosis::machine::{booting, packet_loss, unreachable};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingKey, Severity};
+use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::incident::RunningGuidedRepair;
 use crate::interface::command::GuidedRepair;
 use crate::observation::{ClusterChangeKind, NodeName};
 use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
 
-/// A guided repair that has not reported its end after this long was interrupted.
-const MAX_GUIDED_REPAIR_TIME: Duration = Duration::from_secs(30 * 60);
+/// A guided repair that has been silent for this long was interrupted.
+const MAX_GUIDED_REPAIR_SILENCE: Duration = GuidedRepair::REPORT_INTERVAL.saturating_mul(4);
 /// The components settle within this time after a guided repair's last step.
 const GUIDED_REPAIR_SETTLING_TIME: Duration = Duration::from_secs(30);
 
@@ -30,7 +30,8 @@ enum RemedyScope {
     Node(NodeName),
     /// Each restart of a node can cause an election, and so a brief failure on every node. It must not cause an outage.
     AllButOutages,
-    /// While packets to defib are lost, anything seems to fail from time to time. Only an exit is real.
+    /// While packets to defib are lost, anything seems to fail from time to time. Only an exit is real, and an outage
+    /// that all nodes show at once.
     LossyPath,
 }
 
@@ -46,7 +47,10 @@ impl Remedy {
             RemedyScope::Cluster => true,
             RemedyScope::Node(node) => key.subject.node().is_none_or(|subject| subject == node),
             RemedyScope::AllButOutages => rule.severity != Severity::Outage && rule.component > Component::Machine,
-            RemedyScope::LossyPath => rule.failure_mode != FailureMode::Exited,
+            RemedyScope::LossyPath => {
+                rule.failure_mode != FailureMode::Exited
+                    && (rule.severity != Severity::Outage || rule.layer() == StackLayer::Vip)
+            }
         }
     }
 
@@ -56,23 +60,26 @@ impl Remedy {
     }
 }
 
-/// The latest repair that `defib recover` has run outside the daemon, and until when its effects are expected.
+/// The latest repair of `defib recover` outside the daemon, its last report, and until when its effects are expected.
 #[derive(Default)]
-pub(super) struct GuidedRepairTracker(Option<(RunningGuidedRepair, MonotonicTime)>);
+pub(super) struct GuidedRepairTracker(Option<(RunningGuidedRepair, GuidedRepair, MonotonicTime)>);
 
 impl GuidedRepairTracker {
-    pub(super) fn record(&mut self, repair: &GuidedRepair, now: MonotonicTime) {
+    /// Returns `false` if the report only says that the repair is still running.
+    pub(super) fn record(&mut self, repair: &GuidedRepair, now: MonotonicTime) -> bool {
+        let is_repeated = self.0.as_ref().is_some_and(|(_, last, until)| last == repair && now < *until);
         let started_at = self.running(now).map_or(now, |running| running.started_at);
         let remaining = match repair.has_succeeded {
-            None => MAX_GUIDED_REPAIR_TIME,
+            None => MAX_GUIDED_REPAIR_SILENCE,
             Some(true) => GUIDED_REPAIR_SETTLING_TIME,
             Some(false) => Duration::ZERO,
         };
-        self.0 = Some((RunningGuidedRepair { node: repair.node.clone(), started_at }, now + remaining));
+        self.0 = Some((RunningGuidedRepair { node: repair.node.clone(), started_at }, repair.clone(), now + remaining));
+        !is_repeated
     }
 
     pub(super) fn running(&self, now: MonotonicTime) -> Option<&RunningGuidedRepair> {
-        self.0.as_ref().filter(|(_, until)| now < *until).map(|(repair, _)| repair)
+        self.0.as_ref().filter(|(.., until)| now < *until).map(|(repair, ..)| repair)
     }
 }
 
@@ -97,8 +104,8 @@ impl ClusterEngine {
                 remedies.push(Remedy { at: view.now, scope: RemedyScope::LossyPath });
             }
         }
-        if self.guided_repair.running(view.now).is_some() {
-            remedies.push(Remedy { at: view.now, scope: RemedyScope::Cluster });
+        if let Some(repair) = self.guided_repair.running(view.now) {
+            remedies.push(Remedy { at: view.now, scope: RemedyScope::of(repair.node.as_ref()) });
         }
         remedies
     }

@@ -102,6 +102,10 @@ impl TrackedFinding {
         self.last_absent_at.is_some()
     }
 
+    pub(super) fn forget_absence(&mut self) {
+        self.last_absent_at = None;
+    }
+
     /// Whether the condition has been present whenever defib could tell, and the finding is not open yet.
     pub(super) fn is_pending_since_first_look(&self) -> bool {
         self.is_raised && !self.was_ever_absent() && !self.is_open_ignoring_flapping() && !self.is_kept_pending

@@ -99,6 +99,11 @@ listed_enum! {
     }
 }
 
+impl GuidedRepair {
+    /// A running repair repeats its report this often.
+    pub const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+}
+
 impl GuidedRepairKind {
     /// Returns the stored name, which is also the flag of `defib recover`.
     pub fn name(self) -> &'static str {

@@ -35,14 +35,15 @@ impl CounterStreaks {
     /// `disrupted_at` is when the node's API server last became ready or stopped being ready.
     pub(super) fn record(&mut self, observation: &Observation, disrupted_at: Option<MonotonicTime>) {
         let Some((node, ProbeData::Counters(sample))) = observation.node_and_data() else { return };
-        if sample.period.is_zero() {
-            return;
-        }
+        // Calls to kubelets are sporadic. If most have failed since the process started, wait for the next ones.
+        let is_total = sample.period.is_zero();
         let at = observation.finished_at;
         // Other findings report an API server that was not ready, and its requests fail then.
         let was_disrupted = disrupted_at.is_some_and(|disrupted_at| at.duration_since(disrupted_at) <= sample.period);
         let counts = |increase: &&CounterIncrease| {
-            increase.is_abnormal(sample.period) && !(was_disrupted && increase.kind == CounterKind::ServerErrors)
+            (!is_total || increase.kind == CounterKind::KubeletCalls)
+                && increase.is_abnormal(sample.period)
+                && !(was_disrupted && increase.kind == CounterKind::ServerErrors)
         };
         let streaks = self.0.get_or_default(node);
         for increase in sample.increases.iter().filter(counts) {
@@ -55,7 +56,10 @@ impl CounterStreaks {
                     probe: observation.kind,
                     latest: increase.clone(),
                     period: sample.period,
-                    sample_count: earlier.as_ref().map_or(1, |earlier| earlier.sample_count.saturating_add(1)),
+                    sample_count: earlier
+                        .as_ref()
+                        .map_or(0, |known| known.sample_count)
+                        .saturating_add(u32::from(!is_total)),
                     first_seen_at: earlier.map_or(at, |earlier| earlier.first_seen_at),
                     last_seen_at: at,
                 });

@@ -46,8 +46,8 @@ pub(crate) const CLUSTER_API_STATE_TTL: Duration = Duration::from_secs(3_600);
 pub struct ObservationStore {
     /// When defib began to watch these machines.
     pub(crate) watched_since: MonotonicTime,
-    /// The latest time at which a guided repair was running or settling.
-    pub(crate) guided_repair_at: Option<MonotonicTime>,
+    /// The latest time at which a guided repair was running or settling, and its node if it had only one.
+    pub(crate) last_guided_repair: Option<(MonotonicTime, Option<NodeName>)>,
     /// By node, so that frequent look-ups need no [`ProbeTarget`].
     pub(crate) latest_by_node: NodeMap<LatestResults>,
     pub(crate) latest_for_vip: LatestResults,

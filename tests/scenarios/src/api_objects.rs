@@ -32,6 +32,8 @@ const INITIAL_UPTIME: Duration = Duration::from_secs(3_600);
 pub(super) struct SimApiObjects {
     /// Whether defib has the permissions that `defib init` grants.
     pub(super) is_readable: bool,
+    /// How much longer than other probes it takes to read the objects.
+    pub(super) latency: Duration,
     /// The node on which kube-vip renews its lease.
     pub(super) vip_lease_holder: Option<NodeName>,
     /// When each node's kubelet and API server stopped renewing their leases.

@@ -331,6 +331,7 @@ impl ScenarioRunner {
                     return Err(format!("unknown step result `{clauses}`"));
                 });
             }
+            ("api objects", time) => self.world.api_objects.latency = parse_duration(time)?,
             (node, "a held connection ends") => {
                 let (name, kind) =
                     node.split_once(' ').ok_or_else(|| format!("expected a probe name after `{node}`"))?;

@@ -332,7 +332,9 @@ impl ScenarioWorld {
             SimResponse::Healthy | SimResponse::AlternatesWithHealthy(_) => {
                 let fenced = target.node().filter(|_| kind == ProbeKind::Power).and_then(|node| self.nodes.get(node));
                 let latency = RESPONSE_LATENCY + fenced.map_or(Duration::ZERO, |node| node.function.fence_latency);
-                (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), latency)
+                let read_time =
+                    if kind == ProbeKind::ControlPlaneObjects { self.api_objects.latency } else { Duration::ZERO };
+                (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), latency + read_time)
             }
             SimResponse::NameNotResolved => {
                 let error = "cannot resolve api.example.org (Name or service not known)".to_owned();

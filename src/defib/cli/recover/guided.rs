@@ -8,6 +8,7 @@ mod etcd_snapshot_text;
 mod talos_plan_text;
 
 use std::path::PathBuf;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use crate::cli::build_tokio_runtime;
@@ -16,7 +17,7 @@ use defib_backups::encryption::DecryptError;
 use defib_backups::unpack::UnpackError;
 use defib_clusters::guided_recovery::script_runner::{NodeScriptError, RepairLogin};
 use defib_config::{ClusterConfig, Config};
-use defib_engine::interface::command::GuidedRepairKind;
+use defib_engine::interface::command::{GuidedRepair, GuidedRepairKind};
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::platform::Platform;
 use defib_presentation::api::OperatorCommandRequest;
@@ -131,7 +132,8 @@ fn tell_daemon(config: &Config, command: &str, request: &OperatorCommandRequest)
     }
 }
 
-/// Runs a confirmed repair, and has the daemon record its start and its end for the incident's report.
+/// Runs a confirmed repair, and has the daemon record its start and its end for the incident's report. The start is
+/// repeated meanwhile, so that the daemon notices an interruption.
 fn run_recorded(
     (kind, node): (GuidedRepairKind, Option<&String>),
     cluster: &ClusterConfig,
@@ -145,7 +147,16 @@ fn run_recorded(
         ..OperatorCommandRequest::default()
     };
     tell_daemon(config, "guided-repair", &start);
-    let result = repair();
+    let result = std::thread::scope(|scope| {
+        let (_is_running, has_ended) = mpsc::channel::<()>();
+        let start = &start;
+        scope.spawn(move || {
+            while has_ended.recv_timeout(GuidedRepair::REPORT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                tell_daemon(config, "guided-repair", start);
+            }
+        });
+        repair()
+    });
     tell_daemon(config, "guided-repair", &OperatorCommandRequest { has_succeeded: Some(result.is_ok()), ..start });
     result
 }

@@ -45,7 +45,7 @@ pub(super) fn assess_crash_loop(
     name: &str,
 ) -> RuleVerdict {
     let pods = current_mirror_pods(view, node);
-    let is_looping = |pod: &&MirrorPod| pod.name == name && is_crash_looping(view, pod, finding_was_open);
+    let is_looping = |pod: &&MirrorPod| pod.name == name && is_crash_looping(view, node, pod, finding_was_open);
     if let Some(pod) = pods.into_iter().flatten().find(is_looping) {
         return RuleVerdict::raised(describe_pod(pod));
     }
@@ -70,7 +70,7 @@ pub(super) fn assess_crash_loop(
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);
     let recovery_time = view.observations.probe_history.static_pod_recovery_time(node, name).min(MIN_STABLE_POD_UPTIME);
     let uptime = view.now.duration_since(last_start);
-    if is_running && (uptime >= recovery_time || view.is_covered_by_guided_repair(uptime)) {
+    if is_running && (uptime >= recovery_time || view.is_covered_by_guided_repair(Some(node), uptime)) {
         return RuleVerdict::ConditionAbsent;
     }
     let count = match starts().count() {

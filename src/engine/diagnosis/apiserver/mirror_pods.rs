@@ -59,13 +59,18 @@ pub(super) fn current_mirror_pods<'a>(view: &ClusterView<'a>, node: &NodeName) -
 }
 
 /// Whether the container exits soon after every start. The restart count alone may be months old.
-pub(super) fn is_crash_looping(view: &ClusterView<'_>, pod: &MirrorPod, finding_was_open: bool) -> bool {
+pub(super) fn is_crash_looping(
+    view: &ClusterView<'_>,
+    node: &NodeName,
+    pod: &MirrorPod,
+    finding_was_open: bool,
+) -> bool {
     let Some(exit) = &pod.last_exit else { return false };
     if pod.restart_count < MIN_CRASH_LOOP_RESTARTS {
         return false;
     }
     let recovery_time = episodes::recovery_time(exit.run_duration).min(MIN_STABLE_POD_UPTIME);
-    if pod.running_for.is_some_and(|time| time >= recovery_time || view.is_covered_by_guided_repair(time)) {
+    if pod.running_for.is_some_and(|time| time >= recovery_time || view.is_covered_by_guided_repair(Some(node), time)) {
         return false;
     }
     if finding_was_open {

@@ -46,14 +46,14 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         }
         return RuleVerdict::ConditionAbsent;
     };
-    let failing: Vec<String> = pods.iter().filter(|pod| is_failing(view, pod)).map(describe_pod).collect();
+    let failing: Vec<String> = pods.iter().filter(|pod| is_failing(view, node, pod)).map(describe_pod).collect();
     if failing.is_empty() { RuleVerdict::ConditionAbsent } else { RuleVerdict::raised(failing.join(". ")) }
 }
 
-fn is_failing(view: &ClusterView<'_>, pod: &MirrorPod) -> bool {
+fn is_failing(view: &ClusterView<'_>, node: &NodeName, pod: &MirrorPod) -> bool {
     if ![CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME].contains(&pod.name.as_str()) {
         let finding_was_open = false;
-        return is_crash_looping(view, pod, finding_was_open);
+        return is_crash_looping(view, node, pod, finding_was_open);
     }
     let cannot_start = pod.waiting_reason.as_deref().is_some_and(|reason| !IGNORED_WAITING_REASONS.contains(&reason));
     cannot_start || !pod.is_ready && pod.running_for.is_some_and(|time| time >= MIN_STABLE_POD_UPTIME)

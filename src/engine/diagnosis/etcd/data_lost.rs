@@ -74,7 +74,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let affected = nodes_serving_lost_data(view);
     let history = &view.observations.etcd_data_history;
     // The member lists differ for a moment whenever a restore adds a member.
-    if !finding_was_open && !history.has_reference() && view.is_covered_by_guided_repair(Duration::ZERO) {
+    if !finding_was_open && !history.has_reference() && view.is_covered_by_guided_repair(None, Duration::ZERO) {
         return RuleVerdict::ConditionAbsent;
     }
     match history.highest_version() {

@@ -24,9 +24,12 @@ impl<'a> ClusterView<'a> {
         self.observations.is_first_look(self.now)
     }
 
-    /// Whether something that happened this long ago is no later than a guided repair, which restarts components.
-    pub(crate) fn is_covered_by_guided_repair(&self, age: Duration) -> bool {
-        self.observations.guided_repair_at.is_some_and(|at| self.now.duration_since(at) <= age)
+    /// Whether something that happened this long ago, on a node or anywhere, is no later than a guided repair there.
+    pub(crate) fn is_covered_by_guided_repair(&self, node: Option<&NodeName>, age: Duration) -> bool {
+        self.observations.last_guided_repair.as_ref().is_some_and(|(at, repaired)| {
+            self.now.duration_since(*at) <= age
+                && repaired.as_ref().zip(node).is_none_or(|(repaired, node)| repaired == node)
+        })
     }
 
     /// Whether something that defib first saw at this time may be much older.
@@ -57,11 +60,12 @@ impl<'a> ClusterView<'a> {
         Some(self.time_on_node_clock(node)?.duration_since(service.started_or_exited_at?))
     }
 
-    /// Returns how long a service that is not running has been down or in a restart loop, as a lower bound.
+    /// Returns how long a service that is not running has been down or in a restart loop.
     pub(crate) fn service_failure_age(&self, node: &NodeName, service: &NodeService) -> Duration {
         let restarts = service.restart_count.filter(|_| service.has_failed()).unwrap_or(0);
         let loop_age = MIN_RESTART_PERIOD * u32::from(u8::try_from(restarts).unwrap_or(u8::MAX));
-        self.time_since_service_changed(node, service).unwrap_or_default() + loop_age
+        // The restarts may be months old, so they must not replace a playbook's waiting time.
+        self.time_since_service_changed(node, service).unwrap_or_default() + loop_age.min(FIRST_LOOK)
     }
 
     /// Returns the node's confirmed streaks of this kind, the largest first.
@@ -81,7 +85,8 @@ impl<'a> ClusterView<'a> {
         };
         let is_confirmed = |streak: &&CounterStreak| {
             let is_old = streak.first_seen_at < self.observations.watched_since + FIRST_LOOK;
-            finding_was_open || streak.sample_count >= if is_old { FIRST_STREAK_SAMPLES } else { STREAK_SAMPLES }
+            let opening_count = if is_old { FIRST_STREAK_SAMPLES } else { STREAK_SAMPLES };
+            streak.sample_count >= if finding_was_open { 1 } else { opening_count }
         };
         let streaks = || self.observations.counter_streaks.of_kind(node, kind);
         let mut confirmed = Vec::from_iter(streaks().filter(is_confirmed));

@@ -31,13 +31,17 @@ impl ScenarioRunner {
                     node: node.to_owned(),
                 }
             }
-            "restore" => {
+            "restore" | "replacement" => {
                 let has_succeeded = match rest {
-                    "begins" => None,
+                    "begins" | "continues" => None,
                     "succeeds" => Some(true),
-                    _ => return Err("expected `restore begins` or `restore succeeds`".to_owned()),
+                    _ => return Err(format!("expected `{verb} begins`, `continues` or `succeeds`")),
                 };
-                let repair = GuidedRepair { kind: GuidedRepairKind::RestoreEtcd, node: None, has_succeeded };
+                let (kind, node) = match verb {
+                    "restore" => (GuidedRepairKind::RestoreEtcd, None),
+                    _ => (GuidedRepairKind::ReplaceEtcdMember, Some("cp2".to_owned())),
+                };
+                let repair = GuidedRepair { kind, node, has_succeeded };
                 OperatorCommandPayload::RecordGuidedRepair { cluster, repair }
             }
             "approve" => match rest.strip_suffix(" all") {
