@@ -141,9 +141,9 @@ pub(crate) enum ManualAction {
     #[error(
         "Upgrade defib, or repair etcd yourself, after checking these steps against the release notes. Save the best \
          data with `defib snapshot`. If etcd has quorum, remove the bad member with `etcdctl member remove ID`. If \
-         not, stop etcd and the API server on every node, and restore that snapshot with etcdutl on one. Then run \
-         `kubeadm reset` and `kubeadm join --control-plane` on each remaining node in turn. \"Manual etcd recovery on \
-         kubeadm\" in docs/recovery.md has the commands."
+         not, stop etcd and the API server on every node, and restore that snapshot with etcdutl on one. Then \
+         reset each remaining node in turn, and join it again. \"Manual etcd recovery on kubeadm\" in \
+         docs/recovery.md has the commands."
     )]
     RepairManually,
     #[error("Bring {0} back, because it may hold data that the other nodes lack. Then run the command again.")]
