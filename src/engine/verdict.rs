@@ -8,6 +8,7 @@ mod triggers;
 pub use self::known_causes::{CausedFinding, KnownCauses};
 pub use self::triggers::FaultOnset;
 use crate::diagnosis::WorkingApiEvidence;
+use crate::diagnosis::machine::resource_shortage;
 use crate::diagnosis::{self, Component, DiagnosisRule, FailureMode, ObservedNodeCondition, RuleTag, WorkerImpact};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::incident::Incident;
@@ -104,7 +105,10 @@ fn risks_by_priority(status: &ClusterStatus) -> Vec<FindingKey> {
         // An unstable control plane also makes healthy workers flap.
         let affects_pods = worker_rule.is_some_and(|rule| rule.worker_impact() != Some(WorkerImpact::Flapping));
         let is_load = rule.is_some_and(|rule| rule.has_tag(RuleTag::LoadsWholeCluster));
-        (!affects_pods, !finding.explained_by.is_empty(), !is_load, rule_index)
+        // A node whose programs wait for a CPU without any effect matters less than something that is broken.
+        let is_only_busy = finding.key.rule_name == resource_shortage::CPU_RULE.name
+            && status.findings.iter().all(|other| !other.explained_by.contains(&finding.key));
+        (!affects_pods, !finding.explained_by.is_empty(), is_only_busy, !is_load, rule_index)
     });
     // A server presents the certificate that is in its file.
     let restates = |top: &Finding, other: &Finding| {
