@@ -43,6 +43,9 @@ use super::talos_watch_cache::{FAULT_SUSPECTED_DURATION, shows_control_plane_fau
 /// A scheduled probe starts at the last multiple of this time before it is due.
 const START_TIME_GRANULARITY: Duration = Duration::from_millis(20);
 
+/// Probes with at least this interval are expensive.
+const RARE_INTERVAL: Duration = Duration::from_secs(20);
+
 /// Runs probes until `probe_requests` or `events` is closed.
 pub async fn run_probe_scheduler(
     observer: Arc<ClusterObserver>,
@@ -174,6 +177,7 @@ impl ProbeRunner {
             index,
             apiserver_running: is_apiserver_running(&observation),
             used_cache: observation.access_route == ProbeAccessRoute::Cached,
+            has_succeeded: matches!(outcome, ProbeOutcome::Succeeded(_)),
             suggests_fault: is_vip_down
                 || shows_control_plane_fault(kind, outcome)
                 || outcome.is_due_to_defib_overload(),
@@ -191,6 +195,7 @@ struct FinishedProbe {
     apiserver_running: Option<bool>,
     /// Whether a cached response was used, so that no request was sent.
     used_cache: bool,
+    has_succeeded: bool,
     /// The target failed, or may have failed while defib was late.
     suggests_fault: bool,
 }
@@ -216,6 +221,7 @@ struct ScheduledProbeState {
     paused: bool,
     /// The last run used a cached response.
     used_cache: bool,
+    has_succeeded: bool,
 }
 
 impl ProbeScheduler {
@@ -310,6 +316,11 @@ impl ProbeScheduler {
         }
         let state = &mut self.states[finished.index];
         state.used_cache = finished.used_cache;
+        // A check requests every probe at its start. The first round must not burden the nodes with them again.
+        let interval = self.probes[finished.index].1.interval();
+        if finished.has_succeeded && !std::mem::replace(&mut state.has_succeeded, true) && interval >= RARE_INTERVAL {
+            self.schedule.postpone_until(finished.index, now + interval / 2);
+        }
         state.in_flight = std::mem::take(&mut state.rerun_requested);
         if state.in_flight { Some(finished.index) } else { None }
     }
@@ -341,7 +352,7 @@ mod tests {
     }
 
     fn finished_probe(index: usize, apiserver_running: Option<bool>) -> FinishedProbe {
-        FinishedProbe { index, apiserver_running, used_cache: false, suggests_fault: false }
+        FinishedProbe { index, apiserver_running, used_cache: false, has_succeeded: false, suggests_fault: false }
     }
 
     /// Index 0 is the container probe and index 1 the kubelet log. The first runs are over.
@@ -358,6 +369,17 @@ mod tests {
             schedule,
             fault_suspected_until: MonotonicTime(0),
             priority_boost: Arc::default(),
+        }
+    }
+
+    #[test]
+    fn requested_result_replaces_the_first_round_of_a_rare_probe_unless_it_failed() {
+        for has_succeeded in [true, false] {
+            let mut scheduler = test_scheduler();
+            scheduler.probes[0] = probe(ProbeKind::NodeConsistency);
+            scheduler.schedule = ProbeSchedule::new(vec![ProbeKind::NodeConsistency.interval()], 1, MonotonicTime(0));
+            scheduler.on_finished(FinishedProbe { has_succeeded, ..finished_probe(0, None) }, MonotonicTime(0));
+            assert_eq!(scheduler.start_due(MonotonicTime(10_000)).is_empty(), has_succeeded);
         }
     }
 
