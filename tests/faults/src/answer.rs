@@ -136,7 +136,12 @@ mod tests {
     fn without_an_incident_the_first_unexplained_risk_is_the_root() {
         let finding = |name: &str, class: &str| json!({ "finding": name, "scope": "cp1", "class": class });
         let effect = json!({ "finding": "etcd-quorum-thin", "class": "risk", "explained_by": [{}] });
-        let findings = [finding("watchdog-off", "advice"), effect, finding("swap-enabled", "risk")];
+        let findings = [
+            finding("watchdog-off", "advice"),
+            finding("machine-cpu-short", "risk"),
+            effect,
+            finding("swap-enabled", "risk"),
+        ];
         let screen = Screen::new(String::new(), json!({ "root": null, "findings": findings }));
         assert_eq!(screen.root(), ("swap-enabled", "cp1"));
     }

@@ -28,10 +28,15 @@ impl Screen {
         self.report["state"].as_str().unwrap_or("none")
     }
 
-    /// Returns the root cause and its node or `cluster`. Without an incident, that is the first unexplained risk.
+    /// Returns the root cause and its node or `cluster`. Without an incident, that is the first unexplained risk. As on
+    /// the screen, a node that is busy without any effect comes last.
     pub(crate) fn root(&self) -> (&str, &str) {
-        let first_risk =
-            self.all_findings().find(|finding| finding["class"] == "risk" && finding["explained_by"][0].is_null());
+        let is_only_busy = |risk: &&Value| {
+            let mut causes = self.all_findings().filter_map(|finding| finding["explained_by"].as_array()).flatten();
+            risk["finding"] == "machine-cpu-short" && causes.all(|cause| name_and_scope(cause) != name_and_scope(risk))
+        };
+        let is_unexplained_risk = |finding: &&Value| finding["class"] == "risk" && finding["explained_by"][0].is_null();
+        let first_risk = self.all_findings().filter(is_unexplained_risk).min_by_key(is_only_busy);
         let root = Some(&self.report["root"]).filter(|root| root.is_object()).or(first_risk);
         root.map_or(("none", "none"), name_and_scope)
     }
