@@ -346,8 +346,7 @@ impl ScenarioRunner {
         Ok(())
     }
 
-    /// Lets time pass. Unlike the input `run`, this does not build and check the screen, which is slow.
-    pub fn advance(&mut self, time: Duration) -> Result<(), String> {
+    fn advance(&mut self, time: Duration) -> Result<(), String> {
         let end = self.now + time;
         if end.duration_since(MonotonicTime(0)) > MAX_DURATION {
             return Err(format!("a scenario may last at most {}", HumanDuration(MAX_DURATION)));

@@ -3,8 +3,6 @@
 //! Each seed plays a story twice, once with a restart at a random moment. The process that was never restarted knows
 //! everything that the other one knew, so its first step shows how long that knowledge blocks.
 
-use std::time::Duration;
-
 use defib_scenarios::{continue_scenario, map_in_parallel, run_scenario_with_extra_cluster_options};
 use defib_simulator::rng::SplitMix64;
 use libtest_mimic::Failed;
@@ -146,7 +144,7 @@ fn play(story: &Story, seed: u64, restart: Restart) -> Result<(u64, Option<u64>)
                 continue_scenario(&mut runner, restart_line)?;
             }
         }
-        runner.advance(Duration::from_secs(1))?;
+        continue_scenario(&mut runner, "run 1s")?;
         if runner.started_mutating_steps().len() > earlier_steps {
             return Ok((restart_at_s, Some(now_s)));
         }
