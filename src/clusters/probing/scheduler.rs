@@ -43,9 +43,6 @@ use super::talos_watch_cache::{FAULT_SUSPECTED_DURATION, shows_control_plane_fau
 /// A scheduled probe starts at the last multiple of this time before it is due.
 const START_TIME_GRANULARITY: Duration = Duration::from_millis(20);
 
-/// Probes with at least this interval are expensive.
-const RARE_INTERVAL: Duration = Duration::from_secs(20);
-
 /// Runs probes until `probe_requests` or `events` is closed.
 pub async fn run_probe_scheduler(
     observer: Arc<ClusterObserver>,
@@ -91,13 +88,13 @@ pub async fn run_probe_scheduler_on_shared_thread(
             tokio::select! {
                 () = &mut events_closed => return,
                 request = probe_requests.recv() => match request {
-                    Some(request) => to_start.extend(scheduler.try_start_requested(&request)),
+                    Some(request) => to_start.extend(scheduler.try_start_requested(&request, clock.monotonic_now())),
                     None => return,
                 },
                 Some((target, kind)) = disconnects.recv() => {
                     let event = EngineEvent::ConnectionLost { target: target.clone(), probe_kind: kind };
                     if let Err(mpsc::error::TrySendError::Full(_)) = events.try_send(event) {
-                        to_start.extend(scheduler.try_start_requested(&(target, kind)));
+                        to_start.extend(scheduler.try_start_requested(&(target, kind), clock.monotonic_now()));
                     }
                 }
                 Some(probe) = watch_changes.recv() => scheduler.on_watch_change(&probe, clock.monotonic_now()),
@@ -177,7 +174,6 @@ impl ProbeRunner {
             index,
             apiserver_running: is_apiserver_running(&observation),
             used_cache: observation.access_route == ProbeAccessRoute::Cached,
-            has_succeeded: matches!(outcome, ProbeOutcome::Succeeded(_)),
             suggests_fault: is_vip_down
                 || shows_control_plane_fault(kind, outcome)
                 || outcome.is_due_to_defib_overload(),
@@ -195,7 +191,6 @@ struct FinishedProbe {
     apiserver_running: Option<bool>,
     /// Whether a cached response was used, so that no request was sent.
     used_cache: bool,
-    has_succeeded: bool,
     /// The target failed, or may have failed while defib was late.
     suggests_fault: bool,
 }
@@ -221,7 +216,6 @@ struct ScheduledProbeState {
     paused: bool,
     /// The last run used a cached response.
     used_cache: bool,
-    has_succeeded: bool,
 }
 
 impl ProbeScheduler {
@@ -274,7 +268,7 @@ impl ProbeScheduler {
     }
 
     /// Returns the probe to start for a request, or `None` if it is in flight, in which case it runs again afterwards.
-    fn try_start_requested(&mut self, request: &(ProbeTarget, ProbeKind)) -> Option<usize> {
+    fn try_start_requested(&mut self, request: &(ProbeTarget, ProbeKind), now: MonotonicTime) -> Option<usize> {
         let Some(&index) = self.index_by_probe.get(request) else {
             tracing::debug!(target = %request.0, kind = request.1.name(), "the requested probe is not configured");
             return None;
@@ -286,6 +280,8 @@ impl ProbeScheduler {
             return None;
         }
         state.in_flight = true;
+        // A round that is nearly due would only repeat this run.
+        self.schedule.postpone_until(index, now + request.1.interval() / 2);
         Some(index)
     }
 
@@ -316,11 +312,6 @@ impl ProbeScheduler {
         }
         let state = &mut self.states[finished.index];
         state.used_cache = finished.used_cache;
-        // A check requests every probe at its start. The first round must not burden the nodes with them again.
-        let interval = self.probes[finished.index].1.interval();
-        if finished.has_succeeded && !std::mem::replace(&mut state.has_succeeded, true) && interval >= RARE_INTERVAL {
-            self.schedule.postpone_until(finished.index, now + interval / 2);
-        }
         state.in_flight = std::mem::take(&mut state.rerun_requested);
         if state.in_flight { Some(finished.index) } else { None }
     }
@@ -352,7 +343,7 @@ mod tests {
     }
 
     fn finished_probe(index: usize, apiserver_running: Option<bool>) -> FinishedProbe {
-        FinishedProbe { index, apiserver_running, used_cache: false, has_succeeded: false, suggests_fault: false }
+        FinishedProbe { index, apiserver_running, used_cache: false, suggests_fault: false }
     }
 
     /// Index 0 is the container probe and index 1 the kubelet log. The first runs are over.
@@ -373,14 +364,12 @@ mod tests {
     }
 
     #[test]
-    fn requested_result_replaces_the_first_round_of_a_rare_probe_unless_it_failed() {
-        for has_succeeded in [true, false] {
-            let mut scheduler = test_scheduler();
-            scheduler.probes[0] = probe(ProbeKind::NodeConsistency);
-            scheduler.schedule = ProbeSchedule::new(vec![ProbeKind::NodeConsistency.interval()], 1, MonotonicTime(0));
-            scheduler.on_finished(FinishedProbe { has_succeeded, ..finished_probe(0, None) }, MonotonicTime(0));
-            assert_eq!(scheduler.start_due(MonotonicTime(10_000)).is_empty(), has_succeeded);
-        }
+    fn requested_run_replaces_a_round_that_is_nearly_due() {
+        let mut scheduler = test_scheduler();
+        assert_eq!(scheduler.try_start_requested(&probe(ProbeKind::NodeContainers), MonotonicTime(5_000)), Some(0));
+        scheduler.on_finished(finished_probe(0, None), MonotonicTime(5_100));
+        assert_eq!(scheduler.start_due(MonotonicTime(7_000)), [0; 0]);
+        assert_eq!(scheduler.start_due(MonotonicTime(7_500)), [0]);
     }
 
     #[test]
@@ -446,12 +435,12 @@ mod tests {
     fn coalesces_requests_for_in_flight_probe() {
         let mut scheduler = test_scheduler();
         let log = probe(ProbeKind::KubeletLog);
-        assert_eq!(scheduler.try_start_requested(&log), Some(1));
-        assert_eq!(scheduler.try_start_requested(&log), None);
-        assert_eq!(scheduler.try_start_requested(&log), None);
+        assert_eq!(scheduler.try_start_requested(&log, MonotonicTime(0)), Some(1));
+        assert_eq!(scheduler.try_start_requested(&log, MonotonicTime(0)), None);
+        assert_eq!(scheduler.try_start_requested(&log, MonotonicTime(0)), None);
         assert_eq!(scheduler.on_finished(finished_probe(1, None), MonotonicTime(0)), Some(1));
         assert_eq!(scheduler.on_finished(finished_probe(1, None), MonotonicTime(0)), None);
-        assert_eq!(scheduler.try_start_requested(&probe(ProbeKind::Vip)), None);
+        assert_eq!(scheduler.try_start_requested(&probe(ProbeKind::Vip), MonotonicTime(0)), None);
     }
 
     #[test]
