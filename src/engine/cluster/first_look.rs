@@ -10,7 +10,9 @@ use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::Severity;
-use crate::observation::{ProbeKind, UnknownStateCause};
+use crate::observation::{
+    NodeServices, Observation, ProbeAccessRoute, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause,
+};
 use crate::reason::UnknownVerdictReason;
 use crate::state::store::FIRST_LOOK;
 use crate::state::view::ClusterView;
@@ -47,6 +49,20 @@ fn missing_sample(tracked: &TrackedFinding) -> Option<ProbeKind> {
     }
 }
 
+/// A BMC may lock an account that is used too often.
+fn may_be_repeated(kind: ProbeKind) -> bool {
+    kind.interval() > SAMPLE_INTERVAL && kind != ProbeKind::Power
+}
+
+/// Whether a request to a node timed out although the node responds. All probes begin together, and a node works
+/// through them one at a time.
+fn was_crowded_out(view: &ClusterView<'_>, latest: &Observation) -> bool {
+    matches!(latest.outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(_)))
+        && matches!(latest.kind.spec().access_route, ProbeAccessRoute::Ssh | ProbeAccessRoute::TalosApi)
+        && may_be_repeated(latest.kind)
+        && latest.target.node().is_some_and(|node| view.node_probe_data::<NodeServices>(node).is_ok())
+}
+
 impl ClusterEngine {
     /// Whether the finding is pending, and will open within the length of a first look if its condition lasts.
     fn may_open_soon(&self, view: &ClusterView<'_>, tracked: &TrackedFinding) -> bool {
@@ -61,10 +77,12 @@ impl ClusterEngine {
     pub(super) fn is_undecided(&self, view: &ClusterView<'_>) -> bool {
         self.tracked_findings.active_or_recent().any(|(_, tracked)| self.may_open_soon(view, tracked))
             || view.is_first_look()
-                && self.tracked_findings.iter().any(|(_, tracked)| missing_sample(tracked).is_some())
+                && (self.tracked_findings.iter().any(|(_, tracked)| missing_sample(tracked).is_some())
+                    || view.observations.iter().any(|latest| was_crowded_out(view, latest)))
     }
 
-    /// Repeats the infrequent probes of the undecided findings, so that time alone confirms nothing.
+    /// Repeats the infrequent probes of the undecided findings, so that time alone confirms nothing, and those that
+    /// were crowded out.
     pub(super) fn request_second_samples(&mut self, poll: &mut PollContext) {
         let view = self.cluster_view(poll);
         if !view.is_first_look() || poll.fleet.is_defib_overloaded {
@@ -77,14 +95,15 @@ impl ClusterEngine {
                 kinds.extend(tracked.rule.probe_kinds);
             }
         }
-        // A BMC may lock an account that is used too often.
-        kinds.retain(|kind| kind.interval() > SAMPLE_INTERVAL && *kind != ProbeKind::Power);
-        let state = &mut self.observation_state;
-        for latest in state.store.iter().filter(|latest| kinds.contains(&latest.kind)) {
-            let probe = (latest.target.clone(), latest.kind);
-            if latest.finished_at + SAMPLE_INTERVAL <= poll.now.monotonic
-                && state.expedited_probes.insert(probe.clone(), latest.finished_at) != Some(latest.finished_at)
-            {
+        kinds.retain(|kind| may_be_repeated(*kind));
+        let is_due = |latest: &&Observation| {
+            latest.finished_at + SAMPLE_INTERVAL <= view.now
+                && (kinds.contains(&latest.kind) || was_crowded_out(&view, latest))
+        };
+        let due = view.observations.iter().filter(is_due);
+        for (probe, at) in Vec::from_iter(due.map(|latest| ((latest.target.clone(), latest.kind), latest.finished_at)))
+        {
+            if self.observation_state.expedited_probes.insert(probe.clone(), at) != Some(at) {
                 poll.output.probes_to_send.push(probe);
             }
         }

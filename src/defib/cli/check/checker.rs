@@ -80,6 +80,8 @@ pub(in crate::cli) struct ClusterChecker<'a> {
     unanswered: BTreeMap<Probe, MonotonicTime>,
     /// The engine's requests for component logs. Reading them burdens a node, so they wait for a finding.
     postponed: BTreeSet<Probe>,
+    /// The reads of logs that have failed, and were given a second try.
+    repeated: BTreeSet<Probe>,
     latest: BTreeMap<Probe, Observation>,
     failed_subsystems: BTreeMap<ClusterId, String>,
 }
@@ -111,6 +113,7 @@ impl ClusterChecker<'_> {
             unsent: BTreeSet::new(),
             unanswered: BTreeMap::new(),
             postponed: BTreeSet::new(),
+            repeated: BTreeSet::new(),
             latest: BTreeMap::new(),
             failed_subsystems: BTreeMap::new(),
         }
@@ -183,6 +186,8 @@ impl ClusterChecker<'_> {
             }
             if !observation.kind.runs_only_on_request() {
                 self.latest.insert(probe, observation.clone());
+            } else if matches!(observation.outcome, ProbeOutcome::Failed(_)) && self.repeated.insert(probe.clone()) {
+                self.unsent.insert(probe);
             }
             self.host_names.apply(observation);
         }
