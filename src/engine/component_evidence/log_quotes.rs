@@ -275,14 +275,16 @@ fn is_recent(
     fault: &FaultScope,
 ) -> bool {
     let is_fatal = message.level == LogLevel::Fatal;
+    let has_failed = relevance == LogRelevance::RootCause
+        && diagnosis::find_rule(fault.root.rule_name).is_some_and(|rule| rule.severity.is_outage_or_degraded());
+    // Without a history, only its repetition connects the error of a program that works to the fault.
+    if fault.predates_monitoring && !has_failed && !is_fatal && message.last_occurrence_age > MIN_PAUSE_AFTER_ERROR {
+        return false;
+    }
     let lead_time = match relevance {
         LogRelevance::RootCause if fault.predates_monitoring && is_last_error(message, log) => return true,
         LogRelevance::RootCause => MAX_LEAD_TIME,
         _ if is_fatal && is_last_error(message, log) => RECOVERY_PERIOD,
-        // Without a history, only its repetition connects another program's error to the fault.
-        _ if fault.predates_monitoring && !is_fatal && message.last_occurrence_age > MIN_PAUSE_AFTER_ERROR => {
-            return false;
-        }
         _ => MAX_LEAD_TIME_IN_OTHER_LOGS,
     };
     logged_at >= fault.began_at.earlier_by(lead_time)
